@@ -9,6 +9,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Row, Socket};
 
+use crate::argument::Argument;
 use crate::connections::{CLEANING_INTERVAL, Connections};
 #[cfg(feature = "deadpool")]
 use crate::error::connect_failed;
@@ -27,6 +28,7 @@ pub struct PostgresBackend {
     pub(crate) transport: Transport,
     /// `None` if waiters are not woken.
     pub(crate) listener: Option<Listener>,
+    pub(crate) survives_restart: bool,
 }
 
 #[derive(Clone)]
@@ -139,6 +141,7 @@ impl PostgresBackend {
         Ok(Self {
             transport: Transport::Own(Arc::new(connections)),
             listener: Some(Listener::new(server, runtime)),
+            survives_restart: true,
         })
     }
 
@@ -152,17 +155,22 @@ impl PostgresBackend {
         Self {
             transport: Transport::Client(client),
             listener: None,
+            survives_restart: true,
         }
     }
 
     /// Uses a pool of the application's. What [`from_client`](Self::from_client) says about waiters
     /// and renewals applies too.
+    ///
+    /// **Warning:** renewals wait for a connection of the pool. If the application keeps all of
+    /// them for a ttl, its locks are lost.
     #[cfg(feature = "deadpool")]
     #[must_use]
     pub fn from_pool(pool: deadpool_postgres::Pool) -> Self {
         Self {
             transport: Transport::Pool(pool),
             listener: None,
+            survives_restart: true,
         }
     }
 
@@ -187,6 +195,14 @@ impl PostgresBackend {
         self
     }
 
+    /// Declares that the table is unlogged (`ALTER TABLE fencelock SET UNLOGGED`). Grants then do
+    /// not wait for the disk, and a crash or a failover forgets all locks.
+    #[must_use]
+    pub const fn with_unlogged_table(mut self) -> Self {
+        self.survives_restart = false;
+        self
+    }
+
     /// Creates the table of the locks if there is none. For development: in production, run
     /// [`TABLE`](Self::TABLE) in a migration, so that this user needs no right to create tables.
     ///
@@ -200,13 +216,14 @@ impl PostgresBackend {
     pub async fn create_table(&self) -> Result<(), BackendError> {
         // `IF NOT EXISTS` alone needs the right to create tables, also if there is one.
         let create = format!(
-            "DO $$ BEGIN IF to_regclass('fencelock') IS NULL THEN {}; END IF; END $$",
+            "DO $$ BEGIN SET LOCAL lock_timeout TO DEFAULT; \
+             IF to_regclass('fencelock') IS NULL THEN {}; END IF; END $$",
             Self::TABLE
         );
         let created = match &self.transport {
             Transport::Own(connections) => {
-                let client = connections.for_renewals().await?;
-                client.batch_execute(&create).await
+                let session = connections.for_renewals().await?;
+                session.client.batch_execute(&create).await
             }
             Transport::Client(client) => client.batch_execute(&create).await,
             #[cfg(feature = "deadpool")]
@@ -227,16 +244,17 @@ impl PostgresBackend {
         &self,
         subject: Subject<'_>,
         statement: &Statement,
-        arguments: &[String],
+        arguments: &[Argument<'_>],
     ) -> Result<Vec<Row>, Failure> {
         let rows = match &self.transport {
             Transport::Own(connections) => {
-                let client = match subject {
+                let session = match subject {
                     Subject::Key(key) => connections.for_lock(key).await,
                     Subject::Renewals => connections.for_renewals().await,
                 };
-                statement
-                    .run(&*client.map_err(Failure::Other)?, arguments)
+                session
+                    .map_err(Failure::Other)?
+                    .run(statement, arguments)
                     .await
             }
             Transport::Client(client) => statement.run(client, arguments).await,

@@ -4,15 +4,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use lock_core::BackendError;
 use lock_core::backend::SharedRuntime;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio_postgres::Client;
 
 use crate::server::Server;
+use crate::session::Session;
 use crate::statement::hash;
 
 /// The number of connections for locks on each runtime. Each is opened when it is needed.
@@ -52,15 +51,15 @@ impl Connections {
     }
 
     /// The connection for the lock at `key`. If this fails, nothing was sent.
-    pub(crate) async fn for_lock(&self, key: &str) -> Result<Arc<Client>, BackendError> {
+    pub(crate) async fn for_lock(&self, key: &str) -> Result<Arc<Session>, BackendError> {
         let runtime = Handle::try_current().unwrap_or_else(|_| self.runtime.handle().clone());
         let connection = self.lock_connection(runtime.id(), key);
-        connection.client(&runtime).await
+        connection.session(&runtime).await
     }
 
     /// The connection for renewals. If this fails, nothing was sent.
-    pub(crate) async fn for_renewals(&self) -> Result<Arc<Client>, BackendError> {
-        self.renewals.client(self.runtime.handle()).await
+    pub(crate) async fn for_renewals(&self) -> Result<Arc<Session>, BackendError> {
+        self.renewals.session(self.runtime.handle()).await
     }
 
     #[allow(
@@ -99,7 +98,7 @@ async fn clean(server: Server, interval: Duration) {
     loop {
         // A random part of it, so that the processes of an application take turns.
         tokio::time::sleep(interval.mul_f64(fastrand::f64())).await;
-        let Ok(client) = open(&server).await else {
+        let Ok(Session { client, .. }) = Session::open(&server).await else {
             continue;
         };
         // Without the right to delete, rows stay.
@@ -119,11 +118,11 @@ pub(crate) struct Connection {
 enum State {
     Closed,
     Opening(Opening),
-    Open(Arc<Client>),
+    Open(Arc<Session>),
 }
 
 /// The result of a task that opens a connection. Several requests can wait for it.
-type Opening = watch::Receiver<Option<Result<Arc<Client>, BackendError>>>;
+type Opening = watch::Receiver<Option<Result<Arc<Session>, BackendError>>>;
 
 impl Connection {
     fn new(server: &Server) -> Arc<Self> {
@@ -134,9 +133,9 @@ impl Connection {
     }
 
     /// The open connection, or a new one on `runtime`.
-    async fn client(self: &Arc<Self>, runtime: &Handle) -> Result<Arc<Client>, BackendError> {
+    async fn session(self: &Arc<Self>, runtime: &Handle) -> Result<Arc<Session>, BackendError> {
         let mut opening = match self.join(runtime) {
-            Ok(client) => return Ok(client),
+            Ok(session) => return Ok(session),
             Err(opening) => opening,
         };
         match opening.wait_for(Option::is_some).await.as_deref() {
@@ -149,10 +148,10 @@ impl Connection {
 
     /// Returns the open connection, or joins the task that opens one. It is a task because a caller
     /// may give up before the connection is open, and the next one should not have to begin again.
-    fn join(self: &Arc<Self>, runtime: &Handle) -> Result<Arc<Client>, Opening> {
+    fn join(self: &Arc<Self>, runtime: &Handle) -> Result<Arc<Session>, Opening> {
         let mut state = lock(&self.state);
         match &*state {
-            State::Open(client) if !client.is_closed() => return Ok(Arc::clone(client)),
+            State::Open(session) if !session.client.is_closed() => return Ok(Arc::clone(session)),
             // If the task was dropped unfinished, its sender is gone.
             State::Opening(opening) if opening.has_changed().is_ok() => {
                 return Err(opening.clone());
@@ -164,9 +163,9 @@ impl Connection {
         drop(state);
         let connection = Arc::clone(self);
         runtime.spawn(async move {
-            let result = open(&connection.server).await;
+            let result = Session::open(&connection.server).await.map(Arc::new);
             *lock(&connection.state) = match &result {
-                Ok(client) => State::Open(Arc::clone(client)),
+                Ok(session) => State::Open(Arc::clone(session)),
                 Err(_) => State::Closed,
             };
             sender.send_replace(Some(result));
@@ -176,17 +175,10 @@ impl Connection {
 
     /// Whether it is open, or a request has it.
     fn is_used(self: &Arc<Self>) -> bool {
-        let is_open = matches!(&*lock(&self.state), State::Open(client) if !client.is_closed());
+        let is_open =
+            matches!(&*lock(&self.state), State::Open(session) if !session.client.is_closed());
         is_open || Arc::strong_count(self) > 1
     }
-}
-
-/// Opens a connection on the current runtime.
-async fn open(server: &Server) -> Result<Arc<Client>, BackendError> {
-    let (client, mut messages) = server.open().await?;
-    // Ends when the client is dropped or the connection has failed.
-    Handle::current().spawn(async move { while let Some(Ok(_)) = messages.next().await {} });
-    Ok(Arc::new(client))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

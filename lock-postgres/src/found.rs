@@ -21,11 +21,15 @@ impl<'a> Found<'a> {
     }
 
     fn try_read(row: &'a Row) -> Result<Self, Error> {
-        let (token, remaining): (i64, Option<i64>) = (row.try_get(0)?, row.try_get(2)?);
+        // A grant may have only the token.
+        let (owner, remaining): (_, Option<i64>) = match row.len() {
+            1 => (None, None),
+            _ => (row.try_get(1)?, row.try_get(2)?),
+        };
         let unsigned = |number: i64| u64::try_from(number).unwrap_or_default();
         Ok(Self {
-            token: FencingToken::new(unsigned(token)),
-            owner: row.try_get(1)?,
+            token: FencingToken::new(unsigned(row.try_get(0)?)),
+            owner,
             remaining: Duration::from_micros(unsigned(remaining.unwrap_or_default())),
         })
     }

@@ -28,13 +28,15 @@
 //! |---|---|
 //! | `backend` | the public type, and what it is connected to |
 //! | `operations` | the lock operations |
-//! | `statement`, `sql/` | the statements, and how they are sent |
+//! | `statement`, `sql/`, `argument` | the statements, and how they are sent through a pooler |
+//! | `session`, `pooler` | how they are sent without a pooler, and how one is recognized |
 //! | `found` | rows of answers |
 //! | `error` | what an error means for a request |
 //! | `server`, `tls` | URLs, and opening a connection |
 //! | `connections` | the connections for requests, and the deletion of old rows |
 //! | `listener` | waking waiters |
 
+mod argument;
 mod backend;
 mod connections;
 mod error;
@@ -43,7 +45,9 @@ mod found;
 pub mod guide {}
 mod listener;
 mod operations;
+mod pooler;
 mod server;
+mod session;
 mod statement;
 #[cfg(feature = "tls")]
 mod tls;

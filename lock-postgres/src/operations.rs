@@ -11,11 +11,12 @@ use lock_core::{
 };
 use tokio_postgres::Row;
 
+use crate::argument::Argument::{self, Array, Bytes, Flag, Number, Word};
 use crate::backend::{PostgresBackend, Subject, Transport};
 use crate::error::{Failure, request_failed, row_is_locked};
 use crate::found::Found;
 use crate::listener::payload;
-use crate::statement::{self, Statement, array, bytes, microseconds, text};
+use crate::statement::{self, Statement};
 
 /// How many times a request waits for a row that is locked, for 50 ms each time. Other clients of
 /// the lock keep its row locked until they have committed, which takes longer on a slow disk or a
@@ -38,7 +39,7 @@ impl PostgresBackend {
         &self,
         key: &LockKey,
         statement: &Statement,
-        arguments: &[String],
+        arguments: &[Argument<'_>],
         waits: u32,
     ) -> Result<Vec<Row>, Failure> {
         let mut more = 1..waits;
@@ -57,15 +58,11 @@ impl PostgresBackend {
 impl LockBackend for PostgresBackend {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
         let (key, owner) = (request.key, request.owner.expose().as_bytes());
-        let mut arguments = vec![
-            bytes(key.as_str().as_bytes()),
-            bytes(owner),
-            microseconds(request.ttl),
-        ];
+        let mut arguments = vec![key.into(), request.owner.into(), request.ttl.into()];
         let (statement, waits) = match request.from {
             None => (&statement::ACQUIRE, WAITS_OF_ATTEMPT),
             Some(from) => {
-                arguments.push(bytes(from.expose().as_bytes()));
+                arguments.push(from.into());
                 (&statement::HAND_OVER, WAITS)
             }
         };
@@ -106,20 +103,13 @@ impl LockBackend for PostgresBackend {
         }
         let all = renewals.iter();
         let arguments = [
-            array(
-                all.clone().map(|one| bytes(one.key.as_str().as_bytes())),
-                "bytea",
-            ),
-            array(
-                all.clone().map(|one| bytes(one.owner.expose().as_bytes())),
-                "bytea",
-            ),
-            array(all.clone().map(|one| microseconds(one.ttl)), "bigint"),
-            array(
-                all.map(|one| (one.how == Renew::Exactly).to_string()),
-                "bool",
-            ),
+            Array(all.clone().map(|one| one.key.into()).collect()),
+            Array(all.clone().map(|one| one.owner.into()).collect()),
+            Array(all.clone().map(|one| one.ttl.into()).collect()),
+            Array(all.map(|one| Flag(one.how == Renew::Exactly)).collect()),
         ];
+        // Skipping locked rows at once would fail renewals that only meet another client's attempt.
+        // So a row that stays locked delays the others once, by 50 ms.
         let mut answer = self
             .run(Subject::Renewals, &statement::RENEW, &arguments)
             .await;
@@ -138,25 +128,21 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
-        let owner = owner.expose();
-        let arguments = [
-            bytes(key.as_str().as_bytes()),
-            bytes(owner.as_bytes()),
-            text(&payload(key)),
-        ];
+        let payload = payload(key);
+        let arguments = [key.into(), owner.into(), Word(&payload)];
         let rows = self.run_on_row(key, &statement::RELEASE, &arguments, WAITS);
         if !rows.await?.is_empty() {
             return Ok(Ownership::Held);
         }
         match self.inspect(key).await? {
-            Some(holder) if holder.id != Some(Owner::id_of(owner)) => Ok(Ownership::Taken),
+            Some(holder) if holder.id != Some(Owner::id_of(owner.expose())) => Ok(Ownership::Taken),
             // An entry of this owner is a grant since then.
             _ => Ok(Ownership::Absent),
         }
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
-        let arguments = [bytes(key.as_str().as_bytes())];
+        let arguments = [key.into()];
         let rows = self.run(Subject::Key(key.as_str()), &statement::INSPECT, &arguments);
         let rows = rows.await?;
         let found = rows.first().map(Found::read).transpose()?;
@@ -170,7 +156,7 @@ impl LockBackend for PostgresBackend {
             .with_wakeups(self.listener.is_some())
             .with_hand_over(true)
             .with_any_ttl(true)
-            .with_survives_restart(true)
+            .with_survives_restart(self.survives_restart)
             .with_any_runtime(matches!(self.transport, Transport::Own(_)))
     }
 
@@ -202,7 +188,8 @@ fn ownership(row: &Row) -> Result<Ownership, BackendError> {
 #[async_trait]
 impl ForceRelease for PostgresBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
-        let arguments = [bytes(key.as_str().as_bytes()), text(&payload(key))];
+        let payload = payload(key);
+        let arguments = [key.into(), Word(&payload)];
         let rows = self.run_on_row(key, &statement::FORCE, &arguments, WAITS);
         let rows = rows.await?;
         let Some(found) = rows.first().map(Found::read).transpose()? else {
@@ -219,7 +206,7 @@ impl ForceRelease for PostgresBackend {
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
         let at_most = i64::try_from(at_most).unwrap_or(i64::MAX);
-        let arguments = [bytes(prefix.as_bytes()), at_most.to_string()];
+        let arguments = [Bytes(prefix), Number(at_most)];
         let rows = self.run(Subject::Key(prefix), &statement::LIST, &arguments);
         let mut locks = Vec::new();
         for row in rows.await? {

@@ -1,30 +1,47 @@
-//! Prepared statements, also behind a pooler that sends each transaction over another session.
+//! The statements, and how they run over a connection that may lead to a pooler, which sends each
+//! transaction over another session.
 //!
 //! A statement is called by a name that contains a hash of its text, as scripts are on Redis. So a
 //! session has exactly this statement under the name, or none. Then the whole text is sent, and
 //! the session gets the statement for later calls. Planning the text takes several times as long
 //! as running it.
 
-use std::fmt::Write as _;
-use std::time::Duration;
-
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error, Row};
+
+use crate::argument::{Argument, literals};
+
+pub(crate) const ALL: [&Statement; 8] = [
+    &ACQUIRE,
+    &RELEASE,
+    &INSPECT,
+    &RENEW,
+    &RENEW_OTHERS,
+    &HAND_OVER,
+    &FORCE,
+    &LIST,
+];
 
 pub(crate) static ACQUIRE: Statement = Statement::new(
     "acquire",
-    "bytea, bytea, bigint",
+    &[Type::BYTEA, Type::BYTEA, Type::INT8],
     include_str!("sql/acquire.sql"),
 );
 pub(crate) static HAND_OVER: Statement = Statement::new(
     "hand_over",
-    "bytea, bytea, bigint, bytea",
+    &[Type::BYTEA, Type::BYTEA, Type::INT8, Type::BYTEA],
     include_str!("sql/hand_over.sql"),
 );
 /// Fails if another transaction keeps one of the rows locked.
 pub(crate) static RENEW: Statement = Statement::new(
     "renew",
-    "bytea[], bytea[], bigint[], bool[]",
+    &[
+        Type::BYTEA_ARRAY,
+        Type::BYTEA_ARRAY,
+        Type::INT8_ARRAY,
+        Type::BOOL_ARRAY,
+    ],
     concat!(
         include_str!("sql/renew_lock.sql"),
         include_str!("sql/renew.sql")
@@ -33,7 +50,12 @@ pub(crate) static RENEW: Statement = Statement::new(
 /// Leaves out the rows that are locked.
 pub(crate) static RENEW_OTHERS: Statement = Statement::new(
     "renew_others",
-    "bytea[], bytea[], bigint[], bool[]",
+    &[
+        Type::BYTEA_ARRAY,
+        Type::BYTEA_ARRAY,
+        Type::INT8_ARRAY,
+        Type::BOOL_ARRAY,
+    ],
     concat!(
         include_str!("sql/renew_lock.sql"),
         "SKIP LOCKED ",
@@ -42,26 +64,32 @@ pub(crate) static RENEW_OTHERS: Statement = Statement::new(
 );
 pub(crate) static RELEASE: Statement = Statement::new(
     "release",
-    "bytea, bytea, text",
+    &[Type::BYTEA, Type::BYTEA, Type::TEXT],
     include_str!("sql/release.sql"),
 );
 pub(crate) static INSPECT: Statement =
-    Statement::new("inspect", "bytea", include_str!("sql/inspect.sql"));
-pub(crate) static FORCE: Statement =
-    Statement::new("force", "bytea, text", include_str!("sql/force.sql"));
-pub(crate) static LIST: Statement =
-    Statement::new("list", "bytea, bigint", include_str!("sql/list.sql"));
+    Statement::new("inspect", &[Type::BYTEA], include_str!("sql/inspect.sql"));
+pub(crate) static FORCE: Statement = Statement::new(
+    "force",
+    &[Type::BYTEA, Type::TEXT],
+    include_str!("sql/force.sql"),
+);
+pub(crate) static LIST: Statement = Statement::new(
+    "list",
+    &[Type::BYTEA, Type::INT8],
+    include_str!("sql/list.sql"),
+);
 
 /// A statement with at most nine parameters.
 pub(crate) struct Statement {
-    name: &'static str,
-    types: &'static str,
-    text: &'static str,
+    pub(crate) name: &'static str,
+    pub(crate) types: &'static [Type],
+    pub(crate) text: &'static str,
     hash: u64,
 }
 
 impl Statement {
-    const fn new(name: &'static str, types: &'static str, text: &'static str) -> Self {
+    const fn new(name: &'static str, types: &'static [Type], text: &'static str) -> Self {
         Self {
             name,
             types,
@@ -70,18 +98,14 @@ impl Statement {
         }
     }
 
-    /// Runs the statement. The arguments are SQL literals: see [`bytes`] and the functions below.
-    /// Types would only cost time, because the prepared statement has them.
-    ///
-    /// They are part of the text, because a call of a prepared statement has no parameters. The
-    /// client logs the parameters of its own prepared statements, and so the owners. It does not
-    /// log this text.
+    /// Runs the statement. The arguments are part of the text, because `EXECUTE` has no parameters.
+    /// The client does not log this text.
     pub(crate) async fn run(
         &self,
         client: &Client,
-        arguments: &[String],
+        arguments: &[Argument<'_>],
     ) -> Result<Vec<Row>, Error> {
-        let call = format!("EXECUTE {}({})", self.full_name(), arguments.join(", "));
+        let call = format!("EXECUTE {}({})", self.full_name(), literals(arguments));
         match client.query_typed(&call, &[]).await {
             // Nothing has run.
             Err(error) if error.code() == Some(&SqlState::INVALID_SQL_STATEMENT_NAME) => {
@@ -95,9 +119,10 @@ impl Statement {
     async fn run_unprepared(
         &self,
         client: &Client,
-        arguments: &[String],
+        arguments: &[Argument<'_>],
     ) -> Result<Vec<Row>, Error> {
-        let (name, types, text) = (self.full_name(), self.types, self.text);
+        let types: Vec<_> = self.types.iter().map(Type::name).collect();
+        let (name, types, text) = (self.full_name(), types.join(", "), self.text);
         let prepare = format!("PREPARE {name}({types}) AS {text}");
         // Behind a pooler, another session may get it, or have it. An error of the statement itself
         // is reported by the next call.
@@ -112,8 +137,8 @@ impl Statement {
     }
 
     /// The text, with the arguments and their types in place of the parameters.
-    fn with_arguments(&self, arguments: &[String]) -> String {
-        let typed = self.types.split(", ").zip(arguments);
+    fn with_arguments(&self, arguments: &[Argument<'_>]) -> String {
+        let typed = self.types.iter().zip(arguments);
         let typed = typed.map(|(kind, argument)| format!("{argument}::{kind}"));
         (1_u8..)
             .zip(typed)
@@ -133,34 +158,6 @@ pub(crate) const fn hash(mut bytes: &[u8]) -> u64 {
     hash
 }
 
-/// Bytes as an SQL literal, whatever they are.
-pub(crate) fn bytes(value: &[u8]) -> String {
-    let mut literal = String::with_capacity(value.len().saturating_mul(2).saturating_add(16));
-    literal.push_str(r"E'\\x");
-    for byte in value {
-        // Writing to a string cannot fail.
-        let _ = write!(literal, "{byte:02x}");
-    }
-    literal.push('\'');
-    literal
-}
-
-/// Text as an SQL literal. It contains no quotes and no backslashes.
-pub(crate) fn text(value: &str) -> String {
-    format!("'{value}'")
-}
-
-/// A duration in microseconds, rounded up. The longest one is 30 years.
-pub(crate) fn microseconds(time: Duration) -> String {
-    time.as_nanos().div_ceil(1000).to_string()
-}
-
-/// An array of literals of this type.
-pub(crate) fn array(values: impl Iterator<Item = String>, kind: &str) -> String {
-    let values: Vec<_> = values.collect();
-    format!("ARRAY[{}]::{kind}[]", values.join(", "))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,18 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn literals_contain_no_text_of_callers() {
-        assert_eq!(bytes(b"'k\0"), r"E'\\x276b00'");
-        assert_eq!(microseconds(Duration::from_nanos(1001)), "2");
-        let numbers = ["1".to_owned(), "2".to_owned()].into_iter();
-        assert_eq!(array(numbers, "bigint"), "ARRAY[1, 2]::bigint[]");
-    }
-
-    #[test]
     fn arguments_take_the_place_of_parameters() {
-        let statement = Statement::new("t", "int, bytea", "SELECT $2, $1, $2");
-        let arguments = ["7".to_owned(), "'8'".to_owned()];
-        let text = "SELECT '8'::bytea, 7::int, '8'::bytea";
+        let statement = Statement::new("t", &[Type::INT8, Type::TEXT], "SELECT $2, $1, $2");
+        let arguments = [Argument::Number(7), Argument::Word("8")];
+        let text = "SELECT '8'::text, 7::int8, '8'::text";
         assert_eq!(statement.with_arguments(&arguments), text);
     }
 }

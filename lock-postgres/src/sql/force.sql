@@ -10,7 +10,7 @@ WITH quick AS MATERIALIZED (
   UPDATE fencelock AS l SET
     owner = NULL,
     ends = clock_timestamp(),
-    token = greatest(l.token + 1, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint)
+    token = greatest(l.token + 1, (date_part('epoch', clock_timestamp()) * 1000000)::bigint)
   FROM held WHERE l.key = $1
   RETURNING l.token, pg_notify('fencelock', $2)
 )

@@ -11,7 +11,7 @@ WITH bounded AS MATERIALIZED (
   UPDATE fencelock AS l SET
     owner = $2,
     ends = clock_timestamp() + $3 * interval '1 us',
-    token = greatest(l.token + 1, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint)
+    token = greatest(l.token + 1, (date_part('epoch', clock_timestamp()) * 1000000)::bigint)
   FROM held WHERE l.key = $1 AND held.owner = $4
   RETURNING l.token
 )

@@ -1,9 +1,9 @@
 //! The check of a lock in a transaction of the application.
 
-use lock_core::{Attempt, LockBackend as _, Ownership};
+use lock_core::{AcquireRequest, Attempt, ForceRelease as _, LockBackend as _, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::error::SqlState;
-use lock_postgres::tokio_postgres::{Client, Error, Transaction};
+use lock_postgres::tokio_postgres::{Client, Error, IsolationLevel, Transaction};
 
 use crate::support::*;
 
@@ -79,5 +79,43 @@ async fn a_write_after_the_check_is_undone_with_it() {
             transaction.rollback().await.unwrap();
         }
         assert_eq!(server.sql("SELECT balance FROM account"), balance);
+    }
+}
+
+#[tokio::test]
+async fn neither_a_hand_over_nor_force_makes_a_new_holder_during_the_transaction() {
+    let (server, backend) = server_and_client().await;
+    let (key, me, next) = (key("k"), owner(), owner());
+    let token = take(&backend, &key, &me).await.get();
+    let mut client = connect(&server.url()).await;
+    let transaction = client.transaction().await.unwrap();
+    check(&transaction, "k", token).await.unwrap();
+    let hand_over = AcquireRequest::new(&key, &next, TTL).with_from(Some(&me));
+    let error = backend.try_acquire(hand_over).await.unwrap_err();
+    assert!(!error.may_have_been_applied(), "{error}");
+    assert!(backend.force_release(&key).await.unwrap().is_some());
+    let answer = attempt(&backend, &key, &next).await.unwrap();
+    assert!(matches!(answer, Attempt::Busy(_)));
+    transaction.commit().await.unwrap();
+    assert!(take(&backend, &key, &next).await.get() > token);
+}
+
+#[tokio::test]
+async fn a_snapshot_from_before_the_next_grant_does_not_pass_the_check() {
+    let (server, backend) = server_and_client().await;
+    let mut client = connect(&server.url()).await;
+    for (name, level) in [
+        ("a", IsolationLevel::RepeatableRead),
+        ("b", IsolationLevel::Serializable),
+    ] {
+        let (key, me) = (key(name), owner());
+        let token = take(&backend, &key, &me).await.get();
+        let transaction = client.build_transaction().isolation_level(level);
+        let transaction = transaction.start().await.unwrap();
+        transaction.batch_execute("SELECT 1").await.unwrap();
+        backend.release(&key, &me).await.unwrap();
+        take(&backend, &key, &owner()).await;
+        let error = check(&transaction, name, token).await.unwrap_err();
+        assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
     }
 }

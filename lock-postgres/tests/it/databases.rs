@@ -46,7 +46,7 @@ async fn many_tasks_share_a_lock_where_transactions_are_serializable() {
 }
 
 #[tokio::test]
-async fn a_row_that_is_locked_delays_no_other_renewal() {
+async fn a_row_that_is_locked_fails_no_other_renewal() {
     let (server, backend) = server_and_client().await;
     let ([locked, free], me) = ([key("a"), key("b")], owner());
     take(&backend, &locked, &me).await;
@@ -150,4 +150,16 @@ fn each_runtime_has_connections_that_end_with_it() {
     while server.sql(open) != "1" {
         assert!(start.elapsed() < 60 * SECOND, "{}", server.sql(open));
     }
+}
+
+#[tokio::test]
+async fn tokens_grow_although_a_crash_empties_an_unlogged_table() {
+    let (mut server, backend) = server_and_client().await;
+    server.sql("ALTER TABLE fencelock SET UNLOGGED");
+    let backend = backend.with_unlogged_table();
+    assert!(!backend.capabilities().survives_restart);
+    let before = take(&backend, &key("k"), &owner()).await;
+    server.restart();
+    let backend = client_of(&server.url()).await;
+    assert!(take(&backend, &key("k"), &owner()).await > before);
 }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use lock_core::{BackendErrorKind, LockBackend as _, Locks};
 use lock_postgres::PostgresBackend;
+use lock_postgres::tokio_postgres::types::Type;
 use lock_testkit::Gap;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 
 use crate::fixture::{Kind, Postgres};
-use crate::support::{SECOND, connect, round_trip};
+use crate::support::{SECOND, client_of, connect, key, owner, round_trip, take};
 
 struct ThroughPooler;
 
@@ -114,4 +115,24 @@ async fn certificates_are_checked() {
     let plain = PostgresBackend::connect(server.url()).await.unwrap();
     plain.create_table().await.unwrap();
     round_trip(&plain).await;
+}
+
+#[tokio::test]
+async fn a_transaction_checks_its_lock_through_a_pooler() {
+    let server = PostgresServer::start();
+    let pooler = PgBouncer::start(&server);
+    let backend = client_of(&pooler.url()).await;
+    let token = take(&backend, &key("k"), &owner()).await.get();
+    let (key, token) = (b"k".as_slice(), i64::try_from(token).unwrap());
+    let mut client = connect(&pooler.url()).await;
+    for (token, is_held) in [(token, true), (token - 1, false)] {
+        let transaction = client.transaction().await.unwrap();
+        let checked = transaction
+            .query_typed(
+                PostgresBackend::CHECK,
+                &[(&key, Type::BYTEA), (&token, Type::INT8)],
+            )
+            .await;
+        assert_eq!(checked.is_ok(), is_held, "{checked:?}");
+    }
 }

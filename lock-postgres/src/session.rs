@@ -1,0 +1,112 @@
+//! An open connection of our own, with its prepared statements.
+
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use lock_core::BackendError;
+use tokio::runtime::Handle;
+use tokio::sync::OnceCell;
+use tokio_postgres::{Client, Error, Row};
+
+use crate::argument::Argument;
+use crate::pooler;
+use crate::server::Server;
+use crate::statement::{self, Statement};
+
+/// How statements limit their wait for a row. A direct session has this setting for good.
+const LIMIT_WAIT: &str = "set_config('lock_timeout', '50ms', true)";
+const LIMIT_ALL_WAITS: &str = "SET lock_timeout = '50ms'";
+
+pub(crate) struct Session {
+    pub(crate) client: Client,
+    /// Behind a pooler, the client must not prepare statements: it numbers them, and another
+    /// session may have another statement with that number.
+    is_direct: OnceCell<bool>,
+    /// In the order of [`statement::ALL`].
+    prepared: [OnceCell<tokio_postgres::Statement>; statement::ALL.len()],
+}
+
+impl Session {
+    /// Opens a connection on the current runtime.
+    pub(crate) async fn open(server: &Server) -> Result<Self, BackendError> {
+        let (client, mut messages) = server.open().await?;
+        // Ends when the client is dropped or the connection has failed.
+        Handle::current().spawn(async move { while let Some(Ok(_)) = messages.next().await {} });
+        Ok(Self {
+            client,
+            is_direct: OnceCell::new(),
+            prepared: Default::default(),
+        })
+    }
+
+    /// Runs a statement. Without a pooler, the server gets only its parameters and parses no text.
+    pub(crate) async fn run(
+        &self,
+        statement: &Statement,
+        arguments: &[Argument<'_>],
+    ) -> Result<Vec<Row>, Error> {
+        let client = &self.client;
+        // Rare futures are boxed, so that the common one is small.
+        let check = || {
+            Box::pin(async {
+                pooler::is_direct(client).await
+                    && client.batch_execute(LIMIT_ALL_WAITS).await.is_ok()
+            })
+        };
+        let is_direct = *self.is_direct.get_or_init(check).await;
+        let mut all = statement::ALL.iter().zip(&self.prepared);
+        let found = all.find(|(known, _)| known.name == statement.name);
+        let Some((_, prepared)) = found.filter(|_| is_direct) else {
+            return Box::pin(statement.run(client, arguments)).await;
+        };
+        let prepare = || {
+            Box::pin(async {
+                let text = statement.text.replace(LIMIT_WAIT, "true");
+                client.prepare_typed(&text, statement.types).await
+            })
+        };
+        let prepared = prepared.get_or_try_init(prepare).await?;
+        let rows = client.query_raw(prepared, arguments).await?;
+        rows.try_collect().await
+    }
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use lock_testkit::server::{PgBouncer, PostgresServer};
+
+    use super::*;
+
+    /// How many statements the client has prepared after running one twice.
+    async fn prepared_at(server: &PostgresServer, url: &str) -> usize {
+        server.sql(include_str!("sql/table.sql"));
+        let server = Server::from_url(url).unwrap();
+        let session = Session::open(&server).await.unwrap();
+        for _ in 0..2 {
+            let rows = session.run(&statement::INSPECT, &[Argument::Bytes("k")]);
+            assert!(rows.await.unwrap().is_empty());
+        }
+        let prepared = "SELECT FROM pg_prepared_statements WHERE NOT from_sql";
+        let prepared = session.client.query_typed(prepared, &[]).await;
+        prepared.unwrap().len()
+    }
+
+    #[tokio::test]
+    async fn a_direct_connection_prepares_a_statement_once() {
+        let server = PostgresServer::start();
+        for mode in ["disable", "prefer"] {
+            let url = format!("{}?sslmode={mode}", server.url());
+            assert_eq!(prepared_at(&server, &url).await, 1, "{mode}");
+        }
+    }
+
+    mod deployments {
+        use super::*;
+
+        #[tokio::test]
+        async fn the_sessions_of_a_pooler_get_no_numbered_statements() {
+            let server = PostgresServer::start();
+            let pooler = PgBouncer::start(&server);
+            assert_eq!(prepared_at(&server, &pooler.url()).await, 0);
+        }
+    }
+}
