@@ -112,6 +112,17 @@ impl Quorum {
         let Some(first) = self.first_member(request) else {
             return round.run(request).await;
         };
+        // Boxed, so that the future of a lock without contention stays small.
+        Box::pin(self.attempt_in_order(round, first, request)).await
+    }
+
+    /// Asks `first` alone, and the other members after it has granted the lock.
+    async fn attempt_in_order(
+        &self,
+        mut round: Round<'_>,
+        first: MemberPlace,
+        request: &AcquireRequest<'_>,
+    ) -> Result<Option<Attempt>, BackendError> {
         let mut waiter = Waiter {
             quorum: self,
             key: request.key,

@@ -1,5 +1,6 @@
 //! Work for slow members that goes on after the caller has its answer.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ impl Background {
             return;
         };
         runtime.spawn(async move {
-            timer::timeout(LIMIT, Box::pin(task)).await;
+            timer::timeout(LIMIT, pin!(task)).await;
             drop(permit);
         });
     }

@@ -29,6 +29,11 @@ impl<'a, T> Calls<'a, T> {
         self.in_flight.push((member, Moment::now(), Box::pin(call)));
     }
 
+    /// Moves the requests out.
+    pub(super) const fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::new())
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.in_flight.is_empty()
     }

@@ -3,7 +3,9 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use tokio::sync::oneshot;
 
 use crate::key::LockKey;
 use crate::owner::Owner;
@@ -17,6 +19,8 @@ type Id = (LockKey, Owner);
 pub(super) struct Claim {
     id: Id,
     is_released: AtomicBool,
+    /// Its drop wakes a release that waits.
+    ended: OnceLock<oneshot::Sender<()>>,
     claims: Arc<Claims>,
 }
 
@@ -25,16 +29,26 @@ impl Claims {
     pub(super) fn open(self: &Arc<Self>, key: &LockKey, owner: &Owner) -> Arc<Claim> {
         let id = (key.clone(), owner.clone());
         let mut claims = self.lock();
-        if let Some(claim) = claims.get(&id).and_then(Weak::upgrade) {
+        let known = claims.entry(id.clone()).or_default();
+        if let Some(claim) = known.upgrade() {
             return claim;
         }
         let claim = Arc::new(Claim {
-            id: id.clone(),
+            id,
+            ended: OnceLock::new(),
             is_released: AtomicBool::new(false),
             claims: Arc::clone(self),
         });
-        claims.insert(id, Arc::downgrade(&claim));
+        *known = Arc::downgrade(&claim);
         claim
+    }
+
+    /// Resolves when the requests of `owner` have ended. `None` if there are none, or another caller
+    /// has waited for them.
+    pub(super) fn ended(&self, key: &LockKey, owner: &Owner) -> Option<oneshot::Receiver<()>> {
+        let claim = self.lock().get(&(key.clone(), owner.clone()))?.upgrade()?;
+        let (sender, ended) = oneshot::channel();
+        claim.ended.set(sender).ok().map(|()| ended)
     }
 
     /// Records that the release of `owner` has begun.

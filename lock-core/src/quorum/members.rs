@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::background::Background;
 use super::calls::Calls;
 use super::claims::Claim;
-use crate::backend::{AcquireRequest, Attempt, LockBackend, Place};
+use crate::backend::{AcquireRequest, Attempt, LockBackend, Ownership, Place};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::key::LockKey;
 use crate::owner::Owner;
@@ -33,6 +33,9 @@ const RELEASE_PAUSES: [Duration; 3] = [
 
 /// How long one of these requests may take.
 const RELEASE_LIMIT: Duration = Duration::from_secs(1);
+
+/// What one member, or the quorum, says about an entry.
+pub(super) type Answer = Result<Ownership, BackendError>;
 
 /// The stores of a quorum. Clones share them.
 #[derive(Clone)]
@@ -286,7 +289,8 @@ impl Member {
         (request.waits, request.place) = (waits, place.as_ref());
         let answer = self.backend.try_acquire(request).await;
         if claim.is_released() {
-            self.release_surely(claim.key(), claim.owner()).await;
+            // Boxed, because it is rare.
+            Box::pin(self.release_surely(claim.key(), claim.owner())).await;
         }
         answer
     }

@@ -6,6 +6,7 @@
 //! | `round.rs` | asking the members until a majority has decided |
 //! | `holder.rs` | finding the holder |
 //! | `renewals.rs` | renewing it, and setting lost entries again |
+//! | `shortenings.rs` | late requests that could undo a renewal |
 //! | `wakeups.rs` | waking waiters |
 //! | `members.rs`, `calls.rs` | asking all members, and what to do about slow ones |
 //! | `background.rs` | work for slow members after the caller has its answer |
@@ -14,6 +15,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -24,6 +26,7 @@ use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::holder::Holder;
 use crate::key::LockKey;
 use crate::owner::Owner;
+use crate::timer;
 
 mod attempt;
 mod background;
@@ -34,14 +37,19 @@ mod holder;
 mod members;
 mod renewals;
 mod round;
+mod shortenings;
 mod wakeups;
 
 use calls::Calls;
 use claims::Claims;
 use contention::Contention;
-use members::{Members, errors_in};
-use renewals::{Answer, is_held, is_taken};
+use members::{Answer, Members, errors_in};
+use renewals::{is_held, is_taken};
+use shortenings::Shortenings;
 use wakeups::QuorumWakeups;
+
+/// How long a release waits for the last answers to the attempt.
+const LATE_ANSWERS: Duration = Duration::from_millis(2);
 
 /// A lock over several independent stores: the lock belongs to the owner that a majority of them
 /// names (Redlock). It works while a majority answers.
@@ -79,6 +87,7 @@ pub struct Quorum {
     members: Members,
     claims: Arc<Claims>,
     contention: Contention,
+    shortenings: Shortenings,
 }
 
 impl Quorum {
@@ -107,8 +116,9 @@ impl Quorum {
             others = rest;
         }
         Ok(Self {
-            members: Members::new(stores),
             claims: Arc::default(),
+            members: Members::new(stores),
+            shortenings: Shortenings::default(),
             contention: Contention::new(),
         })
     }
@@ -159,6 +169,12 @@ impl LockBackend for Quorum {
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
         let mut all: Vec<_> = (0..self.members.len()).collect();
+        // A member that answers the attempt after the release has begun needs a second release.
+        if all.iter().all(|member| self.members.is_fast(*member))
+            && let Some(ended) = self.claims.ended(key, owner)
+        {
+            timer::timeout(LATE_ANSWERS, ended).await;
+        }
         // The one that wakes the next waiter comes last, so that this waiter finds the others free.
         if let Some(first) = self.contention.first(key) {
             all.sort_by_key(|member| *member == first);

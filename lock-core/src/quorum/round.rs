@@ -170,7 +170,7 @@ impl<'a> Round<'a> {
     /// Asks the members until the attempt is decided. `None` if it has left the members to others,
     /// and none of these got the lock. Then nothing is left of it, and it may begin again.
     pub(super) async fn run(
-        mut self,
+        &mut self,
         request: &AcquireRequest<'_>,
     ) -> Result<Option<Attempt>, BackendError> {
         let quorum = self.quorum;
@@ -189,14 +189,14 @@ impl<'a> Round<'a> {
             }
             let errors = self.errors();
             if members.are_too_many(errors.len()) {
-                let may_be_applied = self.give_back().await >= members.majority;
+                let may_be_applied = Box::pin(self.give_back()).await >= members.majority;
                 return Err(members.failure(&errors, may_be_applied));
             }
             // The slow members may still answer.
             let possible = self.granted().saturating_add(self.calls.len());
             let is_stuck = possible < members.majority && start.elapsed() > split_limit(self.ttl);
             if is_stuck || !self.may_go_on(start.elapsed()) {
-                return self.give_up(request).await;
+                return Box::pin(self.give_up(request)).await;
             }
             if let Some((member, answer)) = self.calls.next_within(pause).await {
                 self.record(member, answer);
@@ -208,7 +208,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    async fn finish(mut self, outcome: Outcome, request: &AcquireRequest<'_>) -> Option<Attempt> {
+    async fn finish(&mut self, outcome: Outcome, request: &AcquireRequest<'_>) -> Option<Attempt> {
         let quorum = self.quorum;
         let Quorum {
             members,
@@ -239,7 +239,7 @@ impl<'a> Round<'a> {
                 while let Some((member, answer)) = members.next(&mut self.calls, majority).await {
                     self.record(member, answer);
                 }
-                self.give_back().await;
+                Box::pin(self.give_back()).await;
                 Some(quorum.busy(request, member, holder))
             }
         }
@@ -247,13 +247,8 @@ impl<'a> Round<'a> {
 
     /// Lets the other members answer after a grant. More members than a majority keep the lock when
     /// one of them loses its data, and a late refusal shows contention too.
-    fn finish_later(self) {
-        let Self {
-            quorum,
-            claim,
-            mut calls,
-            ..
-        } = self;
+    fn finish_later(&mut self) {
+        let (quorum, claim, mut calls) = (self.quorum, Arc::clone(&self.claim), self.calls.take());
         if calls.is_empty() {
             return;
         }
@@ -268,7 +263,10 @@ impl<'a> Round<'a> {
     }
 
     /// Leaves the members to another attempt, and names the holder that got the lock.
-    async fn give_up(self, request: &AcquireRequest<'_>) -> Result<Option<Attempt>, BackendError> {
+    async fn give_up(
+        &mut self,
+        request: &AcquireRequest<'_>,
+    ) -> Result<Option<Attempt>, BackendError> {
         let quorum = self.quorum;
         let left = self.give_back().await;
         let busy = quorum.look_for_holder(request, &LOOKS).await;
@@ -283,7 +281,7 @@ impl<'a> Round<'a> {
 
     /// Releases what the members have granted or may still grant. Returns how many may grant the
     /// lock all the same, or are released later.
-    async fn give_back(self) -> usize {
+    async fn give_back(&mut self) -> usize {
         let in_flight: Vec<_> = self.calls.members().collect();
         let votes = self.votes.iter().enumerate();
         let asked = votes.filter(|(member, vote)| match vote {
@@ -295,7 +293,7 @@ impl<'a> Round<'a> {
         let (key, owner) = (self.claim.key(), self.claim.owner());
         let answers = self.quorum.release_at(&asked, key, owner).await;
         // If they are granted after that, they are released again.
-        self.quorum.members.finish_later(self.calls);
+        self.quorum.members.finish_later(self.calls.take());
         let votes = self.votes.iter().zip(&answers).enumerate();
         let left = votes.filter(|(member, (vote, answer))| match vote {
             Some(Vote::Granted) => !matches!(answer, Some(Ok(_))),

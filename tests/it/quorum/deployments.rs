@@ -21,15 +21,18 @@ struct Three<const ONE_DOWN: bool>(Vec<Deployed<Member>>);
 impl<const ONE_DOWN: bool> Fixture for Three<ONE_DOWN> {
     type Backend = Quorum;
     // A quorum has no fencing tokens, no queue, no hand-over and no operators. A cut interrupts one
-    // server after the other, so a majority answers almost all calls.
-    const GAPS: &'static [Gap] = &[
-        Gap::Fencing,
-        Gap::Order,
-        Gap::HandOver,
-        Gap::ForceRelease,
-        Gap::SurvivesRestart,
-        Gap::CutConnections,
-    ];
+    // server after the other, so with all members up a majority answers almost all calls.
+    const GAPS: &'static [Gap] = {
+        let all = &[
+            Gap::CutConnections,
+            Gap::Fencing,
+            Gap::Order,
+            Gap::HandOver,
+            Gap::ForceRelease,
+            Gap::SurvivesRestart,
+        ];
+        if ONE_DOWN { all.split_at(1).1 } else { all }
+    };
 
     async fn start() -> Self {
         let mut servers = Vec::new();
@@ -80,6 +83,13 @@ impl<const ONE_DOWN: bool> Fixture for Three<ONE_DOWN> {
             server.restart().await;
         }
         true
+    }
+
+    async fn cut_connections(&self) -> bool {
+        for server in &self.0 {
+            server.cut_connections().await;
+        }
+        ONE_DOWN
     }
 
     async fn stop(&self) -> bool {

@@ -249,3 +249,17 @@ async fn a_cancelled_attempt_leaves_nothing() {
     let cuts = cancel_sweep(|_| lock.try_acquire(), check).await;
     assert!(cuts >= 3, "{cuts}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_grants_a_little_later_gets_one_release() {
+    for (delay, releases) in [(MS, 1), (SECOND, 2)] {
+        let stores = stores(3);
+        let late = Effect::DelayBeforeDetached(delay);
+        stores[2].on(Op::Acquire).next(late);
+        let guard = lock_over(&stores).acquire().await.unwrap();
+        guard.release().await.unwrap();
+        sleep(2 * SECOND).await;
+        assert!(are_free(&stores));
+        assert_eq!(count(&stores[2], Op::Release), releases, "{delay:?}");
+    }
+}

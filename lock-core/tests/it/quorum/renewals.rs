@@ -208,3 +208,47 @@ async fn a_store_gets_many_lost_entries_back_in_a_second() {
     sleep(SECOND).await;
     assert_eq!(stores[2].entries().len(), keys.len());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_may_still_shorten_the_entry_confirms_no_extension() {
+    let stores = stores(3);
+    let guard = lock_over(&stores).acquire().await.unwrap();
+    let late = Effect::DelayBeforeDetached(3 * SECOND);
+    stores[2].on(Op::Renew).next(late);
+    guard.renew_for(5 * SECOND).await.unwrap();
+    stores[0]
+        .on(Op::Renew)
+        .always(Effect::FailBefore(refused()));
+    let extended = guard.extend(TTL).await;
+    stores[2]
+        .on(Op::Renew)
+        .always(Effect::FailBefore(refused()));
+    sleep(9 * SECOND).await;
+    let next = lock_over(&stores).try_acquire().await.unwrap();
+    assert!(next.is_held() && !guard.is_held(), "two holders");
+    assert!(extended.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_shortened_and_extended_while_one_store_hangs() {
+    let stores = stores(3);
+    let guard = lock_over(&stores).acquire().await.unwrap();
+    stores[2].on(Op::Renew).always(Effect::HangBefore);
+    guard.renew_for(5 * SECOND).await.unwrap();
+    guard.extend(TTL).await.unwrap();
+    sleep(3 * TTL).await;
+    assert!(guard.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_is_on_its_way_to_one_store_may_be_applied() {
+    let stores = stores(3);
+    let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
+    stores[0].on(Op::Renew).next(Effect::HangBefore);
+    for store in &stores[1..] {
+        store.on(Op::Renew).next(Effect::FailBefore(refused()));
+    }
+    let renewal = RenewRequest::new(&key, &owner, SECOND, Renew::Exactly);
+    let answer = quorum(&stores).renew(&[renewal]).await.remove(0);
+    assert!(answer.unwrap_err().may_have_been_applied());
+}

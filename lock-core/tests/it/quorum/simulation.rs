@@ -13,7 +13,7 @@ use fastrand::Rng;
 use lock_core::Moment;
 use lock_testkit::{Effect, History, HonestStore, LeakCheck, Op, seed};
 use tokio::task::LocalSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const SHORT_TTL: Duration = Duration::from_secs(1);
 const RUN: Duration = Duration::from_secs(30);
@@ -22,6 +22,8 @@ const RUN: Duration = Duration::from_secs(30);
 struct World {
     stores: Vec<HonestStore>,
     clients: Vec<Vec<Scripted>>,
+    /// Whether the clients may send a request twice.
+    resends: bool,
     history: History,
     is_over: Cell<bool>,
 }
@@ -30,15 +32,17 @@ impl World {
     fn new(rng: &mut Rng) -> Self {
         let count = if rng.bool() { 3 } else { 5 };
         let stores: Vec<_> = (0..count).map(|_| HonestStore::new()).collect();
+        let resends = rng.bool();
         let connect = |_| {
-            let stores = stores.iter().cloned();
+            let stores = stores.iter().cloned().map(Scripted::around);
             stores
-                .map(|store| Scripted::around(store).with_resends())
+                .map(|store| if resends { store.with_resends() } else { store })
                 .collect()
         };
         Self {
             clients: (0..rng.usize(2..6)).map(connect).collect(),
             stores,
+            resends,
             history: History::in_paused_time(),
             is_over: Cell::new(false),
         }
@@ -55,13 +59,19 @@ impl World {
         while !self.is_over.get() {
             sleep(rng.u32(0..200) * MS).await;
             let attempt = self.history.attempt("k", client.to_string());
-            let Ok(guard) = lock.acquire().await else {
+            // Some acquisitions are cancelled.
+            let Ok(Ok(guard)) = timeout(rng.u32(1..10_000) * MS, lock.acquire()).await else {
                 continue;
             };
             let (hold, start) = (attempt.granted(&guard), Moment::now());
             let time = rng.u32(0..3000) * MS;
             while start.elapsed() < time && guard.is_held() {
                 sleep(rng.u32(1..100) * MS).await;
+                if rng.u8(..) < 25 {
+                    let ttl = rng.u32(100..2000) * MS;
+                    hold.shortening(ttl);
+                    let _ = guard.renew_for(ttl).await;
+                }
                 hold.renewed(&guard);
             }
             if !guard.is_held() {
@@ -87,7 +97,7 @@ impl World {
                 2 => self.disturb(store, &Effect::FailBefore(refused())),
                 3..6 => self.heal(),
                 _ => {
-                    let effect = effect(&mut rng);
+                    let effect = effect(&mut rng, self.resends);
                     let client = rng.usize(..self.clients.len());
                     let op = Op::ALL[rng.usize(..Op::ALL.len())];
                     self.clients[client][store].on(op).always(effect);
@@ -114,13 +124,13 @@ impl World {
         }
     }
 
-    /// Afterwards the store stays out for a ttl: here, its entry has another owner.
+    /// Afterwards the store stays out for the longest ttl: here, its entry has another owner.
     fn lose_data(&self, store: usize) {
-        self.stores[store].with_model(|store| store.steal("k", SHORT_TTL));
+        self.stores[store].with_model(|store| store.steal("k", 2 * SHORT_TTL));
     }
 }
 
-fn effect(rng: &mut Rng) -> Effect {
+fn effect(rng: &mut Rng, resends: bool) -> Effect {
     let delay = rng.u32(1..1500) * MS;
     match rng.u8(..8) {
         0 => Effect::FailBefore(refused()),
@@ -129,7 +139,7 @@ fn effect(rng: &mut Rng) -> Effect {
         3 => Effect::HangAfter,
         4 => Effect::DelayBoth(delay),
         5 => Effect::DelayAfter(delay),
-        6 => Effect::Resend,
+        6 if resends => Effect::Resend,
         _ => Effect::DelayBeforeDetached(delay),
     }
 }
