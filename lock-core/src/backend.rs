@@ -123,7 +123,7 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///    again. `hand_over::a_hand_over_replaces_the_owner_once`,
     ///    `hand_over::a_hand_over_from_a_stranger_is_refused`,
     ///    `hand_over::a_hand_over_of_a_free_key_is_refused`
-    /// 4. If the store has fencing, the grant reserves `request.tokens` numbers in the same step.
+    /// 4. With fencing, the grant reserves up to `request.tokens` numbers in the same step.
     ///    They are greater than all numbers that were reserved for this key before, also after a
     ///    release, expiry or loss of data.
     ///    `fencing::blocks_have_the_size_asked_for_and_are_given_once`,

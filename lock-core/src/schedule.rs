@@ -179,6 +179,11 @@ impl<T: Scheduled> Schedule<T> {
         &self.runtime
     }
 
+    /// Whether the caller runs on the runtime of this schedule.
+    pub(crate) fn is_here(&self) -> bool {
+        Handle::try_current().is_ok_and(|here| here.id() == self.runtime.id())
+    }
+
     /// The thread of the library, if the items are handled there and the caller has the same clock.
     pub(crate) fn thread(&self) -> Option<ThreadUser> {
         let thread = self.entries().task.as_ref()?.thread.clone();

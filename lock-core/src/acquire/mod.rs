@@ -258,7 +258,8 @@ impl<'a> Acquirer<'a> {
                     }
                 }
             };
-            let head = retries.wait_for_retry(*failed).await?;
+            // Boxed, because most waiters get a hand-off and never wait for the store.
+            let head = Box::pin(retries.wait_for_retry(*failed)).await?;
             let retry_at = Moment::now();
             now = Some(retry_at);
             next = NextStep::Attempt(if head.heartbeat(retry_at, timeout, false) {
@@ -303,7 +304,7 @@ impl<'a> Acquirer<'a> {
         if lease.has_usual_validity(&now) {
             return Ok(guard);
         }
-        let is_renewed = lease.renew_fully().await.is_ok();
+        let is_renewed = Box::pin(lease.renew_fully()).await.is_ok();
         if is_renewed && lease.validity_left(&Moment::now()) >= self.resolved.min_validity() {
             return Ok(guard);
         }

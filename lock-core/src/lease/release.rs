@@ -138,7 +138,9 @@ impl Lease {
             ReleasePlan::Gone(released) => return Ok(released),
             ReleasePlan::AlreadyClosed(reason) => return Err(self.lost(reason)),
         };
-        if let Err(error) = self.shared.schedule(&self.key) {
+        if !self.schedule.is_here()
+            && let Err(error) = self.shared.schedule(&self.key)
+        {
             drop(self.cleanup(&self.schedule, latest_expiry, Some(successor)));
             return Err(error);
         }

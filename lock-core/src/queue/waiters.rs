@@ -28,7 +28,7 @@ pub(super) struct Waiter {
 
 impl Waiters {
     pub(super) fn is_empty(&self) -> bool {
-        self.iter().next().is_none()
+        self.0.as_ref().is_none_or(|list| list.waiters.is_empty())
     }
 
     fn iter(&self) -> impl Iterator<Item = &Waiter> {
@@ -59,8 +59,14 @@ impl Waiters {
         let Some(list) = &self.0 else {
             return Err(0);
         };
-        list.waiters
-            .binary_search_by_key(&rank, |waiter| waiter.rank)
+        let waiters = &list.waiters;
+        // Most waiters come at the back and leave at the front.
+        match (waiters.front(), waiters.back()) {
+            (Some(first), _) if first.rank == rank => Ok(0),
+            (_, Some(last)) if last.rank == rank => Ok(waiters.len().saturating_sub(1)),
+            (_, Some(last)) if last.rank < rank => Err(waiters.len()),
+            _ => waiters.binary_search_by_key(&rank, |waiter| waiter.rank),
+        }
     }
 
     /// Inserts a waiter at the place of its rank.
