@@ -9,14 +9,17 @@ use lock_redis_core::{
     Address, ChannelKind, Client, Connection as _, DEFAULT_CONNECT_TIMEOUT,
     DEFAULT_RESPONSE_TIMEOUT, Endpoint, Event, Failure, Protocol, Resolver, TCP_KEEPALIVE,
 };
+use redis::aio::MultiplexedConnection;
 use redis::io::AsyncDNSResolver;
-use redis::io::tcp::socket2::TcpKeepalive;
+use redis::io::tcp::socket2::{SockRef, TcpKeepalive};
 use redis::{
     AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, ProtocolVersion,
     PushInfo, PushKind, RedisConnectionInfo, RedisFuture, RedisResult,
 };
+use tokio::net::TcpStream;
 
 use crate::connection::{Multiplexed, failure};
+use crate::io_task::RunningIo;
 use crate::subscriber::RedisSubscriber;
 
 /// The client library redis-rs.
@@ -62,13 +65,11 @@ impl Client for RedisRs {
                 Ok(())
             });
         }
-        let connection = async {
-            open(server, !sends_password)?
-                .get_multiplexed_async_connection_with_config(&config)
-                .await
-        };
+        let opened = connect(server, !sends_password, config).await;
+        let (connection, _io) = opened.map_err(|error| failure(&error))?;
         let connection = Multiplexed {
-            connection: connection.await.map_err(|error| failure(&error))?,
+            connection,
+            _io,
             has_ended,
         };
         if sends_password {
@@ -140,6 +141,27 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
             template: Some(Box::new(info.clone())),
         },
     }
+}
+
+/// Opens a connection for commands. redis-rs starts a task for it, unless we open the socket. That
+/// needs all its settings, which redis-rs hides for TLS and for clients of the application.
+async fn connect(
+    server: &Endpoint<Settings>,
+    with_credentials: bool,
+    config: AsyncConnectionConfig,
+) -> RedisResult<(MultiplexedConnection, Option<RunningIo>)> {
+    let client = open(server, with_credentials)?;
+    let info = client.get_connection_info();
+    let (ConnectionAddr::Tcp(host, port), None) = (info.addr(), &server.library.template) else {
+        let connection = client.get_multiplexed_async_connection_with_config(&config);
+        return Ok((connection.await?, None));
+    };
+    let socket = TcpStream::connect((host.as_str(), *port)).await?;
+    socket.set_nodelay(true)?;
+    SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_KEEPALIVE))?;
+    let (connection, io) =
+        MultiplexedConnection::new_with_config(info.redis_settings(), socket, config).await?;
+    Ok((connection, Some(RunningIo::start(io))))
 }
 
 /// The redis-rs client of a server. It does not connect yet.

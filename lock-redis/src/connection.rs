@@ -7,9 +7,13 @@ use lock_redis_core::{Connection, Failure, FailureKind, Reply};
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, ErrorKind, RedisError, Value};
 
+use crate::io_task::RunningIo;
+
 /// A connection for many requests at once. It ends when it breaks, and never sends a request twice.
 pub(crate) struct Multiplexed {
     pub(crate) connection: MultiplexedConnection,
+    /// `None` if redis-rs has a task of its own for it.
+    pub(crate) _io: Option<RunningIo>,
     /// Set once redis-rs reports the end of the connection, which it does over RESP3.
     pub(crate) has_ended: Arc<AtomicBool>,
 }
@@ -26,15 +30,19 @@ impl Multiplexed {
 
 impl Connection for Multiplexed {
     async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
-        let mut connection = self.open()?;
-        let sent = to_cmd(command).query_async(&mut connection).await;
-        sent.map(to_reply).map_err(|error| failure(&error))
+        let value = self.open()?.send_packed_command(&to_cmd(command)).await;
+        to_result(value.map_err(|error| failure(&error))?)
     }
 
     async fn send_all(
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
+        // A pipeline costs several allocations more.
+        if let [command] = commands {
+            let value = self.open()?.send_packed_command(&to_cmd(command)).await;
+            return Ok(vec![to_result(value.map_err(|error| failure(&error))?)]);
+        }
         let mut pipeline = redis::pipe();
         for command in commands {
             pipeline.add_command(to_cmd(command));
@@ -42,12 +50,15 @@ impl Connection for Multiplexed {
         let mut connection = self.open()?;
         let sent = connection.send_packed_commands(&pipeline, 0, commands.len());
         let values = sent.await.map_err(|error| failure(&error))?;
-        let result = |value: Value| {
-            let value = value.extract_error().map_err(|error| failure(&error))?;
-            Ok(to_reply(value))
-        };
-        Ok(values.into_iter().map(result).collect())
+        Ok(values.into_iter().map(to_result).collect())
     }
+}
+
+fn to_result(value: Value) -> Result<Reply, Failure> {
+    value
+        .extract_error()
+        .map(to_reply)
+        .map_err(|error| failure(&error))
 }
 
 pub(crate) fn to_cmd(command: &[&str]) -> Cmd {

@@ -24,6 +24,7 @@
 mod client;
 mod connection;
 mod external;
+mod io_task;
 mod subscriber;
 #[cfg(feature = "tls")]
 mod tls;
