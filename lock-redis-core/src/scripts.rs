@@ -42,7 +42,7 @@ script!(
 script!(
     /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then perhaps their wait
     /// queues. ARGV: ttl (ms), how long the counters are kept (ms), owner of each lock.
-    ACQUIRE_MANY, "take_free", "acquire_many"
+    ACQUIRE_MANY, "no_queues", "take_free", "acquire_many"
 );
 script!(
     /// KEYS: locks, at most [`MAX_RENEWALS`], then perhaps their fencing counters. ARGV: how long a
@@ -53,7 +53,7 @@ script!(
 script!(
     /// KEYS: locks, at most [`MAX_TOGETHER`], then perhaps their wait queues. ARGV: for each lock
     /// owner and wake channel; then [`PUBLISH`] or nothing, perhaps a waiter that leaves the queue.
-    RELEASE, "release_held", "queue", "serve", "prelude", "holders", "release"
+    RELEASE, "no_queues", "release_many", "release_held", "queue", "serve", "prelude", "holders", "release"
 );
 script!(
     /// KEYS: lock, fencing counter. ARGV: owner.

@@ -7,6 +7,10 @@
 //!
 //! Only exclusive attempts without a place in the wait queue can join, and releases. If such an
 //! attempt finds the lock busy, it is sent again alone, and gets the whole answer.
+//!
+//! Requests in different batches have no order, as requests over different connections. lock-core
+//! orders those for one key: an attempt waits for the answer to the release before it, and a
+//! release for the end of its attempt. An attempt that has timed out leaves its batch.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -35,11 +39,17 @@ static FORCED: LazyLock<Option<bool>> =
         _ => None,
     });
 
+/// How often a batch lets ready tasks run while it grows. On a runtime with several threads, one
+/// turn does not reach all of them.
+const MAX_YIELDS: usize = 4;
+
 /// Which requests go out together.
 pub(super) struct Batches {
     /// How many requests have no answer, in a batch or not. All runtimes share this number, because
     /// each request changes it, and would have to look for that of its runtime.
     pending: AtomicUsize,
+    /// How many batches there have been.
+    opened: AtomicUsize,
     /// Whether the server has answered a batch with an error that does not say whether it ran.
     is_refused: AtomicBool,
     /// The batches of each runtime that are not sent yet. They end with it, and so do the answers.
@@ -69,8 +79,9 @@ enum Kind {
 }
 
 /// Requests, and the caller of each.
-#[derive(Default)]
 struct Batch {
+    /// Tells it from the next batch of its group.
+    number: usize,
     requests: Vec<(LockKey, Owner)>,
     callers: Vec<oneshot::Sender<Answer>>,
 }
@@ -89,6 +100,7 @@ impl Batches {
     pub(super) fn new() -> Self {
         Self {
             pending: AtomicUsize::new(0),
+            opened: AtomicUsize::new(0),
             is_refused: AtomicBool::new(false),
             open: PerRuntime::new(),
         }
@@ -148,7 +160,7 @@ impl<C: Client> Backend<C> {
         request: &AcquireRequest<'_>,
     ) -> Result<Option<oneshot::Receiver<Answer>>, BackendError> {
         let is_usual = request.at_most == 1
-            && request.tokens <= 1
+            && request.tokens == 1
             && request.place.is_none()
             && request.from.is_none()
             // The first attempt checks the user's rights.
@@ -198,20 +210,27 @@ impl<C: Client> Backend<C> {
             has_queue: self.has_queues(),
         };
         let (caller, answer) = oneshot::channel();
-        let (is_first, full) = {
+        let (new, full) = {
             let mut open = batches.lock();
-            let batch = open.entry(group).or_default();
+            let batch = open.entry(group).or_insert_with(|| Batch {
+                number: self.batches.opened.fetch_add(1, Ordering::Relaxed),
+                requests: Vec::with_capacity(scripts::MAX_TOGETHER),
+                callers: Vec::with_capacity(scripts::MAX_TOGETHER),
+            });
             batch.requests.push((key.clone(), owner.clone()));
             batch.callers.push(caller);
             let count = batch.callers.len();
             let is_full = count >= scripts::MAX_TOGETHER;
-            (count == 1, is_full.then(|| open.remove(&group)).flatten())
+            (
+                (count == 1).then_some(batch.number),
+                is_full.then(|| open.remove(&group)).flatten(),
+            )
         };
         if let Some(full) = full {
             // The server works on it while other tasks are still joining the next one.
             Handle::current().spawn(self.clone().send_together(group, full));
-        } else if is_first {
-            Handle::current().spawn(self.clone().send_open(batches, group));
+        } else if let Some(number) = new {
+            Handle::current().spawn(self.clone().send_open(batches, group, number));
         }
         Ok(Some(answer))
     }
@@ -227,9 +246,20 @@ impl<C: Client> Backend<C> {
         (has_others && deployment.keeps_keys_together()).then_some(slot)
     }
 
-    async fn send_open(self, batches: Arc<OpenBatches>, group: Group) {
-        let_ready_tasks_run().await;
-        let batch = batches.lock().remove(&group);
+    /// Sends the batch with this `number` when no more requests join it, unless it gets full before.
+    async fn send_open(self, batches: Arc<OpenBatches>, group: Group, number: usize) {
+        let (mut size, mut turns) = (0, 1..MAX_YIELDS);
+        let batch = loop {
+            let_ready_tasks_run().await;
+            let mut open = batches.lock();
+            let Some(batch) = open.get(&group).filter(|batch| batch.number == number) else {
+                return;
+            };
+            if batch.callers.len() == size || turns.next().is_none() {
+                break open.remove(&group);
+            }
+            size = batch.callers.len();
+        };
         drop(batches);
         if let Some(batch) = batch {
             self.send_together(group, batch).await;
@@ -242,6 +272,7 @@ impl<C: Client> Backend<C> {
         let Batch {
             mut requests,
             mut callers,
+            ..
         } = batch;
         // A caller that has gone may release the lock at once, so its attempt must not follow.
         if callers.iter().any(oneshot::Sender::is_closed) {

@@ -24,9 +24,15 @@ const RECHECK: Duration = Duration::from_secs(1);
 
 /// The operations of [`LockBackend`](lock_core::LockBackend). The client crates' types implement
 /// that trait with these, so that each call allocates one future and not two.
+///
+/// A request in a batch does not talk to the server. The futures that do are boxed, because they
+/// are several times as large, and allocators are slow above a kilobyte.
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::try_acquire`](lock_core::LockBackend::try_acquire).
     pub async fn try_acquire(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
+        if self.can_take_plainly(&request) && Box::pin(self.take_plainly(&request)).await? {
+            return Ok(Attempt::Granted(Grant::default()));
+        }
         let pending = self.begin_request();
         let mut is_unsettled = false;
         if let Some(answer) = self.join_attempts(pending.as_ref(), &request)?
@@ -38,9 +44,15 @@ impl<C: Client> Backend<C> {
                 _ => return Err(unexpected_reply()),
             }
         }
-        if !is_unsettled && self.can_take_plainly(&request) && self.take_plainly(&request).await? {
-            return Ok(Attempt::Granted(Grant::default()));
-        }
+        Box::pin(self.try_acquire_alone(&request, is_unsettled)).await
+    }
+
+    /// Sends an attempt without others. `is_unsettled`: its batch may have left an entry.
+    async fn try_acquire_alone(
+        &self,
+        request: &AcquireRequest<'_>,
+        is_unsettled: bool,
+    ) -> Result<Attempt, BackendError> {
         let key = request.key;
         let fence = self.fence(key)?;
         if let Some(native) = &self.native {
@@ -50,8 +62,7 @@ impl<C: Client> Backend<C> {
                 publish,
                 subscribes: self.wakeups.is_some(),
             };
-            // Futures of rare cases are boxed, so that the common one is small.
-            return Box::pin(native.try_acquire(&request, &check)).await;
+            return Box::pin(native.try_acquire(request, &check)).await;
         }
         let (owner, ttl) = (request.owner.expose(), milliseconds(request.ttl));
         let keep = self.counter_ttl(request.ttl);
@@ -65,7 +76,7 @@ impl<C: Client> Backend<C> {
             &two
         };
         let usual = [owner, &ttl, &keep, self.publish()];
-        let waiter = queue.as_ref().and_then(|_| self.waiter(&request));
+        let waiter = queue.as_ref().and_then(|_| self.waiter(request));
         let (tokens, limit, all);
         let checked = self.rights_checked.load(Ordering::Relaxed);
         let is_usual = request.tokens <= 1 && request.from.is_none() && request.at_most == 1;
@@ -74,7 +85,7 @@ impl<C: Client> Backend<C> {
         } else {
             tokens = argument(request.tokens.clamp(1, MAX_TOKENS));
             let from = request.from.map_or("", Owner::expose);
-            limit = limit_of(&request);
+            limit = limit_of(request);
             let (member, arrival) = waiter.as_ref().map_or(("", ""), QueuedWaiter::parts);
             let rights = std::iter::once(&usual[3]).chain(self.rights());
             let rights = rights.filter(|_| !checked).copied();
@@ -103,11 +114,11 @@ impl<C: Client> Backend<C> {
                 if request.from.is_none() {
                     self.rights_checked.store(true, Ordering::Relaxed);
                 }
-                self.granted(&request, fencing).await
+                self.granted(request, fencing).await
             }
             ScriptReply::Busy(holder) => {
-                let busy = busy(&request, holder);
-                Ok(Attempt::Busy(self.place(busy, &request, waiter, &reply)))
+                let busy = busy(request, holder);
+                Ok(Attempt::Busy(self.place(busy, request, waiter, &reply)))
             }
             // There is no entry to take over.
             ScriptReply::Owner(Ownership::Absent) => Ok(Attempt::Busy(Busy::default())),
@@ -129,7 +140,7 @@ impl<C: Client> Backend<C> {
             return Box::pin(native.release(key.as_str(), owner, wake)).await;
         }
         let args = [owner.expose(), &channel, publish];
-        self.release_and_wake(key, &args).await
+        Box::pin(self.release_and_wake(key, &args)).await
     }
 
     /// See [`LockBackend::inspect`](lock_core::LockBackend::inspect).

@@ -14,6 +14,7 @@ use super::{Backend, milliseconds};
 use crate::driver::Client;
 use crate::error::unexpected_reply;
 use crate::failure::{Failure, FailureKind};
+use crate::keys::{Names, check_prefix};
 use crate::script_reply::ScriptReply;
 use crate::scripts;
 use crate::topology::slot;
@@ -162,12 +163,12 @@ impl<C: Client> Backend<C> {
         with_counters: bool,
     ) -> Result<Result<Vec<Result<Ownership, BackendError>>, Failure>, BackendError> {
         let keys = batch.iter().map(|(_, renewal)| renewal.key.as_str());
-        let counted = batch.iter().filter(|_| with_counters);
-        let fences = counted.map(|(_, renewal)| self.fence(renewal.key));
+        let locks = batch.iter().map(|(_, renewal)| renewal.key);
         // A key that cannot have a counter does not stop the renewals of the others.
-        let fences: Result<Vec<_>, _> = fences.collect();
-        let fences = fences.unwrap_or_default();
-        let keys: Vec<_> = keys.chain(fences.iter().map(String::as_str)).collect();
+        let has_counter = |key| self.check_key(key).and_then(|()| check_prefix(key)).is_ok();
+        let with_counters = with_counters && locks.clone().all(has_counter);
+        let fences = Names::new(locks, with_counters.then_some("fence").into_iter());
+        let keys: Vec<_> = keys.chain(fences.iter()).collect();
         // Most renewals have the same ttl.
         let mut ttls = BTreeMap::new();
         for (_, renewal) in batch {

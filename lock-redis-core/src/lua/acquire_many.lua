@@ -3,8 +3,9 @@
 -- counter is kept (ms), owner of each lock. Returns the token of all grants, and a letter for each
 -- lock: granted, ? if its entry may remain, - if nothing was changed and acquire.lua must answer.
 local letters, count, now = {}, #ARGV - 2, nil
+local has_queues = KEYS[2 * count + 1] and not no_queues(2 * count + 1)
 for i = 1, count do
-  local lock, queue = KEYS[i], KEYS[2 * count + i]
+  local lock, queue = KEYS[i], has_queues and KEYS[2 * count + i]
   local taken, token = take_free(lock, KEYS[count + i], queue, ARGV[i + 2], ARGV[1], ARGV[2], now)
   if token then
     now, letters[i] = token, 'g'

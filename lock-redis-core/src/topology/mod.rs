@@ -262,7 +262,9 @@ impl<C: Client> Deployment<C> {
                 let open = server.open().await?;
                 server.send_all(&open, commands).await
             }
-            Link::Cluster(cluster) => cluster.send_all(slot(key), commands, dispatch).await,
+            Link::Cluster(cluster) => {
+                Box::pin(cluster.send_all(slot(key), commands, dispatch)).await
+            }
         };
         match replies {
             Ok(replies) => {

@@ -96,6 +96,77 @@ async fn up_to_24_requests_that_are_ready_together_are_one_command() {
     }
 }
 
+#[tokio::test]
+async fn a_batch_looks_for_waiters_once_if_the_user_has_the_right() {
+    let server = RedisServer::start();
+    let keys: Vec<_> = (0..11).map(|n| prefixed(&n.to_string())).collect();
+    // The first lock goes alone.
+    for (right, expected) in [("-exists", [22, 11]), ("+exists", [2, 2])] {
+        let rights = format!("{LEAST_RIGHTS} {RIGHTS_FOR_THE_QUEUE} {right}");
+        server.add_user("locks", "pw", &rights);
+        let (backend, mine) = (used(&server.url_for("locks", "pw"), "lock:").await, owner());
+        server.cli(&["CONFIG", "RESETSTAT"]);
+        take_all(&backend, &keys, &mine).await;
+        release_all(&backend, &keys, &mine).await;
+        assert_eq!(["zcard", "del"].map(|name| calls(&server, name)), expected);
+        assert_eq!(calls(&server, "publish"), 11);
+        assert!(entries(&server).is_empty() && refusals(&server).is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_batch_leaves_a_lock_to_its_waiter() {
+    let server = RedisServer::start();
+    let backend = used(&server.url(), "").await;
+    let (mine, keys) = (owner(), ["first", "free", "wanted"].map(key));
+    take_all(&backend, &keys, &mine).await;
+    let waiter = Locks::new(connected(server.url()).await).lock("wanted");
+    let others = async {
+        let queue = "{wanted}:fencelock:queue";
+        eventually("it waits", async || exists(&server, queue)).await;
+        release_all(&backend, &keys, &mine).await;
+        take_all(&backend, &keys, &mine).await
+    };
+    let (guard, answers) = tokio::join!(waiter.acquire(), others);
+    let [_, free, wanted] = <[_; 3]>::try_from(answers).unwrap();
+    granted(free);
+    busy(wanted);
+    assert!(guard.unwrap().is_held());
+}
+
+#[tokio::test]
+async fn a_lock_that_is_twice_in_a_batch_is_released_once() {
+    let server = RedisServer::start();
+    let backend = used(&server.url(), "").await;
+    let (mine, keys) = (owner(), ["first", "twice", "twice"].map(key));
+    take_all(&backend, &keys[..2], &mine).await;
+    let released = release_all(&backend, &keys, &mine).await;
+    assert!(matches!(
+        released[1..],
+        [Ok(Ownership::Held), Ok(Ownership::Absent)]
+    ));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_for_one_lock_keep_their_order_across_batches() {
+    let server = RedisServer::start();
+    let locks = Locks::new(used(&server.url(), "").await).with_op_timeout(10 * SECOND);
+    let mut tasks = JoinSet::new();
+    for n in 0..40 {
+        let lock = locks.lock(n.to_string());
+        tasks.spawn(async move {
+            // An attempt follows a release in the background, and then a release an attempt.
+            for _ in 0..10 {
+                drop(lock.try_acquire().await.unwrap());
+            }
+            lock.try_acquire().await.unwrap().release().await.unwrap();
+            drop(lock.try_acquire().now_or_never());
+        });
+    }
+    tasks.join_all().await;
+    assert!(locks.shutdown().await && entries(&server).is_empty());
+}
+
 /// The second attempt opens a batch, because the first one has no answer yet.
 #[tokio::test]
 async fn an_attempt_that_no_other_one_joins_is_one_command() {
