@@ -17,6 +17,7 @@ pub(crate) fn uncontended(workload: &mut impl Workload) {
     workload.add::<Again<raw::Redis>>();
     workload.add::<raw::OurScripts>();
     workload.add::<raw::OurScripts<true>>();
+    workload.add::<raw::OurScripts<false, true>>();
     workload.add::<ours::OnRedis>();
     workload.add::<raw::Fred>();
     workload.add::<raw::OurScriptsByFred>();
@@ -41,6 +42,7 @@ pub(crate) fn on_postgres(workload: &mut impl Workload) {
     workload.add::<postgres::OurStatements>();
     workload.add::<postgres::OurStatements<true>>();
     workload.add::<ours::OnPostgres>();
+    workload.add::<ours::OnPostgres<true>>();
     workload.add::<postgres::Advisory>();
     workload.add::<postgres::DistributedLock>();
 }

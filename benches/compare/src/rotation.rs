@@ -39,6 +39,16 @@ impl Environment {
         version.unwrap_or_default().trim().to_owned()
     }
 
+    /// The CPU time of the server so far, in microseconds.
+    pub(crate) fn server_cpu(&self) -> f64 {
+        let info = self.server.cli(&["INFO", "cpu"]).text().to_owned();
+        let fields = info.lines().filter_map(|line| line.split_once(':'));
+        let times = fields.filter(|(name, _)| ["used_cpu_sys", "used_cpu_user"].contains(name));
+        times
+            .map(|(_, seconds)| seconds.parse::<f64>().expect("a number") * 1e6)
+            .sum()
+    }
+
     /// The number of keys that match the pattern `names`.
     pub(crate) fn count(&self, names: &str) -> usize {
         let count = "return #redis.call('KEYS', ARGV[1])";
@@ -128,6 +138,14 @@ pub(crate) fn rotate_cold(title: &str, mut runs: Vec<Run<'_>>, repetitions: usiz
 }
 
 impl Outcome {
+    /// Adds more repetitions of the same contestants.
+    pub(crate) fn followed_by(mut self, more: Self) -> Self {
+        for ((_, samples), (_, more)) in self.contestants.iter_mut().zip(more.contestants) {
+            samples.extend(more);
+        }
+        self
+    }
+
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.contestants.iter().map(|(name, _)| name.as_str())
     }

@@ -395,13 +395,18 @@ fn pairs<'a>(
 }
 
 fn quorum(environment: &Environment, arguments: &Arguments, count: usize) -> Outcome {
-    let mut rounds = Rounds::new(environment, count, arguments.size(200));
-    contestants::quorum(&mut rounds);
-    rounds.add_node_redlock();
-    rounds.silence_first_server();
-    rounds.add::<OnQuorum<true>>();
-    let title = format!("Quorum: {count} servers");
-    rotate(&title, rounds.runs, arguments.repetitions(40))
+    // Processes mostly stay on the cores where they began, which changes the ratios by a tenth. So
+    // the turns are spread over several sets of servers.
+    let sets = (0..arguments.size(10)).map(|_| {
+        let mut rounds = Rounds::new(environment, count, arguments.size(200));
+        contestants::quorum(&mut rounds);
+        rounds.add_node_redlock();
+        rounds.silence_first_server();
+        rounds.add::<OnQuorum<true>>();
+        let title = format!("Quorum: {count} servers");
+        rotate(&title, rounds.runs, arguments.repetitions(7))
+    });
+    sets.reduce(Outcome::followed_by).expect("at least one set")
 }
 
 fn crowd_on_quorum(

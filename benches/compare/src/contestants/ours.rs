@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fencelock::tokio_postgres::{self, NoTls};
 use fencelock::{
     AcquireRequest, Attempt, FredBackend, LockBackend, LockGuard, LockKey, Locks, MemoryBackend,
     Owner, Ownership, PostgresBackend, Quorum, RedisBackend, Released, RenewalPolicy,
@@ -152,20 +153,31 @@ impl Client for OnRedisUnrenewed {
     }
 }
 
-/// fencelock with `postgres`.
+/// fencelock with `postgres`. `AS_TEXT`: with a client of the application, which gets its
+/// statements as a pooler does.
 #[derive(Clone)]
-pub(crate) struct OnPostgres(Locks);
+pub(crate) struct OnPostgres<const AS_TEXT: bool = false>(Locks);
 
-impl Client for OnPostgres {
+impl<const AS_TEXT: bool> Client for OnPostgres<AS_TEXT> {
     type Held = LockGuard;
 
     fn name() -> String {
-        "fencelock (postgres)".to_owned()
+        let client = if AS_TEXT { ", from_client" } else { "" };
+        format!("fencelock (postgres){client}")
     }
 
     async fn connect(target: &Target) -> Self {
-        let backend = PostgresBackend::connect(&target.url).await;
-        let backend = backend.expect("a connection");
+        let backend = if AS_TEXT {
+            let (client, connection) = tokio_postgres::connect(&target.url, NoTls)
+                .await
+                .expect("a connection");
+            tokio::spawn(connection);
+            PostgresBackend::from_client(Arc::new(client))
+        } else {
+            PostgresBackend::connect(&target.url)
+                .await
+                .expect("a connection")
+        };
         backend.create_table().await.expect("a table");
         Self(locks(backend, target))
     }

@@ -130,8 +130,12 @@ impl<const WAITS: bool> Client for OurStatements<WAITS> {
     }
 
     async fn connect(target: &Target) -> Self {
-        let acquire = include_str!("../../../../lock-postgres/src/sql/acquire.sql");
-        let mut release = include_str!("../../../../lock-postgres/src/sql/release.sql").to_owned();
+        // As on the direct connections of lock-postgres.
+        let [acquire, mut release] = [
+            include_str!("../../../../lock-postgres/src/sql/acquire.sql"),
+            include_str!("../../../../lock-postgres/src/sql/release.sql"),
+        ]
+        .map(|text| text.replace("set_config('lock_timeout', '50ms', true)", "true"));
         if WAITS {
             let (quick, usual) = ("'synchronous_commit', 'off'", "'synchronous_commit', 'on'");
             assert!(release.contains(quick));
@@ -139,8 +143,8 @@ impl<const WAITS: bool> Client for OurStatements<WAITS> {
         }
         let sessions = Sessions::open(
             target,
-            PostgresBackend::TABLE,
-            (acquire, &[Type::BYTEA, Type::BYTEA, Type::INT8]),
+            &format!("{}; SET lock_timeout = '50ms'", PostgresBackend::TABLE),
+            (&acquire, &[Type::BYTEA, Type::BYTEA, Type::INT8]),
             (&release, &[Type::BYTEA, Type::BYTEA, Type::TEXT]),
         )
         .await;

@@ -29,6 +29,8 @@ script!(
     RELEASE,
     lua!(
         "../../../../lock-redis-core/src/lua",
+        "no_queues",
+        "release_many",
         "release_held",
         "queue",
         "serve",
@@ -55,6 +57,21 @@ script!(
         "release"
     )
 );
+
+script!(ACQUIRE_BY_INCR, with_integer_counter(ACQUIRE.source).leak());
+
+/// The script, with `INCR` and `INCRBY` in place of the one `SET` that reads and writes the counter.
+fn with_integer_counter(script: &str) -> String {
+    let set = "local last = try('SET', fence, now, 'PX', keep, 'GET')";
+    let incr = "local next, time = try('INCR', fence), now + 0
+        if next <= time then
+          try('INCRBY', fence, time - next)
+          if next < time - time % 3e8 then try('PEXPIRE', fence, keep) end
+          return taken, now
+        end";
+    assert!(script.contains(set));
+    script.replace(set, &format!("{incr} {set}"))
+}
 
 /// How long a fencing counter is kept, in milliseconds.
 const KEEP: i64 = 24 * 60 * 60 * 1000;
@@ -110,7 +127,11 @@ async fn redis(url: &str, connection_settings: ConnectionSettings) -> Multiplexe
     let connection = client.get_multiplexed_async_connection_with_config(&config);
     let mut connection = connection.await.expect("a connection");
     load(&mut connection, &[&DELETE_IF_OURS, &ACQUIRE, &RELEASE]).await;
-    load(&mut connection, &[&FIRST_ACQUIRE, &FIRST_RELEASE]).await;
+    load(
+        &mut connection,
+        &[&FIRST_ACQUIRE, &FIRST_RELEASE, &ACQUIRE_BY_INCR],
+    )
+    .await;
     connection
 }
 
@@ -210,9 +231,9 @@ impl Client for RedisOnAll {
 
 /// The scripts of lock-redis, sent by redis-rs over a connection like that of lock-redis. The
 /// difference to fencelock is the cost of lock-redis and lock-core. `FIRST`: the scripts of the
-/// first release.
+/// first release. `INCR`: see [`with_integer_counter`].
 #[derive(Clone)]
-pub(crate) struct OurScripts<const FIRST: bool = false> {
+pub(crate) struct OurScripts<const FIRST: bool = false, const INCR: bool = false> {
     connection: MultiplexedConnection,
     ttl: i64,
 }
@@ -229,14 +250,15 @@ fn wake(key: &str) -> String {
     format!("{{{key}}}:fencelock:wake")
 }
 
-impl<const FIRST: bool> Client for OurScripts<FIRST> {
+impl<const FIRST: bool, const INCR: bool> Client for OurScripts<FIRST, INCR> {
     type Held = Held;
 
     const SENDS: &[&str] = &["evalsha"];
 
     fn name() -> String {
         let scripts = if FIRST { "first scripts" } else { "scripts" };
-        format!("our {scripts}, raw redis-rs")
+        let counter = if INCR { " with INCR" } else { "" };
+        format!("our {scripts}{counter}, raw redis-rs")
     }
 
     async fn connect(target: &Target) -> Self {
@@ -259,7 +281,8 @@ impl<const FIRST: bool> Client for OurScripts<FIRST> {
             let (word, _, _): (String, u64, u64) = reply.expect("an answer");
             assert_eq!(word, "granted");
         } else {
-            command.arg(&ACQUIRE.sha1).arg(3);
+            let script = if INCR { &ACQUIRE_BY_INCR } else { &ACQUIRE };
+            command.arg(&script.sha1).arg(3);
             command.arg(&held.key).arg(fence(key)).arg(queue(key));
             command.arg(&held.token).arg(self.ttl);
             command.arg(KEEP).arg("PUBLISH");

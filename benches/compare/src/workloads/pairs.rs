@@ -54,6 +54,7 @@ impl Workload for Pairs<'_> {
         };
         let repetition = move || {
             let commands = environment.commands(C::SENDS);
+            let server_cpu = environment.server_cpu();
             let stopwatch = Stopwatch::start();
             environment.runtime.block_on(all(&client, &keys, count));
             let measured = stopwatch.stop();
@@ -67,6 +68,8 @@ impl Workload for Pairs<'_> {
             }
             sample.set("CPU a pair, us", measured.cpu.as_secs_f64() * 1e6 / done);
             if !C::SENDS.is_empty() {
+                let server_cpu = environment.server_cpu() - server_cpu;
+                sample.set("server CPU a pair, us", server_cpu / done);
                 let sent = environment.commands(C::SENDS) - commands;
                 sample.set("commands a pair", sent as f64 / done);
             }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use super::pairs::TIME;
 use crate::client::{Client, Target, Workload};
 use crate::rotation::{Environment, Run, Sample};
 use crate::server::RedisServer;
@@ -55,7 +56,7 @@ impl<'a> Rounds<'a> {
             return;
         };
         let count = self.count;
-        let repetition = move || sample(node.acquire(count), count);
+        let repetition = move || sample(count, || node.acquire(count));
         self.runs
             .push(Run::new(NODE_REDLOCK.to_owned(), repetition));
     }
@@ -74,17 +75,25 @@ impl Workload for Rounds<'_> {
         let repetition = move || {
             // In a task, as the locks of applications.
             let acquiring = acquire(client.clone(), key.clone(), count);
-            let acquiring = environment.runtime.spawn(acquiring);
-            let took = environment.runtime.block_on(acquiring);
-            sample(took.expect("no task fails"), count)
+            sample(count, || {
+                let acquiring = environment.runtime.spawn(acquiring);
+                environment
+                    .runtime
+                    .block_on(acquiring)
+                    .expect("no task fails")
+            })
         };
         self.runs.push(Run::new(C::name(), repetition));
     }
 }
 
-fn sample(took: Duration, count: usize) -> Sample {
+/// `rounds` returns the time of its acquisitions.
+fn sample(count: usize, rounds: impl FnOnce() -> Duration) -> Sample {
+    let start = Instant::now();
+    let took = rounds();
     let mut sample = Sample::new();
     sample.set(ACQUIRE, took.as_secs_f64() * 1e6 / count as f64);
+    sample.set(TIME, start.elapsed().as_secs_f64() * 1e6 / count as f64);
     sample
 }
 
