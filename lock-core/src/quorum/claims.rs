@@ -43,8 +43,8 @@ impl Claims {
         claim
     }
 
-    /// Resolves when the requests of `owner` have ended. `None` if there are none, or another caller
-    /// has waited for them.
+    /// Resolves when the requests of `owner` have ended. `None` if there are none, or another
+    /// caller has waited for them.
     pub(super) fn ended(&self, key: &LockKey, owner: &Owner) -> Option<oneshot::Receiver<()>> {
         let claim = self.lock().get(&(key.clone(), owner.clone()))?.upgrade()?;
         let (sender, ended) = oneshot::channel();

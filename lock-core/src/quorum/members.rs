@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::background::Background;
 use super::calls::Calls;
 use super::claims::Claim;
-use crate::backend::{AcquireRequest, Attempt, LockBackend, Ownership, Place};
+use super::shortenings::Shortenings;
+use crate::backend::{AcquireRequest, Attempt, LockBackend, Place};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::key::LockKey;
 use crate::owner::Owner;
@@ -34,9 +35,6 @@ const RELEASE_PAUSES: [Duration; 3] = [
 /// How long one of these requests may take.
 const RELEASE_LIMIT: Duration = Duration::from_secs(1);
 
-/// What one member, or the quorum, says about an entry.
-pub(super) type Answer = Result<Ownership, BackendError>;
-
 /// The stores of a quorum. Clones share them.
 #[derive(Clone)]
 pub(super) struct Members {
@@ -52,6 +50,7 @@ pub(super) struct Members {
 
 pub(super) struct Member {
     pub(super) backend: Arc<dyn LockBackend>,
+    pub(super) shortenings: Shortenings,
     /// It failed, or kept the majority waiting, when it was asked last.
     is_slow: AtomicBool,
 }
@@ -63,6 +62,7 @@ impl Members {
         let list = backends.into_iter().map(|backend| {
             Arc::new(Member {
                 backend,
+                shortenings: Shortenings::default(),
                 is_slow: AtomicBool::new(false),
             })
         });

@@ -43,9 +43,8 @@ mod wakeups;
 use calls::Calls;
 use claims::Claims;
 use contention::Contention;
-use members::{Answer, Members, errors_in};
-use renewals::{is_held, is_taken};
-use shortenings::Shortenings;
+use members::{Members, errors_in};
+use renewals::{Answer, is_held, is_taken};
 use wakeups::QuorumWakeups;
 
 /// How long a release waits for the last answers to the attempt.
@@ -75,6 +74,9 @@ const LATE_ANSWERS: Duration = Duration::from_millis(2);
 /// next renewal. To be safe in every case, a store that has lost its data stays out for a ttl, or
 /// loses none.
 ///
+/// A store that has not answered a request to shorten a lock may still apply it. So it does not
+/// count for longer renewals of that guard.
+///
 /// # What it cannot do
 ///
 /// There are no fencing tokens, because the numbers of the stores differ. So nothing stops the late
@@ -87,7 +89,6 @@ pub struct Quorum {
     members: Members,
     claims: Arc<Claims>,
     contention: Contention,
-    shortenings: Shortenings,
 }
 
 impl Quorum {
@@ -118,7 +119,6 @@ impl Quorum {
         Ok(Self {
             claims: Arc::default(),
             members: Members::new(stores),
-            shortenings: Shortenings::default(),
             contention: Contention::new(),
         })
     }

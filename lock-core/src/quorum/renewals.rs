@@ -6,14 +6,18 @@ use std::time::Duration;
 use super::Quorum;
 use super::calls::Calls;
 use super::claims::Claim;
-use super::members::{Answer, Member, Members, errors_in};
+use super::members::{Member, Members, errors_in};
 use crate::backend::{Ownership, Renew, RenewRequest};
 use crate::clock::Moment;
+use crate::error::BackendError;
 use crate::key::LockKey;
 use crate::policy::{MAX_TTL, MIN_TTL};
 
 /// How many lost entries are set again at the same time.
 const AT_ONCE: usize = 64;
+
+/// What one member, or the quorum, says about an entry.
+pub(super) type Answer = Result<Ownership, BackendError>;
 
 /// One renewal. It owns its values, because slow members may need longer than the caller.
 struct Renewal {
@@ -47,9 +51,8 @@ impl Quorum {
         for (index, member) in self.members.iter().enumerate() {
             calls.push(index, Arc::clone(member).renew(Arc::clone(&batch)));
         }
-        let mut answers = self.members.gather(&mut calls).await;
-        self.shortenings.discount(renewals, &mut answers);
-        let results = self.combine(renewals, &answers).await;
+        let answers = self.members.gather(&mut calls).await;
+        let results = self.combine(&batch, &answers).await;
 
         let repair = Repair {
             members: self.members.clone(),
@@ -68,11 +71,7 @@ impl Quorum {
     }
 
     /// The result of each renewal. `answers` has those of each member.
-    async fn combine(
-        &self,
-        batch: &[RenewRequest<'_>],
-        answers: &[Option<Vec<Answer>>],
-    ) -> Vec<Answer> {
+    async fn combine(&self, batch: &[Renewal], answers: &[Option<Vec<Answer>>]) -> Vec<Answer> {
         let mut results: Vec<_> = batch.iter().map(|_| Ok(Ownership::Held)).collect();
         let mut lost = Calls::new();
         for (index, (renewal, result)) in batch.iter().zip(&mut results).enumerate() {
@@ -81,25 +80,18 @@ impl Quorum {
             let held = said.iter().flatten().filter(|answer| is_held(answer));
             let unknown = said.iter().filter(|answer| !matches!(answer, Some(Ok(_))));
             let (held, unknown) = (held.count(), unknown.count());
-            let mut unanswered = said
-                .iter()
-                .enumerate()
-                .filter(|(_, answer)| is_open(**answer));
             if held >= self.members.majority {
-                if renewal.how == Renew::Exactly {
-                    unanswered.for_each(|(member, _)| self.shortenings.add(renewal, member));
-                }
                 continue;
             }
             if held.saturating_add(unknown) >= self.members.majority {
-                let may_be_applied = held > 0 || unanswered.next().is_some();
+                let may_be_applied = held > 0 || said.iter().any(Option::is_none);
                 let errors = errors_in(said.into_iter().flatten());
                 *result = Err(self.members.failure(&errors, may_be_applied));
             } else {
                 // The remaining entries are not released, but end with their ttl. Otherwise another
                 // client could get the lock before the guard has learned of the loss.
                 let is_taken = said.into_iter().flatten().any(is_taken);
-                lost.push(index, self.absent_or_taken(renewal.key, is_taken));
+                lost.push(index, self.absent_or_taken(renewal.claim.key(), is_taken));
             }
         }
         while !lost.is_empty() {
@@ -121,11 +113,6 @@ impl Quorum {
     }
 }
 
-/// Whether the member may still apply the request.
-fn is_open(answer: Option<&Answer>) -> bool {
-    answer.is_none_or(|answer| matches!(answer, Err(error) if error.may_have_been_applied()))
-}
-
 pub(super) fn is_taken(answer: &Answer) -> bool {
     matches!(answer, Ok(Ownership::Taken))
 }
@@ -141,7 +128,7 @@ impl Member {
             RenewRequest::new(key, owner, renewal.ttl, renewal.how).with_patience(renewal.patience)
         });
         let requests: Vec<_> = requests.collect();
-        self.backend.renew(&requests).await
+        self.shortenings.renew(&*self.backend, &requests).await
     }
 }
 

@@ -1,60 +1,111 @@
-//! Members that may still shorten an entry.
+//! The requests to shorten an entry that one member has not answered.
 //!
 //! A majority is enough to shorten a lock, so the request to another member may arrive after the
-//! holder has extended the lock again. That member confirms no renewal of this owner any more.
+//! holder has extended the lock again. Until it has answered, that member confirms no longer ttl.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, PoisonError};
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use super::members::Answer;
-use crate::backend::{Ownership, RenewRequest};
+use crate::backend::{LockBackend, Ownership, Renew, RenewRequest};
 use crate::clock::{Deadline, Moment};
 use crate::error::BackendError;
 use crate::key::LockKey;
 use crate::owner::Owner;
 
 #[derive(Default)]
-pub(super) struct Shortenings(Mutex<HashMap<(LockKey, Owner), Unanswered>>);
+pub(super) struct Shortenings(Mutex<ByOwner>);
+
+type ByOwner = HashMap<(LockKey, Owner), Unanswered>;
 
 struct Unanswered {
-    members: BTreeSet<usize>,
+    count: usize,
+    shortest: Duration,
     /// The holder's deadline is not later than this.
     until: Deadline,
 }
 
 impl Shortenings {
-    /// Records that a majority has confirmed `shortening`, and `member` may still apply it.
-    pub(super) fn add(&self, shortening: &RenewRequest<'_>, member: usize) {
-        let id = (shortening.key.clone(), shortening.owner.clone());
-        let until = Moment::now().after(shortening.ttl);
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let members = BTreeSet::new();
-        let unanswered = all.entry(id).or_insert(Unanswered { members, until });
-        unanswered.members.insert(member);
-    }
-
-    /// Turns the confirmations of such members into unknown outcomes. `answers` are by member.
-    pub(super) fn discount(&self, batch: &[RenewRequest<'_>], answers: &mut [Option<Vec<Answer>>]) {
-        let now = Moment::now();
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, unanswered| !unanswered.until.left(&now).is_zero());
-        if all.is_empty() {
-            return;
-        }
-        for (index, renewal) in batch.iter().enumerate() {
-            let id = (renewal.key.clone(), renewal.owner.clone());
-            let Some(unanswered) = all.get_mut(&id) else {
-                continue;
-            };
-            unanswered.until = unanswered.until.later(now.after(renewal.ttl));
-            for member in &unanswered.members {
-                if let Some(Some(answers)) = answers.get_mut(*member)
-                    && let Some(answer @ Ok(Ownership::Held)) = answers.get_mut(index)
-                {
-                    let message = "a store may still apply an earlier request to shorten the lock";
-                    *answer = Err(BackendError::unknown(message));
-                }
+    /// Sends a batch to the member. A confirmation that may be undone becomes an unknown outcome.
+    pub(super) async fn renew(
+        &self,
+        member: &dyn LockBackend,
+        batch: &[RenewRequest<'_>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        let may_be_undone: Vec<_> = batch.iter().map(|renewal| self.begin(renewal)).collect();
+        let mut answers = member.renew(batch).await;
+        for ((renewal, answer), may_be_undone) in batch.iter().zip(&mut answers).zip(may_be_undone)
+        {
+            let is_unknown = answer
+                .as_ref()
+                .is_err_and(BackendError::may_have_been_applied);
+            if renewal.how == Renew::Exactly && !is_unknown {
+                self.answered(renewal);
+            }
+            if may_be_undone && matches!(answer, Ok(Ownership::Held)) {
+                let message = "a store may still apply an earlier request to shorten the lock";
+                *answer = Err(BackendError::unknown(message));
             }
         }
+        answers
+    }
+
+    /// Records a request. Returns whether an earlier one may shorten the entry after it.
+    fn begin(&self, renewal: &RenewRequest<'_>) -> bool {
+        let (mut all, shortens) = (self.lock(), renewal.how == Renew::Exactly);
+        if all.is_empty() && !shortens {
+            return false;
+        }
+        let now = Moment::now();
+        if shortens && all.len() == all.capacity() {
+            // Before the map grows, it forgets the locks that have ended.
+            all.retain(|_, open| !open.until.left(&now).is_zero());
+        }
+        let until = now.after(renewal.ttl);
+        let open = match all.entry((renewal.key.clone(), renewal.owner.clone())) {
+            Entry::Vacant(_) if !shortens => return false,
+            entry => entry.or_insert(Unanswered {
+                count: 0,
+                shortest: renewal.ttl,
+                until,
+            }),
+        };
+        open.until = open.until.later(until);
+        if shortens {
+            open.count = open.count.saturating_add(1);
+            open.shortest = open.shortest.min(renewal.ttl);
+        }
+        open.shortest < renewal.ttl
+    }
+
+    fn answered(&self, shortening: &RenewRequest<'_>) {
+        let id = (shortening.key.clone(), shortening.owner.clone());
+        if let Entry::Occupied(mut open) = self.lock().entry(id) {
+            open.get_mut().count = open.get().count.saturating_sub(1);
+            if open.get().count == 0 {
+                open.remove();
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ByOwner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn locks_that_have_ended_are_forgotten() {
+        let (shortenings, key) = (Shortenings::default(), LockKey::new("k").unwrap());
+        for _ in 0..100 {
+            let (owner, ttl) = (Owner::fresh(None).unwrap(), Duration::from_secs(1));
+            shortenings.begin(&RenewRequest::new(&key, &owner, ttl, Renew::Exactly));
+            tokio::time::advance(ttl).await;
+        }
+        assert!(shortenings.lock().len() < 10);
     }
 }

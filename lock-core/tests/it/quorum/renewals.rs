@@ -252,3 +252,31 @@ async fn a_renewal_that_is_on_its_way_to_one_store_may_be_applied() {
     let answer = quorum(&stores).renew(&[renewal]).await.remove(0);
     assert!(answer.unwrap_err().may_have_been_applied());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_counts_again_once_it_has_shortened_the_entry() {
+    let stores = stores(3);
+    let guard = lock_over(&stores).acquire().await.unwrap();
+    stores[2]
+        .on(Op::Renew)
+        .next(Effect::DelayBeforeDetached(SECOND));
+    guard.renew_for(5 * SECOND).await.unwrap();
+    stores[0]
+        .on(Op::Renew)
+        .always(Effect::FailBefore(refused()));
+    sleep(3 * TTL).await;
+    assert!(guard.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_store_is_awaited_in_place_of_one_that_does_not_count() {
+    let stores = stores(3);
+    let guard = lock_over(&stores).acquire().await.unwrap();
+    stores[0].on(Op::Renew).next(Effect::LoseReply(cut()));
+    stores[2]
+        .on(Op::Renew)
+        .always(Effect::DelayAfter(1200 * MS));
+    guard.renew_for(20 * SECOND).await.unwrap();
+    sleep(3 * TTL).await;
+    assert!(guard.is_held());
+}
