@@ -9,7 +9,7 @@ use tokio_postgres::error::{DbError, SqlState};
 
 /// Why a request failed.
 pub(crate) enum Failure {
-    /// Another transaction has locked the row. Nothing was changed.
+    /// Another transaction has locked the row or the table. Nothing was changed.
     Locked,
     Other(BackendError),
 }
@@ -24,7 +24,7 @@ impl From<Failure> for BackendError {
 }
 
 pub(crate) fn row_is_locked() -> BackendError {
-    BackendError::transient("another transaction has locked the row of this lock")
+    BackendError::transient("another transaction has locked the row of this lock, or its table")
 }
 
 /// The failure of a request that was sent.

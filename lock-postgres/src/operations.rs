@@ -69,7 +69,11 @@ impl LockBackend for PostgresBackend {
         let busy = |recheck| Ok(Attempt::Busy(Busy::default().with_recheck(recheck)));
         let mut rows = match self.run_on_row(key, statement, &arguments, waits).await {
             Ok(rows) => rows,
-            Err(Failure::Locked) if request.from.is_none() => return busy(RECHECK_LOCKED),
+            Err(Failure::Locked) if request.from.is_none() => {
+                // This fails if the whole table is locked, which does not make a lock busy.
+                self.inspect(key).await?;
+                return busy(RECHECK_LOCKED);
+            }
             Err(failure) => return Err(failure.into()),
         };
         if rows.is_empty() && request.from.is_none() {

@@ -163,3 +163,20 @@ async fn tokens_grow_although_a_crash_empties_an_unlogged_table() {
     let backend = client_of(&server.url()).await;
     assert!(take(&backend, &key("k"), &owner()).await > before);
 }
+
+#[tokio::test]
+async fn a_table_that_a_migration_has_locked_makes_no_lock_busy() {
+    let (server, backend) = server_and_client().await;
+    let mut client = connect(&server.url()).await;
+    // Before and after the statements are prepared.
+    for _ in 0..2 {
+        let migration = client.transaction().await.unwrap();
+        migration.batch_execute("LOCK fencelock").await.unwrap();
+        let error = attempt(&backend, &key("round trip"), &owner())
+            .await
+            .unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
+        migration.commit().await.unwrap();
+        round_trip(&backend).await;
+    }
+}
