@@ -53,7 +53,8 @@ script!(
 script!(
     /// KEYS: locks, at most [`MAX_TOGETHER`], then perhaps their wait queues. ARGV: for each lock
     /// owner and wake channel; then [`PUBLISH`] or nothing, perhaps a waiter that leaves the queue.
-    RELEASE, "no_queues", "release_many", "release_held", "queue", "serve", "prelude", "holders", "release"
+    RELEASE, "no_queues", "release_many", "release_held", "queue", "serve",
+    "prelude", "holders", "release"
 );
 script!(
     /// KEYS: lock, fencing counter. ARGV: owner.

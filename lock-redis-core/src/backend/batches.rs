@@ -246,7 +246,7 @@ impl<C: Client> Backend<C> {
         (has_others && deployment.keeps_keys_together()).then_some(slot)
     }
 
-    /// Sends the batch with this `number` when no more requests join it, unless it gets full before.
+    /// Sends the batch with this `number` when no more requests join it, unless it fills up first.
     async fn send_open(self, batches: Arc<OpenBatches>, group: Group, number: usize) {
         let (mut size, mut turns) = (0, 1..MAX_YIELDS);
         let batch = loop {

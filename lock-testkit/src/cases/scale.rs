@@ -169,8 +169,11 @@ async fn soak<F: Fixture>(fixture: F, disturb: impl AsyncFn(&F)) {
         comes_free(&oracle, key).await;
         take(key).await;
     }
-    let mut clients = clients.iter().map(|(client, _)| client);
-    let gone = async || clients.all(|client| client.subscriptions() == 0);
+    let gone = async || {
+        clients
+            .iter()
+            .all(|(client, _)| client.subscriptions() == 0)
+    };
     eventually("the subscriptions are gone", gone).await;
     leaks.assert_none(2 * BOUND).await;
     grown.sort_unstable();

@@ -60,7 +60,7 @@ script!(
 
 script!(ACQUIRE_BY_INCR, with_integer_counter(ACQUIRE.source).leak());
 
-/// The script, with `INCR` and `INCRBY` in place of the one `SET` that reads and writes the counter.
+/// The script, with `INCR` and `INCRBY` in place of the `SET` that reads and writes the counter.
 fn with_integer_counter(script: &str) -> String {
     let set = "local last = try('SET', fence, now, 'PX', keep, 'GET')";
     let incr = "local next, time = try('INCR', fence), now + 0
