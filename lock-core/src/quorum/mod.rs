@@ -75,7 +75,8 @@ const LATE_ANSWERS: Duration = Duration::from_millis(2);
 /// loses none.
 ///
 /// A store that has not answered a request to shorten a lock may still apply it. So it does not
-/// count for longer renewals of that guard.
+/// count for longer renewals of that guard, for good if there is no answer within 5 s. The lock is
+/// lost if that leaves no majority.
 ///
 /// # What it cannot do
 ///

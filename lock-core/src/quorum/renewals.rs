@@ -9,6 +9,7 @@ use super::claims::Claim;
 use super::members::{Member, Members, errors_in};
 use crate::backend::{Ownership, Renew, RenewRequest};
 use crate::clock::Moment;
+use crate::duration::divide;
 use crate::error::BackendError;
 use crate::key::LockKey;
 use crate::policy::{MAX_TTL, MIN_TTL};
@@ -51,7 +52,18 @@ impl Quorum {
         for (index, member) in self.members.iter().enumerate() {
             calls.push(index, Arc::clone(member).renew(Arc::clone(&batch)));
         }
-        let answers = self.members.gather(&mut calls).await;
+        let mut answers = self.members.gather(&mut calls).await;
+        // Slow members decide if the others disagree. The rest of the batch must still be in time.
+        let patience = renewals.iter().filter_map(|renewal| renewal.patience).min();
+        let end =
+            sent.after(patience.map_or_else(|| self.members.patience(), |all| divide(all, 2)));
+        while self.may_be_confirmed(batch.len(), &answers, calls.len())
+            && let Some((member, late)) = calls.next_within(end.left(&Moment::now())).await
+            && let Some(slot) = answers.get_mut(member)
+        {
+            *slot = Some(late);
+        }
+
         let results = self.combine(&batch, &answers).await;
 
         let repair = Repair {
@@ -68,6 +80,20 @@ impl Quorum {
             self.members.repairs.run(repair.run(lossy, calls));
         }
         results
+    }
+
+    /// Whether one of `count` renewals lacks a majority that the `pending` members can complete.
+    fn may_be_confirmed(
+        &self,
+        count: usize,
+        answers: &[Option<Vec<Answer>>],
+        pending: usize,
+    ) -> bool {
+        (0..count).any(|index| {
+            let said = answers.iter().flatten().filter_map(|all| all.get(index));
+            let held = said.filter(|answer| is_held(answer)).count();
+            (1..=pending).contains(&self.members.majority.saturating_sub(held))
+        })
     }
 
     /// The result of each renewal. `answers` has those of each member.

@@ -280,3 +280,38 @@ async fn a_slow_store_is_awaited_in_place_of_one_that_does_not_count() {
     sleep(3 * TTL).await;
     assert!(guard.is_held());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_store_decides_if_another_one_has_lost_the_entry() {
+    let stores = stores(3);
+    let guard = lock_over(&stores).acquire().await.unwrap();
+    let owners = owners_at(&stores);
+    stores[2].on(Op::Renew).always(Effect::DelayAfter(150 * MS));
+    stores[1].evict("k");
+    sleep(3 * TTL).await;
+    assert!(guard.is_held());
+    assert_eq!(owners_at(&stores), owners);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_needs_a_silent_store_leaves_time_for_the_others() {
+    let stores = stores(3);
+    let (quorum, owner) = (quorum(&stores), Owner::fresh(None).unwrap());
+    let keys = ["k", "other"].map(|name| LockKey::new(name).unwrap());
+    for key in &keys {
+        quorum
+            .try_acquire(AcquireRequest::new(key, &owner, TTL))
+            .await
+            .unwrap();
+    }
+    stores[1].evict("k");
+    stores[2].on(Op::Renew).always(Effect::HangBefore);
+    let batch = keys
+        .each_ref()
+        .map(|key| RenewRequest::new(key, &owner, TTL, Renew::AtLeast).with_patience(Some(SECOND)));
+    let answers = tokio::time::timeout(SECOND - MS, quorum.renew(&batch)).await;
+    assert!(matches!(
+        answers.unwrap()[..],
+        [Err(_), Ok(Ownership::Held)]
+    ));
+}
