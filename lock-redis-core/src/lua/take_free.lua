@@ -18,7 +18,7 @@ local function take_free(lock, fence, queue, owner, ttl, keep, now)
     -- The microseconds have up to 6 digits. Some servers return numbers in place of text.
     if #now < 16 then now = time[1] .. string.sub('000000', #now - 9) .. time[2] end
   end
-  -- One command reads and writes the counter. INCR and INCRBY cost the server more.
+  -- One command reads and writes the counter. INCR and INCRBY cost the server no less.
   local last = try('SET', fence, now, 'PX', keep, 'GET')
   -- Both have 16 digits from 2001 to 2286, so they compare like numbers.
   if not last or #last == 16 and last < now then return taken, now end
