@@ -62,6 +62,10 @@ impl Lease {
             let answer = answer.and_then(|answers| answers.into_iter().next());
             observe::renewed(&self.key, outcome_of(answer.as_ref()));
             let error = match answer {
+                // An earlier request may still shorten the entry.
+                Some(Ok(Ownership::Held)) if self.state().deadline_capped => {
+                    break Err(self.unknown_outcome());
+                }
                 Some(Ok(Ownership::Held)) => break Ok(()),
                 Some(Ok(Ownership::Absent)) => break Err(self.lost(LossReason::Absent)),
                 Some(Ok(Ownership::Taken)) => break Err(self.lost(LossReason::Taken)),

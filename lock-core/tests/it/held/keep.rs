@@ -155,3 +155,14 @@ fn keeping_needs_a_runtime() {
     let is_refused = matches!(kept, Poll::Ready(Err(LockError::NoRuntime { .. })));
     assert!(is_refused, "{kept:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_period_is_not_confirmed_while_a_shortening_may_still_arrive() {
+    let backend = Scripted::honest();
+    let guard = hold(&backend, "k", options(10 * SECOND)).await;
+    backend.on(Op::Renew).next(Effect::HangBefore);
+    guard.renew_for(5 * SECOND).await.unwrap_err();
+    let kept = guard.keep_for(HOUR).await;
+    assert!(matches!(kept, Err(LockError::Unknown { .. })), "{kept:?}");
+    assert!(entry_left(&backend, "k") > HOUR / 2);
+}
