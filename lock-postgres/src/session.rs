@@ -1,9 +1,10 @@
 //! An open connection of our own, with its prepared statements.
 
+use std::sync::OnceLock;
+
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use lock_core::BackendError;
 use tokio::runtime::Handle;
-use tokio::sync::OnceCell;
 use tokio_postgres::{Client, Error, Row};
 
 use crate::argument::Argument;
@@ -19,9 +20,9 @@ pub(crate) struct Session {
     pub(crate) client: Client,
     /// Behind a pooler, the client must not prepare statements: it numbers them, and another
     /// session may have another statement with that number.
-    is_direct: OnceCell<bool>,
+    is_direct: OnceLock<bool>,
     /// In the order of [`statement::ALL`].
-    prepared: [OnceCell<tokio_postgres::Statement>; statement::ALL.len()],
+    prepared: [OnceLock<tokio_postgres::Statement>; statement::ALL.len()],
 }
 
 impl Session {
@@ -32,7 +33,7 @@ impl Session {
         Handle::current().spawn(async move { while let Some(Ok(_)) = messages.next().await {} });
         Ok(Self {
             client,
-            is_direct: OnceCell::new(),
+            is_direct: OnceLock::new(),
             prepared: Default::default(),
         })
     }
@@ -44,34 +45,46 @@ impl Session {
         arguments: &[Argument<'_>],
     ) -> Result<Vec<Row>, Error> {
         let client = &self.client;
-        // Rare futures are boxed, so that the common one is small.
-        let check = || {
-            Box::pin(async {
-                pooler::is_direct(client).await
-                    && client.batch_execute(LIMIT_ALL_WAITS).await.is_ok()
-            })
+        let check = || async {
+            Ok(pooler::is_direct(client).await
+                && client.batch_execute(LIMIT_ALL_WAITS).await.is_ok())
         };
-        let is_direct = *self.is_direct.get_or_init(check).await;
+        let is_direct = *cached(&self.is_direct, check).await?;
         let mut all = statement::ALL.iter().zip(&self.prepared);
         let found = all.find(|(known, _)| known.name == statement.name);
         let Some((_, prepared)) = found.filter(|_| is_direct) else {
             return Box::pin(statement.run(client, arguments)).await;
         };
-        let prepare = || {
-            Box::pin(async {
-                let text = statement.text.replace(LIMIT_WAIT, "true");
-                client.prepare_typed(&text, statement.types).await
-            })
+        let prepare = || async {
+            let text = statement.text.replace(LIMIT_WAIT, "true");
+            client.prepare_typed(&text, statement.types).await
         };
-        let prepared = prepared.get_or_try_init(prepare).await?;
+        let prepared = cached(prepared, prepare).await?;
         let rows = client.query_raw(prepared, arguments).await?;
         rows.try_collect().await
     }
 }
 
+/// The value of `cell`. While it is empty, each caller fetches one, because another caller that has
+/// begun to may not be polled any more.
+async fn cached<T, F>(cell: &OnceLock<T>, fetch: impl FnOnce() -> F) -> Result<&T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    if let Some(value) = cell.get() {
+        return Ok(value);
+    }
+    // Boxed, because it is rare.
+    let value = Box::pin(fetch()).await?;
+    Ok(cell.get_or_init(|| value))
+}
+
 #[cfg(test)]
 #[cfg(unix)]
 mod tests {
+    use std::time::Duration;
+
+    use futures_util::FutureExt as _;
     use lock_testkit::server::{PgBouncer, PostgresServer};
 
     use super::*;
@@ -96,6 +109,25 @@ mod tests {
         for mode in ["disable", "prefer"] {
             let url = format!("{}?sslmode={mode}", server.url());
             assert_eq!(prepared_at(&server, &url).await, 1, "{mode}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_is_not_polled_delays_no_other_one() {
+        let server = PostgresServer::start();
+        server.sql(include_str!("sql/table.sql"));
+        let session = Session::open(&Server::from_url(&server.url()).unwrap())
+            .await
+            .unwrap();
+        let arguments = [Argument::Bytes("k"), Argument::Number(1)];
+        // It stops while it looks for a pooler, and then while it prepares a statement.
+        for statement in [&statement::INSPECT, &statement::LIST] {
+            let run = || session.run(statement, &arguments[..statement.types.len()]);
+            let mut stopped = Box::pin(run());
+            assert!((&mut stopped).now_or_never().is_none());
+            let other = tokio::time::timeout(Duration::from_secs(30), run()).await;
+            assert!(other.unwrap().unwrap().is_empty());
+            assert!(stopped.await.unwrap().is_empty());
         }
     }
 
