@@ -23,7 +23,7 @@ use crate::scripts;
 const RECHECK: Duration = Duration::from_secs(1);
 
 /// The operations of [`LockBackend`](lock_core::LockBackend). The client crates' types implement
-/// that trait with these, so that each call allocates one future and not two.
+/// that trait with these, so that the trait boxes each future once and not twice.
 ///
 /// A request in a batch does not talk to the server. The futures that do are boxed, because they
 /// are several times as large, and allocators are slow above a kilobyte.

@@ -315,3 +315,15 @@ async fn a_renewal_that_needs_a_silent_store_leaves_time_for_the_others() {
         [Err(_), Ok(Ownership::Held)]
     ));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_lost_if_a_majority_may_still_shorten_it() {
+    let stores = stores(3);
+    let guard = lock_over(&stores).acquire().await.unwrap();
+    for (store, ttl) in stores.iter().zip([20 * SECOND, 10 * SECOND]) {
+        store.on(Op::Renew).next(Effect::HangBefore);
+        guard.renew_for(ttl).await.unwrap();
+    }
+    sleep(TTL).await;
+    assert!(!guard.is_held());
+}
