@@ -22,6 +22,10 @@ const TIMES: usize = 32;
 /// The number of calls of each kind with an unknown outcome that are enough for a case.
 const ENOUGH: usize = 24;
 
+/// The number of cuts that may interrupt no call. A single one often misses, and a busy machine
+/// makes only a few within [`BOUND`].
+const MAX_MISSES: u32 = 32;
+
 /// Decides when to cut connections, and when enough calls were interrupted.
 pub(crate) struct Cuts {
     start: Moment,
@@ -53,17 +57,19 @@ impl Cuts {
     /// calls of each kind with an unknown outcome. `None` if they are enough, or if there was
     /// enough time: a store may know the outcome of each call.
     pub(crate) fn next(&mut self, hits: &[usize]) -> Option<Duration> {
-        let is_over = if self.must_hit {
-            hits.iter().all(|hits| *hits >= ENOUGH) || self.start.elapsed() > BOUND
-        } else {
+        let is_late = self.start.elapsed() > BOUND;
+        let is_over = if !self.must_hit {
             self.number == 4
-        };
-        if is_over {
-            let is_idle = self.must_hit && !self.has_hit && hits.iter().all(|hits| *hits == 0);
+        } else if self.has_hit || hits.iter().any(|hits| *hits > 0) {
+            is_late || hits.iter().all(|hits| *hits >= ENOUGH)
+        } else {
             assert!(
-                !is_idle,
+                !is_late || self.number < MAX_MISSES,
                 "no call was in progress when connections were cut"
             );
+            false
+        };
+        if is_over {
             return None;
         }
         self.number += 1;
@@ -173,6 +179,17 @@ mod tests {
         while cuts.next(&[0, 0]).is_some() {
             advance(BOUND / 4).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_cuts_go_on_until_one_interrupts_a_call() {
+        let mut cuts = cuts(true);
+        for _ in 0..8 {
+            assert!(cuts.next(&[0]).is_some());
+            advance(BOUND / 2).await;
+        }
+        cuts.hit(1);
+        assert!(cuts.next(&[1]).is_none());
     }
 
     #[tokio::test(start_paused = true)]
