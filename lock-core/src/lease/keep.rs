@@ -56,7 +56,7 @@ impl Lease {
         let mut unknown = None;
         let kept = loop {
             let ttl = end.left(&Moment::now()).max(MIN_TTL);
-            let requests = [self.renew_request(ttl, Renew::Exactly)];
+            let requests = [self.renew_request(ttl, Renew::Exactly, timeout)];
             let renew = self.shared.client.backend.renew(&requests);
             let answer = timer::timeout(timeout, renew).await;
             let answer = answer.and_then(|answers| answers.into_iter().next());

@@ -164,8 +164,14 @@ impl Lease {
         true
     }
 
-    pub(super) fn renew_request(&self, ttl: Duration, how: Renew) -> RenewRequest<'_> {
-        RenewRequest::new(&self.key, &self.owner, ttl, how)
+    /// A request whose sender waits for the answer for `timeout`.
+    pub(super) fn renew_request(
+        &self,
+        ttl: Duration,
+        how: Renew,
+        timeout: Duration,
+    ) -> RenewRequest<'_> {
+        RenewRequest::new(&self.key, &self.owner, ttl, how).with_patience(Some(timeout))
     }
 
     /// Applies the answer to a renewal for `ttl` that was sent at `sent`. Without an answer the

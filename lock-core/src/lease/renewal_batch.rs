@@ -87,10 +87,10 @@ impl RenewalBatch {
             return;
         }
         let answers = {
-            let requests = self.renewals.iter().map(|Renewal { lease, ttl }| {
-                let request = lease.renew_request(*ttl, Renew::AtLeast);
-                request.with_patience(Some(timeout))
-            });
+            let requests = self
+                .renewals
+                .iter()
+                .map(|Renewal { lease, ttl }| lease.renew_request(*ttl, Renew::AtLeast, timeout));
             let requests: Vec<_> = requests.collect();
             timer::timeout_from(Some(sent), timeout, client.backend.renew(&requests)).await
         };

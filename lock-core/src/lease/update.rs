@@ -276,9 +276,10 @@ impl UpdatePermit {
                 how,
                 is_known: false,
             };
-            let requests = [lease.renew_request(ttl, how)];
+            let timeout = limit.saturating_sub(elapsed);
+            let requests = [lease.renew_request(ttl, how, timeout)];
             let renew = lease.shared.client.backend.renew(&requests);
-            let answer = timer::timeout(limit.saturating_sub(elapsed), renew).await;
+            let answer = timer::timeout(timeout, renew).await;
             let answer = answer.and_then(|answers| answers.into_iter().next());
             observe::renewed(&lease.key, outcome_of(answer.as_ref()));
             match answer {

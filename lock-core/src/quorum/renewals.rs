@@ -32,8 +32,10 @@ struct Renewal {
 struct Repair {
     members: Members,
     batch: Arc<[Renewal]>,
-    /// For each renewal, whether a majority has the entry.
-    held: Vec<bool>,
+    /// For each renewal, how many members have confirmed the entry.
+    held: Vec<usize>,
+    /// The entries that are not set again yet: the index of the member, and that of the renewal.
+    lost: Vec<(usize, usize)>,
     sent: Moment,
 }
 
@@ -66,18 +68,18 @@ impl Quorum {
 
         let results = self.combine(&batch, &answers).await;
 
-        let repair = Repair {
+        let mut repair = Repair {
             members: self.members.clone(),
+            held: vec![0; batch.len()],
+            lost: Vec::new(),
             batch,
-            held: results.iter().map(is_held).collect(),
             sent,
         };
-        let of_members = answers.into_iter().enumerate();
-        let lossy = of_members.filter_map(|(member, answers)| Some((member, answers?)));
-        let lossy = lossy.filter(|(_, answers)| repair.missing(answers).next().is_some());
-        let lossy: Vec<_> = lossy.collect();
-        if !lossy.is_empty() || !calls.is_empty() {
-            self.members.repairs.run(repair.run(lossy, calls));
+        for (member, answers) in answers.iter().enumerate() {
+            repair.record(member, answers.as_deref().unwrap_or_default());
+        }
+        if !repair.lost.is_empty() || !calls.is_empty() {
+            self.members.repairs.run(repair.run(calls));
         }
         results
     }
@@ -159,46 +161,51 @@ impl Member {
 }
 
 impl Repair {
-    /// The entries that a member has lost, according to its answers.
-    fn missing<'a>(&'a self, answers: &'a [Answer]) -> impl Iterator<Item = &'a Renewal> {
-        let renewals = self.batch.iter().zip(&self.held).zip(answers);
-        renewals.filter_map(|((renewal, is_held), answer)| {
-            let is_missing = *is_held && matches!(answer, Ok(Ownership::Absent));
-            is_missing.then_some(renewal)
-        })
-    }
-
-    /// Repairs the members with these answers, and then those that are still in `calls`.
-    async fn run(self, lossy: Vec<(usize, Vec<Answer>)>, mut calls: Calls<'static, Vec<Answer>>) {
-        for (member, answers) in &lossy {
-            self.repair(*member, answers).await;
-        }
-        while !calls.is_empty() {
-            let (member, answers) = calls.next().await;
-            self.repair(member, &answers).await;
-        }
-    }
-
-    async fn repair(&self, member: usize, answers: &[Answer]) {
-        let Some(member) = self.members.get(member) else {
-            return;
-        };
-        let mut missing = self.missing(answers).peekable();
-        while missing.peek().is_some() {
-            let mut calls = Calls::new();
-            for renewal in missing.by_ref().take(AT_ONCE) {
-                let claim = &renewal.claim;
-                // Not longer than the other entries, because the lock may have another holder by
-                // then.
-                let left = renewal.ttl.saturating_sub(self.sent.elapsed());
-                if left >= MIN_TTL && !claim.is_released() {
-                    let (claim, ttl) = (Arc::clone(claim), left.min(MAX_TTL));
-                    let taken = Arc::clone(member).take(claim, ttl, false, None);
-                    calls.push(calls.len(), taken);
-                }
+    fn record(&mut self, member: usize, answers: &[Answer]) {
+        for (index, (held, answer)) in self.held.iter_mut().zip(answers).enumerate() {
+            match answer {
+                Ok(Ownership::Held) => *held = held.saturating_add(1),
+                Ok(Ownership::Absent) => self.lost.push((member, index)),
+                Ok(Ownership::Taken) | Err(_) => {}
             }
-            // The next renewal repeats those that fail.
-            calls.finish().await;
         }
+    }
+
+    /// Sets each lost entry again as soon as a majority has confirmed it. The members in `calls`
+    /// count too: without the repair, the next renewal would depend on a slow member again.
+    async fn run(mut self, mut calls: Calls<'static, Vec<Answer>>) {
+        loop {
+            let is_confirmed = |(_, index): &mut (usize, usize)| {
+                let held = self.held.get(*index);
+                held.is_some_and(|held| *held >= self.members.majority)
+            };
+            let confirmed: Vec<_> = self.lost.extract_if(.., is_confirmed).collect();
+            for entries in confirmed.chunks(AT_ONCE) {
+                self.set_again(entries).await;
+            }
+            if calls.is_empty() {
+                return;
+            }
+            let (member, answers) = calls.next().await;
+            self.record(member, &answers);
+        }
+    }
+
+    async fn set_again(&self, entries: &[(usize, usize)]) {
+        let mut calls = Calls::new();
+        for (member, index) in entries {
+            let Some((store, renewal)) = self.members.get(*member).zip(self.batch.get(*index))
+            else {
+                continue;
+            };
+            // Not longer than the other entries, because the lock may have another holder by then.
+            let left = renewal.ttl.saturating_sub(self.sent.elapsed());
+            if left >= MIN_TTL && !renewal.claim.is_released() {
+                let (claim, ttl) = (Arc::clone(&renewal.claim), left.min(MAX_TTL));
+                calls.push(*member, Arc::clone(store).take(claim, ttl, false, None));
+            }
+        }
+        // The next renewal repeats those that fail.
+        calls.finish().await;
     }
 }

@@ -91,6 +91,21 @@ async fn a_lock_stays_held_while_a_minority_fails() {
 }
 
 #[tokio::test]
+async fn a_lock_stays_held_if_all_connections_are_cut() {
+    let members = start().await;
+    let guard = locks_on(&members).lock("k").acquire().await.unwrap();
+    for _ in 0..2 {
+        is_renewed(&guard).await;
+        for member in &members {
+            member.proxy.reset_all();
+        }
+    }
+    is_renewed(&guard).await;
+    let other = locks_on(&members).lock("k").try_acquire().await;
+    assert!(other.unwrap_err().is_busy());
+}
+
+#[tokio::test]
 async fn without_a_majority_nothing_is_left_behind() {
     for fault in [Fault::Refuses, Fault::Hangs, Fault::LosesReplies] {
         let members = start().await;

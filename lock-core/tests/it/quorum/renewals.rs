@@ -327,3 +327,34 @@ async fn a_lock_is_lost_if_a_majority_may_still_shorten_it() {
     sleep(TTL).await;
     assert!(!guard.is_held());
 }
+
+/// The automatic renewal waits for half of its two seconds.
+#[tokio::test(start_paused = true)]
+async fn a_late_majority_gives_a_store_its_lost_entry_back() {
+    let stores = stores(3);
+    let guard = lock_over(&stores).acquire().await.unwrap();
+    let owners = owners_at(&stores);
+    let slow = Effect::DelayAfter(1200 * MS);
+    stores[2].on(Op::Renew).always(slow);
+    stores[1].evict("k");
+    sleep(3 * TTL).await;
+    assert!(guard.is_held());
+    assert_eq!(owners_at(&stores), owners);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_store_decides_an_update_if_another_one_has_lost_the_entry() {
+    for update in ["extend", "shorten", "keep"] {
+        let stores = stores(3);
+        let guard = lock_over(&stores).acquire().await.unwrap();
+        stores[2].on(Op::Renew).always(Effect::DelayAfter(150 * MS));
+        stores[1].evict("k");
+        let updated = match update {
+            "extend" => guard.extend(TTL).await,
+            "shorten" => guard.renew_for(5 * SECOND).await,
+            _ => guard.keep_for(HOUR).await,
+        };
+        assert!(updated.is_ok(), "{update}: {updated:?}");
+        assert_eq!(count(&stores[0], Op::Renew), 1, "{update}");
+    }
+}
