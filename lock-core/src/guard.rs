@@ -293,6 +293,7 @@ impl LockGuard {
     ///   ([`Capabilities::any_ttl`](crate::backend::Capabilities::any_ttl)).
     /// - [`LockError::NoRuntime`] outside a tokio runtime.
     /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed.
+    /// - [`LockError::Unknown`] if an earlier request to shorten the lock may still arrive.
     ///
     /// # Cancel safety
     ///

@@ -61,6 +61,13 @@ impl Lease {
             let answer = timer::timeout(timeout, renew).await;
             let answer = answer.and_then(|answers| answers.into_iter().next());
             observe::renewed(&self.key, outcome_of(answer.as_ref()));
+            // A request without an answer may have ended the entry with the period, as it should.
+            if matches!(answer, Some(Ok(Ownership::Absent | Ownership::Taken)))
+                && end.left(&Moment::now()).is_zero()
+                && let Some(unknown) = unknown
+            {
+                break Err(unknown);
+            }
             let error = match answer {
                 // An earlier request may still shorten the entry.
                 Some(Ok(Ownership::Held)) if self.state().deadline_capped => {

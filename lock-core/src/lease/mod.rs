@@ -245,7 +245,7 @@ impl Lease {
     }
 
     fn unknown_outcome(&self) -> LockError {
-        let message = "an earlier request for this lock was not answered and may still take effect";
+        let message = "an earlier request for this lock may still take effect";
         LockError::Unknown {
             key: self.key.clone(),
             source: BackendError::unknown(message),

@@ -166,3 +166,30 @@ async fn a_period_is_not_confirmed_while_a_shortening_may_still_arrive() {
     assert!(matches!(kept, Err(LockError::Unknown { .. })), "{kept:?}");
     assert!(entry_left(&backend, "k") > HOUR / 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_ends_with_its_period_while_a_reply_is_missing_is_no_loss() {
+    for is_taken in [false, true] {
+        let backend = Scripted::honest();
+        let guard = hold(&backend, "k", options(30 * SECOND)).await;
+        backend.on(Op::Renew).next(Effect::HangAfter);
+        let next_holder = async {
+            sleep(2 * SECOND).await;
+            if is_taken {
+                backend.steal("k", HOUR);
+            }
+        };
+        let (kept, ()) = tokio::join!(guard.keep_for(SECOND), next_holder);
+        assert!(matches!(kept, Err(LockError::Unknown { .. })), "{kept:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_ends_before_its_period_while_a_reply_is_missing_is_lost() {
+    let backend = Scripted::honest();
+    let guard = hold(&backend, "k", options(30 * SECOND)).await;
+    backend.on(Op::Renew).next(Effect::HangAfter);
+    backend.evict("k");
+    let kept = guard.keep_for(HOUR).await;
+    assert!(matches!(kept, Err(LockError::Lost { .. })), "{kept:?}");
+}
