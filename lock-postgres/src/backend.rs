@@ -41,9 +41,10 @@ pub(crate) enum Transport {
 
 /// What a request is about, which decides over which connection it goes.
 pub(crate) enum Subject<'a> {
-    /// The key of a lock, or the beginning of several.
+    /// The key of a lock.
     Key(&'a str),
     Renewals,
+    List,
 }
 
 impl PostgresBackend {
@@ -251,6 +252,7 @@ impl PostgresBackend {
                 let session = match subject {
                     Subject::Key(key) => connections.for_lock(key).await,
                     Subject::Renewals => connections.for_renewals().await,
+                    Subject::List => connections.for_list().await,
                 };
                 session
                     .map_err(Failure::Other)?

@@ -62,6 +62,13 @@ impl Connections {
         self.renewals.session(self.runtime.handle()).await
     }
 
+    /// A new connection for one list of locks. A list reads the whole table, and a connection stands
+    /// still while a caller does not take its rows.
+    pub(crate) async fn for_list(&self) -> Result<Arc<Session>, BackendError> {
+        let connection = Connection::new(&self.server);
+        connection.session(self.runtime.handle()).await
+    }
+
     #[allow(
         clippy::indexing_slicing,
         reason = "a remainder is smaller than its divisor"

@@ -211,7 +211,7 @@ impl ForceRelease for PostgresBackend {
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
         let at_most = i64::try_from(at_most).unwrap_or(i64::MAX);
         let arguments = [Bytes(prefix), Number(at_most)];
-        let rows = self.run(Subject::Key(prefix), &statement::LIST, &arguments);
+        let rows = self.run(Subject::List, &statement::LIST, &arguments);
         let mut locks = Vec::new();
         for row in rows.await? {
             let key: &[u8] = row.try_get(3).map_err(request_failed)?;

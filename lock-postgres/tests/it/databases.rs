@@ -1,7 +1,9 @@
 //! Databases with other settings, and other users of the table.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use lock_core::{
     BackendErrorKind, ForceRelease as _, LockBackend, LockError, Locks, Moment, Ownership, Quorum,
 };
@@ -179,4 +181,25 @@ async fn a_table_that_a_migration_has_locked_makes_no_lock_busy() {
         migration.commit().await.unwrap();
         round_trip(&backend).await;
     }
+}
+
+/// tokio-postgres stops reading a connection while a caller does not take its rows.
+#[tokio::test]
+async fn a_long_list_that_is_not_polled_delays_no_lock() {
+    let (server, backend) = server_and_client().await;
+    server.sql(
+        "INSERT INTO fencelock SELECT ('k' || n)::bytea, 'x', now() + interval '1 hour', 1
+         FROM generate_series(1, 20000) AS n",
+    );
+    let (lock, limit) = (key("k"), Duration::from_secs(30));
+    let mut list = backend.list("k", usize::MAX);
+    // After each step of the list, the lock with the name of its prefix gets an answer.
+    let listed = loop {
+        if let Some(listed) = (&mut list).now_or_never() {
+            break listed;
+        }
+        let status = tokio::time::timeout(limit, backend.inspect(&lock)).await;
+        assert!(status.expect("an answer").unwrap().is_none());
+    };
+    assert_eq!(listed.unwrap().len(), 20_000);
 }
