@@ -17,8 +17,8 @@ const TOKEN_CHARS: usize = 32;
 /// The random bytes of one owner.
 type RandomBytes = [u8; 16];
 
-/// For how many owners random bytes are read at once. Linux returns up to 256 bytes in one step.
-const OWNERS_PER_READ: usize = 16;
+/// For how many owners random bytes are read at once.
+const OWNERS_PER_READ: usize = 64;
 
 /// The identity of one attempt to take a lock: 122 random bits, and an optional label for people.
 ///

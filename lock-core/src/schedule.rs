@@ -25,8 +25,12 @@ use crate::timer;
 /// The maximum number of items in one request to the backend, which may send it as one command.
 pub(crate) const MAX_BATCH: usize = 200;
 
-/// An item may be handled this much earlier, to go together with one that is due.
-const MAX_SLACK: Duration = Duration::from_millis(20);
+/// An item may be handled this much earlier, to go together with one that is due. Waking the task
+/// costs as much as renewing dozens of locks.
+const MAX_SLACK: Duration = Duration::from_millis(35);
+
+/// Items that are not due yet are added up to this number, which bounds the burst at the store.
+const MAX_BURST: usize = 4 * MAX_BATCH;
 
 /// While items come and go, the task wakes up this often, and it ends this long after the last one
 /// came. So a caller that takes and releases locks in a loop neither starts nor wakes a task each
@@ -144,8 +148,7 @@ impl<T> Entries<T> {
             return BTreeMap::new();
         }
         let first_later = self.items.keys().enumerate().find(|(index, slot)| {
-            // Items that are not due yet only fill up a batch.
-            let fills_up = *index < MAX_BATCH && slot.may_be_handled(now);
+            let fills_up = *index < MAX_BURST && slot.may_be_handled(now);
             slot.due > now && !fills_up
         });
         let later = match first_later {
@@ -407,15 +410,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_that_are_not_due_yet_only_fill_up_a_batch() {
+    fn items_that_are_not_due_yet_only_fill_up_a_burst() {
         const MS: Duration = Duration::from_millis(1);
         // Items that are due, that may be handled already, and that must not.
         for (due, early, late, taken) in [
             (0, 0, 0, 0),
             (0, 3, 0, 0),
             (1, 3, 2, 4),
-            (1, MAX_BATCH, 0, MAX_BATCH),
-            (MAX_BATCH + 7, 3, 2, MAX_BATCH + 7),
+            (1, MAX_BURST, 0, MAX_BURST),
+            (MAX_BURST + 7, 3, 2, MAX_BURST + 7),
         ] {
             let now = Moment::now();
             let mut entries = Entries {

@@ -48,7 +48,7 @@ pub(crate) struct PendingWakeups {
 impl PendingWakeups {
     /// Wakes the waiters. No mutex may be held, because this runs the wakers of other code.
     pub(crate) fn send(self) {
-        for changes in [self.first, self.others].into_iter().flatten() {
+        for changes in self.first.iter().chain(&self.others) {
             changes.send_replace(());
         }
     }

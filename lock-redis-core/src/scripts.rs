@@ -46,8 +46,8 @@ script!(
 );
 script!(
     /// KEYS: locks, at most [`MAX_RENEWALS`], then perhaps their fencing counters. ARGV: how long a
-    /// counter outlasts its lock (ms) or nothing; then for each lock: owner, ttl (ms), `1` to
-    /// shorten too.
+    /// counter outlasts its lock (ms), or nothing without counters; the owner of each lock; then
+    /// once for all locks or for each: ttl (ms), `1` to shorten too.
     RENEW, "prelude", "renew"
 );
 script!(

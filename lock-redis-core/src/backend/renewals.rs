@@ -169,23 +169,22 @@ impl<C: Client> Backend<C> {
         let with_counters = with_counters && locks.clone().all(has_counter);
         let fences = Names::new(locks, with_counters.then_some("fence").into_iter());
         let keys: Vec<_> = keys.chain(fences.iter()).collect();
-        // Most renewals have the same ttl.
-        let mut ttls = BTreeMap::new();
-        for (_, renewal) in batch {
-            let text = || milliseconds(renewal.ttl);
-            ttls.entry(renewal.ttl).or_insert_with(text);
+        let lifetime = with_counters.then(|| self.counter_ttl(Duration::ZERO));
+        // Most renewals have the same terms, which are then sent once.
+        let terms = batch.iter().map(|(_, renewal)| (renewal.ttl, renewal.how));
+        let is_uniform = terms
+            .clone()
+            .zip(terms.clone().skip(1))
+            .all(|(a, b)| a == b);
+        let terms: Vec<_> = terms
+            .take(if is_uniform { 1 } else { batch.len() })
+            .map(|(ttl, how)| (milliseconds(ttl), how == Renew::Exactly))
+            .collect();
+        let mut args = vec![lifetime.as_deref().unwrap_or_default()];
+        args.extend(batch.iter().map(|(_, renewal)| renewal.owner.expose()));
+        for (ttl, shortens) in &terms {
+            args.extend([ttl.as_str(), if *shortens { "1" } else { "" }]);
         }
-        let lifetime = self.counter_ttl(Duration::ZERO);
-        let args = batch.iter().flat_map(|(_, renewal)| {
-            let ttl = ttls.get(&renewal.ttl).map_or("", String::as_str);
-            let exactly = if renewal.how == Renew::Exactly {
-                "1"
-            } else {
-                ""
-            };
-            [renewal.owner.expose(), ttl, exactly]
-        });
-        let args: Vec<_> = std::iter::once(&*lifetime).chain(args).collect();
         let reply = self.try_run(&scripts::RENEW, &keys, &args).await?;
         Ok(reply.map(|reply| ScriptReply::parse_ownerships(&reply, batch.len())))
     }

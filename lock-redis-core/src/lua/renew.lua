@@ -1,11 +1,13 @@
 -- Renews entries, and never creates one. KEYS: locks, then perhaps their fencing counters. ARGV:
--- how long a counter outlasts its lock (ms) or ''; then three for each lock: owner, ttl (ms), '1'
--- to shorten too.
-local size = (#ARGV - 1) / 3
+-- how long a counter outlasts its lock (ms), or '' without counters; the owner of each lock; then
+-- the terms, once for all locks or for each: ttl (ms), '1' to shorten too.
+local size = ARGV[1] == '' and #KEYS or #KEYS / 2
+local is_uniform = #ARGV == size + 3
 
 local function renew(i)
   local lock, fence = KEYS[i], KEYS[size + i]
-  local owner, ttl, exactly = ARGV[3 * i - 1], ARGV[3 * i], ARGV[3 * i + 1]
+  local terms = size + 2 * (is_uniform and 1 or i)
+  local owner, ttl, exactly = ARGV[i + 1], ARGV[terms], ARGV[terms + 1]
   local state, kind, ends = ownership(lock, owner)
   if state ~= 'held' then return kind and {state, kind} or state end
   if ends then
@@ -19,7 +21,7 @@ local function renew(i)
     call('PEXPIRE', lock, ttl)
   end
   -- Not each time, because replicas and the log get each change.
-  local left = fence and ARGV[1] ~= '' and redis.pcall('PTTL', fence)
+  local left = fence and redis.pcall('PTTL', fence)
   if type(left) == 'number' and left >= 0 and left < ttl + 0.9 * ARGV[1] then
     redis.pcall('PEXPIRE', fence, ttl + ARGV[1])
   end

@@ -105,6 +105,29 @@ async fn a_thousand_renewals_are_five_commands() {
 }
 
 #[tokio::test]
+async fn renewals_of_one_command_keep_their_own_terms() {
+    let (server, backend) = server_and_client().await;
+    let (mine, keys) = (owner(), ["a", "b", "c"].map(key));
+    let hour = 3600 * SECOND;
+    let (longer, shorter) = ((4 * hour, Renew::AtLeast), (hour, Renew::Exactly));
+    for (terms, hours) in [
+        ([longer; 3], [4, 4, 4]),
+        ([shorter; 3], [1, 1, 1]),
+        ([shorter, longer, (hour, Renew::AtLeast)], [1, 4, 2]),
+    ] {
+        for key in &keys {
+            server.cli(&["SET", key.as_str(), mine.expose(), "EX", "7200"]);
+        }
+        let renewals = keys.iter().zip(terms);
+        let renewals = renewals.map(|(key, (ttl, how))| RenewRequest::new(key, &mine, ttl, how));
+        backend.renew(&renewals.collect::<Vec<_>>()).await;
+        let left = |key: &LockKey| pttl(&server, key.as_str()).unsigned_abs();
+        let left = keys.each_ref().map(|key| left(key).div_ceil(3_600_000));
+        assert_eq!(left, hours);
+    }
+}
+
+#[tokio::test]
 async fn a_key_of_another_type_is_a_conflict_and_left_alone() {
     let (server, backend) = server_and_client().await;
     let (key, mine, other) = (key("k"), owner(), owner());

@@ -98,8 +98,9 @@ async fn renew<const BY_OUR_SCRIPT: bool>(
             // The fencing counters are not renewed.
             command.arg("");
             for (_, token) in chunk {
-                command.arg(token).arg(ttl).arg("");
+                command.arg(token);
             }
+            command.arg(ttl).arg("");
             let answer: redis::Value = command
                 .query_async(&mut connection)
                 .await
