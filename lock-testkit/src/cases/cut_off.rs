@@ -8,7 +8,7 @@ use lock_core::{AcquireRequest, Attempt, BackendError, LockBackend, LockKey, Mom
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 
-use super::{BOUND, HOLD, MILLISECOND, eventually, is_paused, key, owner};
+use super::{BOUND, HOLD, MILLISECOND, case_timeout, eventually, is_paused, key, owner};
 use crate::faulty::Op;
 use crate::fixture::Fixture;
 
@@ -21,10 +21,6 @@ const TIMES: usize = 32;
 
 /// The number of calls of each kind with an unknown outcome that are enough for a case.
 const ENOUGH: usize = 24;
-
-/// The number of cuts that may interrupt no call. A single one often misses, and a busy machine
-/// makes only a few within [`BOUND`].
-const MAX_MISSES: u32 = 32;
 
 /// Decides when to cut connections, and when enough calls were interrupted.
 pub(crate) struct Cuts {
@@ -57,14 +53,16 @@ impl Cuts {
     /// calls of each kind with an unknown outcome. `None` if they are enough, or if there was
     /// enough time: a store may know the outcome of each call.
     pub(crate) fn next(&mut self, hits: &[usize]) -> Option<Duration> {
-        let is_late = self.start.elapsed() > BOUND;
+        let elapsed = self.start.elapsed();
         let is_over = if !self.must_hit {
             self.number == 4
         } else if self.has_hit || hits.iter().any(|hits| *hits > 0) {
-            is_late || hits.iter().all(|hits| *hits >= ENOUGH)
+            elapsed > BOUND || hits.iter().all(|hits| *hits >= ENOUGH)
         } else {
+            // On a busy machine one cut in thirty hits, because the client mostly waits for a core
+            // and then notices the cut before it sends. So this takes what time the case has.
             assert!(
-                !is_late || self.number < MAX_MISSES,
+                elapsed < case_timeout() * 3 / 4,
                 "no call was in progress when connections were cut"
             );
             false
@@ -182,11 +180,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_cuts_go_on_until_one_interrupts_a_call() {
+    async fn cuts_go_on_until_one_interrupts_a_call() {
         let mut cuts = cuts(true);
-        for _ in 0..8 {
+        for _ in 0..300 {
             assert!(cuts.next(&[0]).is_some());
-            advance(BOUND / 2).await;
+            advance(BOUND / 40).await;
         }
         cuts.hit(1);
         assert!(cuts.next(&[1]).is_none());
