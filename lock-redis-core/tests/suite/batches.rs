@@ -145,6 +145,22 @@ async fn a_batch_leaves_a_lock_to_its_waiter() {
 }
 
 #[tokio::test]
+async fn a_batch_removes_no_more_dead_waiters_than_a_single_release() {
+    let server = RedisServer::start();
+    let backend = used(&server.url(), "").await;
+    let (mine, keys) = (owner(), ["first", "a", "b"].map(key));
+    let queues = ["{a}:fencelock:queue", "{b}:fencelock:queue"];
+    take_all(&backend, &keys, &mine).await;
+    for queue in queues {
+        server.cli(&["EVAL", super::queue::CROWD, "1", queue, "1:dead"]);
+    }
+    let removed = || calls(&server, "zrem");
+    let before = removed();
+    release_all(&backend, &keys, &mine).await;
+    assert_eq!(removed() - before, 1000);
+}
+
+#[tokio::test]
 async fn a_lock_that_is_twice_in_a_batch_is_released_once() {
     let server = RedisServer::start();
     let backend = used(&server.url(), "").await;

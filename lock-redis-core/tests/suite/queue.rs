@@ -493,7 +493,7 @@ fn queued(server: &RedisServer, key: &str) -> usize {
 }
 
 /// Puts a thousand waiters of one client in front of all others. They count as alive for 3 s.
-const CROWD: &str = "
+pub const CROWD: &str = "
     local time = redis.call('TIME')
     local ms = math.floor(time[1] * 1000 + time[2] / 1000)
     for n = 1, 1000 do

@@ -106,14 +106,17 @@ async fn a_thousand_renewals_are_five_commands() {
 
 #[tokio::test]
 async fn renewals_of_one_command_keep_their_own_terms() {
-    let (server, backend) = server_and_client().await;
+    let (server, with_counters) = server_and_client().await;
+    let without_counters = with_counters.clone().without_server_clock();
     let (mine, keys) = (owner(), ["a", "b", "c"].map(key));
     let hour = 3600 * SECOND;
     let (longer, shorter) = ((4 * hour, Renew::AtLeast), (hour, Renew::Exactly));
-    for (terms, hours) in [
-        ([longer; 3], [4, 4, 4]),
-        ([shorter; 3], [1, 1, 1]),
-        ([shorter, longer, (hour, Renew::AtLeast)], [1, 4, 2]),
+    let mixed = [shorter, longer, (hour, Renew::AtLeast)];
+    for (backend, terms, hours) in [
+        (&with_counters, [longer; 3], [4, 4, 4]),
+        (&with_counters, mixed, [1, 4, 2]),
+        (&without_counters, [shorter; 3], [1, 1, 1]),
+        (&without_counters, mixed, [1, 4, 2]),
     ] {
         for key in &keys {
             server.cli(&["SET", key.as_str(), mine.expose(), "EX", "7200"]);

@@ -57,17 +57,14 @@ impl Match {
     }
 
     /// The script with which they renew locks. Its keys are the locks, and then perhaps their
-    /// fencing counters. It has one argument and three more for each lock, and the last is `1` or
-    /// empty.
+    /// fencing counters. The last two arguments are a ttl, and `1` or nothing.
     #[must_use]
     pub fn renew() -> Self {
         Self::script(|keys, arguments| {
-            !takes_locks(keys, arguments)
-                && [keys.len(), keys.len() / 2].contains(&(arguments.len() / 3))
-                && arguments.len() % 3 == 1
-                && arguments
-                    .last()
-                    .is_some_and(|last| last.is_empty() || last == b"1")
+            let [.., ttl, shortens] = arguments else {
+                return false;
+            };
+            !takes_locks(keys, arguments) && is_number(ttl) && matches!(&shortens[..], b"" | b"1")
         })
     }
 
@@ -150,10 +147,11 @@ fn script(request: &[Vec<u8>]) -> Option<[&[Vec<u8>]; 2]> {
 
 /// Whether a script with these keys and arguments is one of those for [`Match::acquire`].
 fn takes_locks(keys: &[Vec<u8>], arguments: &[Vec<u8>]) -> bool {
-    has_counter(keys)
-        && arguments
-            .get(1)
-            .is_some_and(|ttl| !ttl.is_empty() && ttl.iter().all(u8::is_ascii_digit))
+    has_counter(keys) && arguments.get(1).is_some_and(|ttl| is_number(ttl))
+}
+
+fn is_number(argument: &[u8]) -> bool {
+    !argument.is_empty() && argument.iter().all(u8::is_ascii_digit)
 }
 
 /// Whether a fencing counter is among these keys. The key of a lock never ends like that of a

@@ -113,9 +113,7 @@ async fn scripts_are_matched_by_their_keys_and_kind() {
         .send("EVALSHA s 4 j k {j}:fencelock:fence {k}:fencelock:fence 10 9 o o\r\n")
         .await;
     client
-        .send(
-            "EVALSHA s 4 k2 other {k2}:fencelock:fence {other}:fencelock:fence 9 o 10 1 o 10 1\r\n",
-        )
+        .send("EVALSHA s 4 k2 other {k2}:fencelock:fence {other}:fencelock:fence 9 o o 10 1\r\n")
         .await;
     client.send("evalsha s 1 k owner k:wake PUBLISH\r\n").await;
     client
