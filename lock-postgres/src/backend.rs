@@ -150,7 +150,8 @@ impl PostgresBackend {
     ///
     /// Waiters are not woken but try again from time to time: see
     /// [`with_listener`](Self::with_listener). Locks are renewed only while the application does
-    /// not block the runtime of the connection.
+    /// not block the runtime of the connection. A long list of locks delays all other requests of
+    /// this client until it is read or dropped.
     #[must_use]
     pub fn from_client(client: Arc<Client>) -> Self {
         Self {
@@ -252,7 +253,7 @@ impl PostgresBackend {
                 let session = match subject {
                     Subject::Key(key) => connections.for_lock(key).await,
                     Subject::Renewals => connections.for_renewals().await,
-                    Subject::List => connections.for_list().await,
+                    Subject::List => connections.for_lists().await,
                 };
                 session
                     .map_err(Failure::Other)?

@@ -33,6 +33,8 @@ pub(crate) struct Connections {
     locks: Mutex<Vec<(Id, [Arc<Connection>; LOCKS])>>,
     /// A renewal does not wait for grants, which wait for the disk.
     renewals: Arc<Connection>,
+    /// A list reads the whole table, and blocks its connection while its caller is not polled.
+    lists: Arc<Connection>,
     /// The task that deletes old rows.
     cleaning: AbortHandle,
 }
@@ -44,6 +46,7 @@ impl Connections {
         Self {
             locks: Mutex::default(),
             renewals: Connection::new(&server),
+            lists: Connection::new(&server),
             cleaning: runtime.handle().spawn(cleaning).abort_handle(),
             server,
             runtime,
@@ -62,11 +65,9 @@ impl Connections {
         self.renewals.session(self.runtime.handle()).await
     }
 
-    /// A new connection for one list of locks. A list reads the whole table, and a connection stands
-    /// still while a caller does not take its rows.
-    pub(crate) async fn for_list(&self) -> Result<Arc<Session>, BackendError> {
-        let connection = Connection::new(&self.server);
-        connection.session(self.runtime.handle()).await
+    /// The connection for lists of locks. If this fails, nothing was sent.
+    pub(crate) async fn for_lists(&self) -> Result<Arc<Session>, BackendError> {
+        self.lists.session(self.runtime.handle()).await
     }
 
     #[allow(
