@@ -293,7 +293,8 @@ impl LockGuard {
     ///   ([`Capabilities::any_ttl`](crate::backend::Capabilities::any_ttl)).
     /// - [`LockError::NoRuntime`] outside a tokio runtime.
     /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed.
-    /// - [`LockError::Unknown`] if an earlier request to shorten the lock may still arrive.
+    /// - [`LockError::Unknown`] if an earlier request to shorten the lock may still arrive, or if
+    ///   the period ended before the store answered. Then a loss looks like the end of the period.
     ///
     /// # Cancel safety
     ///
