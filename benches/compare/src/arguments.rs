@@ -9,8 +9,8 @@ pub(crate) const USAGE: &str = "\
 fencelock-compare [--quick] [--workload NAME]... [--contestant P]... [--repetitions N] [--plots FOLDER]
 
   --quick          a short run, to see whether everything works; its figures mean nothing
-  --workload NAME  run only workloads that begin with NAME: w1, w2, w2-network, w3-processes,
-                   w3-clients, w3-readers, w4, w5, w7, quorum-3, quorum-3-crowd-2,
+  --workload NAME  run only workloads that begin with NAME: w1, w2, w2-one-thread, w2-network,
+                   w3-processes, w3-clients, w3-readers, w4, w5, w7, quorum-3, quorum-3-crowd-2,
                    quorum-3-crowd-32, quorum-5, quorum-5-crowd-2, quorum-5-crowd-32, postgres-one,
                    postgres-many, memory-one, memory-own, memory-same, allocations,
                    growth-waiters, growth-held, growth-keys

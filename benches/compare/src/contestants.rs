@@ -109,6 +109,7 @@ pub(crate) fn in_process(workload: &mut impl Workload) {
     workload.add::<Again<in_process::Lockable>>();
     workload.add::<ours::InMemory>();
     workload.add::<ours::MemoryStore>();
+    workload.add::<ours::MemoryStore<true>>();
     workload.add::<in_process::KeyedLock>();
     workload.add::<in_process::KeyLock>();
     workload.add::<in_process::Plain>();

@@ -32,7 +32,7 @@ use std::time::Instant;
 use std::{env, fs, thread};
 
 use arguments::{Arguments, USAGE};
-use rotation::{Environment, two_threads};
+use rotation::{Environment, runtime};
 use server::RedisServer;
 
 fn main() -> ExitCode {
@@ -60,7 +60,7 @@ fn main() -> ExitCode {
         }
     };
     let environment = Environment {
-        runtime: two_threads(),
+        runtime: runtime(2),
         server: RedisServer::start(),
         only: arguments.contestants.clone(),
     };

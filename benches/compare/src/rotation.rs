@@ -14,9 +14,9 @@ pub(crate) struct Environment {
     pub(crate) only: Vec<String>,
 }
 
-pub(crate) fn two_threads() -> Runtime {
+pub(crate) fn runtime(threads: usize) -> Runtime {
     Builder::new_multi_thread()
-        .worker_threads(2)
+        .worker_threads(threads)
         .enable_all()
         .build()
         .expect("a runtime")

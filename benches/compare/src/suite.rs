@@ -9,7 +9,7 @@ use crate::contestants::ours::OnQuorum;
 use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
 use crate::network::Network;
-use crate::rotation::{Environment, Outcome, rotate, rotate_cold};
+use crate::rotation::{Environment, Outcome, rotate, rotate_cold, runtime};
 use crate::server::{PostgresServer, RedisServer};
 use crate::waiters::Crowd;
 use crate::workloads::contended::Contended;
@@ -112,6 +112,23 @@ pub(crate) const SUITE: &[Entry] = &[
             Goal::of(OURS_ON_FRED, PAIRS, AtLeast(0.9)).over(RAW_FRED),
             Goal::of(OURS_ON_FRED, CPU, AtMost(1.5)).over(RAW_FRED),
         ],
+    },
+    Entry {
+        name: "w2-one-thread",
+        figure: PAIRS,
+        note: "The client has one thread, which leaves a core to the server.",
+        run: |environment, arguments| {
+            let environment = Environment {
+                runtime: runtime(1),
+                server: RedisServer::start(),
+                only: environment.only.clone(),
+            };
+            let mut pairs = pairs(&environment, arguments, 64, Keys::OneEach, 60, PAIRS);
+            contestants::uncontended(&mut pairs);
+            let title = "W2 on one thread: 64 tasks, a key each";
+            rotate(title, pairs.runs, arguments.repetitions(32))
+        },
+        goals: &[Goal::of(OURS, PAIRS, AtLeast(1.1)).over(RSLOCK)],
     },
     Entry {
         name: "w2-network",

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::client::{Client, Target, Workload};
 use crate::contestants;
 use crate::measure::now;
-use crate::rotation::{Environment, two_threads};
+use crate::rotation::{Environment, runtime};
 
 /// The first argument of a process of waiters.
 pub(crate) const COMMAND: &str = "waiters";
@@ -170,7 +170,7 @@ impl Workload for Part {
         if C::name() != self.contestant {
             return;
         }
-        let grants = two_threads().block_on(self.compete::<C>());
+        let grants = runtime(2).block_on(self.compete::<C>());
         let mut output = BufWriter::new(io::stdout());
         for grant in grants {
             writeln!(output, "{grant}").expect("the first process reads it");

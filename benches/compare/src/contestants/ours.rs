@@ -6,7 +6,7 @@ use std::time::Duration;
 use fencelock::tokio_postgres::{self, NoTls};
 use fencelock::{
     AcquireRequest, Attempt, FredBackend, LockBackend, LockGuard, LockKey, Locks, MemoryBackend,
-    Owner, Ownership, PostgresBackend, Quorum, RedisBackend, Released, RenewalPolicy,
+    Moment, Owner, Ownership, PostgresBackend, Quorum, RedisBackend, Released, RenewalPolicy,
 };
 
 use crate::client::{Client, PATIENCE, Target};
@@ -216,17 +216,24 @@ impl Client for InMemory {
 }
 
 /// lock-memory without lock-core. The difference to fencelock is the cost of lock-core.
+/// `CHECKS_DEADLINE`: it also reads the clocks before the request and after the grant, which every
+/// lock with a deadline must do.
 #[derive(Clone)]
-pub(crate) struct MemoryStore {
+pub(crate) struct MemoryStore<const CHECKS_DEADLINE: bool = false> {
     backend: Arc<dyn LockBackend>,
     ttl: Duration,
 }
 
-impl Client for MemoryStore {
+impl<const CHECKS_DEADLINE: bool> Client for MemoryStore<CHECKS_DEADLINE> {
     type Held = (LockKey, Owner);
 
     fn name() -> String {
-        "lock-memory alone".to_owned()
+        let rest = if CHECKS_DEADLINE {
+            "and a deadline"
+        } else {
+            "alone"
+        };
+        format!("lock-memory {rest}")
     }
 
     async fn connect(target: &Target) -> Self {
@@ -241,8 +248,10 @@ impl Client for MemoryStore {
         let owner = Owner::from_exposed(raw::token());
         loop {
             let request = AcquireRequest::new(&key, &owner, self.ttl);
+            let deadline = CHECKS_DEADLINE.then(|| Moment::now().after(self.ttl));
             let attempt = self.backend.try_acquire(request).await;
             if let Attempt::Granted(_) = attempt.expect("an answer") {
+                assert!(deadline.is_none_or(|end| !end.left(&Moment::now()).is_zero()));
                 return (key, owner);
             }
             // The backend does not wait by itself.

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use crate::client::{Client, Target, Workload};
 use crate::measure::Stopwatch;
-use crate::rotation::{Environment, Run, Sample, two_threads};
+use crate::rotation::{Environment, Run, Sample, runtime};
 
 const TTL: Duration = Duration::from_secs(3);
 
@@ -40,7 +40,7 @@ impl Workload for Held<'_> {
         let repetition = move || {
             // Each repetition has its own runtime and its own keys. So a contestant's leftovers
             // disturb no other contestant, such as a task that still renews released keys.
-            let runtime = two_threads();
+            let runtime = runtime(2);
             let run_id = fastrand::u32(..);
             let keys: Arc<[String]> = (0..count)
                 .map(|number| format!("compare:held:{run_id}:{number:06}"))
