@@ -150,6 +150,10 @@ async fn nothing_secret_is_logged_at_any_level() {
         let options = brief(6 * SECOND).with_op_timeout(5 * SECOND);
         locks.lock("k").with_options(options)
     });
+    // Each acquisition and this release log a line, however few waits there is time for.
+    let guard = lock.acquire().await.unwrap();
+    let released = server.cli(&["GET", "k"]).text();
+    guard.release().await.unwrap();
     let guard = lock.acquire().await.unwrap();
     let entry = server.cli(&["GET", "k"]).text();
     let owner = &entry[..32];
@@ -167,7 +171,7 @@ async fn nothing_secret_is_logged_at_any_level() {
     drop(listening);
     let log = log.text();
     assert!(log.lines().count() > 5, "{log}");
-    for secret in [SECRET, owner, &next[..32]] {
+    for secret in [SECRET, &released[..32], owner, &next[..32]] {
         assert!(!log.contains(secret), "{log}");
     }
 }
