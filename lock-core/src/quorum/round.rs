@@ -13,6 +13,7 @@ use crate::clock::Moment;
 use crate::duration::divide;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::holder::Holder;
+use crate::timer;
 
 /// The pauses between requests to members that belong to others for the moment. They double.
 pub(super) const PAUSES: (Duration, Duration) =
@@ -273,7 +274,13 @@ impl<'a> Round<'a> {
         match busy {
             Ok(Some(busy)) => Ok(Some(busy)),
             // A copy that arrives late could release the lock again.
-            _ if left == 0 && !quorum.capabilities().resends => Ok(None),
+            _ if left == 0 && !quorum.capabilities().resends => {
+                // A look that fails has not paused, and the next round may fail at once too.
+                if busy.is_err() {
+                    timer::sleep(PAUSES.1).await;
+                }
+                Ok(None)
+            }
             _ if left >= quorum.members.majority => Err(is_split(BackendErrorKind::Unknown)),
             _ => Err(is_split(BackendErrorKind::Transient)),
         }

@@ -263,3 +263,21 @@ async fn a_store_that_grants_a_little_later_gets_one_release() {
         assert_eq!(count(&stores[2], Op::Release), releases, "{delay:?}");
     }
 }
+
+/// One store has the entry of another owner, one is down, and none says whose the lock is.
+#[tokio::test(start_paused = true)]
+async fn an_attempt_without_a_majority_pauses_before_it_begins_again() {
+    let stores = stores(3);
+    stores[0].steal("k", TTL);
+    stores[1]
+        .on(Op::Acquire)
+        .always(Effect::FailBefore(refused()));
+    for store in &stores {
+        store.on(Op::Inspect).always(Effect::FailBefore(refused()));
+    }
+    let error = lock_over(&stores).try_acquire().await.unwrap_err();
+    assert!(!error.is_busy() && error.is_retryable(), "{error}");
+    let rounds = count(&stores[2], Op::Acquire);
+    assert!((2..100).contains(&rounds), "{rounds} rounds");
+    assert!(is_free(&stores[2]));
+}
