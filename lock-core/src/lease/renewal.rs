@@ -164,7 +164,7 @@ impl Lease {
         true
     }
 
-    /// A request whose sender waits for the answer for `timeout`.
+    /// A request to renew the entry. The caller waits at most `timeout` for the answer.
     pub(super) fn renew_request(
         &self,
         ttl: Duration,

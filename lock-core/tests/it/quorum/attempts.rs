@@ -264,7 +264,7 @@ async fn a_store_that_grants_a_little_later_gets_one_release() {
     }
 }
 
-/// One store has the entry of another owner, one is down, and none says whose the lock is.
+/// One store has the entry of another owner, one is down, and none answers an inspection.
 #[tokio::test(start_paused = true)]
 async fn an_attempt_without_a_majority_pauses_before_it_begins_again() {
     let stores = stores(3);
