@@ -58,6 +58,8 @@
 //! - [`server`] starts real servers as child processes. Redis and Valkey run standalone, with
 //!   replicas, as a cluster, behind Sentinel, or with TLS. PostgreSQL runs alone, behind PgBouncer,
 //!   or with TLS. (Unix only.)
+//! - [`tcp_proxy`] stands between a client and a server of any protocol. It adds distance, makes
+//!   connections silent, and delivers requests after their connection broke.
 //! - [`proxy`] stands between a Redis client and a real server. It loses, delays, holds or replaces
 //!   the requests and replies that the test selects.
 //! - [`nemesis`] injects faults into several processes, their network and their server, as a seed
@@ -180,6 +182,7 @@ mod seed;
 #[cfg(unix)]
 pub mod server;
 mod sweep;
+pub mod tcp_proxy;
 
 pub use ability::Ability;
 pub use cases::CASES;

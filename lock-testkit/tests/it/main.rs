@@ -34,3 +34,4 @@ mod server;
 #[allow(dead_code, reason = "its main function")]
 #[path = "../../examples/file_backend.rs"]
 mod example;
+mod tcp_proxy;

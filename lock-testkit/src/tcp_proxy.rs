@@ -1,0 +1,173 @@
+//! A proxy between a client and a server of any protocol. It adds distance, makes connections
+//! silent, cuts them, and delivers late copies.
+
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+mod connection;
+mod late_copy;
+
+use connection::Network;
+pub use late_copy::LateCopy;
+
+/// A proxy in front of a TCP server, on its own port of 127.0.0.1.
+///
+/// The proxy is the network of one client. Start one for each client to give each its own delay and
+/// faults. It runs on a thread of its own, so it works while the test's runtime is blocked or has
+/// ended. All connections close when it is dropped.
+///
+/// To select Redis commands and change their replies, use [`Proxy`](crate::proxy::Proxy).
+///
+/// ```
+/// # #[cfg(unix)]
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> std::io::Result<()> {
+/// use lock_testkit::server::RedisServer;
+/// use lock_testkit::tcp_proxy::TcpProxy;
+/// use tokio::io::{AsyncReadExt, AsyncWriteExt};
+/// use tokio::net::TcpStream;
+///
+/// let server = RedisServer::start();
+/// let proxy = TcpProxy::start(server.port());
+/// let mut late = proxy.keep_next("INCR");
+///
+/// let mut client = TcpStream::connect(proxy.address()).await?;
+/// client.write_all(b"INCR n\r\n").await?;
+/// assert_eq!(client.read(&mut [0]).await?, 0, "the client is cut off");
+/// assert_eq!(server.cli(&["EXISTS", "n"]).integer(), 0);
+///
+/// late.deliver().await;
+/// assert_eq!(server.cli(&["GET", "n"]).text(), "1");
+/// # Ok(())
+/// # }
+/// # #[cfg(not(unix))]
+/// # fn main() {}
+/// ```
+pub struct TcpProxy {
+    network: Arc<Network>,
+    address: SocketAddr,
+    /// The proxy's thread ends when the sender is dropped.
+    thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+impl TcpProxy {
+    /// Starts a proxy for the server at `port` of 127.0.0.1.
+    ///
+    /// # Panics
+    ///
+    /// As [`start_to`](Self::start_to).
+    #[must_use]
+    pub fn start(port: u16) -> Self {
+        Self::start_to((Ipv4Addr::LOCALHOST, port).into())
+    }
+
+    /// Starts a proxy for the server at `server`. While there is no server, the connections of
+    /// clients close at once.
+    ///
+    /// # Panics
+    ///
+    /// If no port is free, or no thread can be started.
+    #[must_use]
+    pub fn start_to(server: SocketAddr) -> Self {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
+        let listener = listener.expect("a free port on 127.0.0.1");
+        listener.set_nonblocking(true).expect("a socket");
+        let address = listener.local_addr().expect("a bound socket");
+        let network = Arc::new(Network::default());
+        let (stop, stopped) = oneshot::channel();
+        let accepting = accept(listener, server, Arc::clone(&network));
+        let thread = thread::spawn(move || {
+            let runtime = Builder::new_current_thread().enable_all().build();
+            let runtime = runtime.expect("a runtime for the proxy");
+            runtime.spawn(accepting);
+            let _ = runtime.block_on(stopped);
+        });
+        Self {
+            network,
+            address,
+            thread: Some((stop, thread)),
+        }
+    }
+
+    /// The address that the client connects to.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The port on 127.0.0.1 that the client connects to.
+    #[must_use]
+    pub const fn port(&self) -> u16 {
+        self.address.port()
+    }
+
+    /// Delays all data by `each_way` in each direction, from now on. The proxy's timer rounds up to
+    /// a millisecond.
+    pub fn set_delay(&self, each_way: Duration) {
+        *self.network.delay() = each_way;
+    }
+
+    /// Makes all current connections silent, as a firewall does that has forgotten them. They stay
+    /// open, but nothing passes any more, not even their end. New connections work.
+    pub fn silence(&self) {
+        self.network.faults.send_modify(|all| all.silences += 1);
+    }
+
+    /// Closes all current connections, also silent ones. Data on its way is lost, except for late
+    /// copies. New connections work.
+    pub fn cut(&self) {
+        self.network.faults.send_modify(|all| all.cuts += 1);
+    }
+
+    /// Keeps the next data of the client that contains `needle`, and closes that connection for the
+    /// client. The server's side stays open until the copy is delivered or dropped.
+    ///
+    /// An empty `needle` matches any data. The proxy searches each read from the socket alone, and
+    /// keeps all of it. Several calls wait for their data in the order of the calls.
+    #[must_use = "dropping the late copy cancels the fault"]
+    pub fn keep_next(&self, needle: impl AsRef<[u8]>) -> LateCopy {
+        let (trap, copy) = late_copy::new(needle.as_ref());
+        self.network.traps().push(trap);
+        copy
+    }
+
+    /// How often the client has begun to send: first on a connection, or after data of the server.
+    /// Requests that it sends without waiting for a reply count as one round trip.
+    #[must_use]
+    pub fn round_trips(&self) -> usize {
+        self.network.round_trips.load(Ordering::SeqCst)
+    }
+}
+
+impl fmt::Debug for TcpProxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "TcpProxy({})", self.address)
+    }
+}
+
+impl Drop for TcpProxy {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.thread.take() {
+            drop(stop);
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Serves the connections of the client until the runtime ends.
+async fn accept(listener: std::net::TcpListener, server: SocketAddr, network: Arc<Network>) {
+    let listener = TcpListener::from_std(listener).expect("a listening socket");
+    loop {
+        if let Ok((client, _)) = listener.accept().await {
+            Handle::current().spawn(connection::serve(Arc::clone(&network), client, server));
+        }
+    }
+}

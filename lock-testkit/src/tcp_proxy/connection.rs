@@ -1,0 +1,138 @@
+//! One connection of the client, and the connection to the server behind it.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+
+use super::late_copy::Trap;
+
+/// The maximum number of bytes in one read from a socket.
+const READ_BYTES: usize = 1 << 16;
+
+/// The maximum number of reads that are on their way in each direction.
+const READS_IN_TRANSIT: usize = 4096;
+
+/// The settings and counters that the proxy shares with its connections.
+#[derive(Default)]
+pub(super) struct Network {
+    delay: Mutex<Duration>,
+    traps: Mutex<Vec<Trap>>,
+    pub(super) faults: watch::Sender<Faults>,
+    pub(super) round_trips: AtomicUsize,
+}
+
+/// How often all connections were made silent and were cut.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Faults {
+    pub(super) silences: u64,
+    pub(super) cuts: u64,
+}
+
+impl Network {
+    pub(super) fn delay(&self) -> MutexGuard<'_, Duration> {
+        self.delay.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn traps(&self) -> MutexGuard<'_, Vec<Trap>> {
+        self.traps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Removes the first trap that wants `data`.
+    fn take_trap(&self, data: &[u8]) -> Option<Trap> {
+        let mut traps = self.traps();
+        traps.retain(|trap| !trap.is_cancelled());
+        let index = traps.iter().position(|trap| trap.matches(data))?;
+        Some(traps.remove(index))
+    }
+
+    /// Forwards data after the delay, until `from` ends or `intercept` returns a trap for a read.
+    /// The data before that read still arrives.
+    async fn forward(
+        &self,
+        mut from: ReadHalf<'_>,
+        mut to: WriteHalf<'_>,
+        intercept: impl Fn(&[u8]) -> Option<Trap>,
+        on_arrival: impl Fn(),
+    ) -> Option<(Trap, Vec<u8>)> {
+        let (sender, mut in_transit) = mpsc::channel(READS_IN_TRANSIT);
+        let read = async move {
+            let mut buffer = vec![0; READ_BYTES];
+            while let Ok(count @ 1..) = from.read(&mut buffer).await {
+                let data = buffer[..count].to_vec();
+                if let Some(trap) = intercept(&data) {
+                    return Some((trap, data));
+                }
+                let delay = *self.delay();
+                let arrival = (!delay.is_zero()).then(|| sleep(delay));
+                let _ = sender.send((arrival, data)).await;
+            }
+            None
+        };
+        let write = async {
+            while let Some((arrival, data)) = in_transit.recv().await {
+                if let Some(arrival) = arrival {
+                    arrival.await;
+                }
+                on_arrival();
+                // If the receiver has gone, the other direction ends the connection.
+                let _ = to.write_all(&data).await;
+            }
+        };
+        let (trapped, ()) = tokio::join!(read, write);
+        if trapped.is_none() {
+            let _ = to.shutdown().await;
+        }
+        trapped
+    }
+
+    /// Forwards both directions until the server closes the connection, or a trap wants a request.
+    async fn exchange(
+        &self,
+        client: &mut TcpStream,
+        server: &mut TcpStream,
+    ) -> Option<(Trap, Vec<u8>)> {
+        let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+        let is_answered = AtomicBool::new(true);
+        let intercept = |data: &[u8]| {
+            if is_answered.swap(false, Ordering::SeqCst) {
+                self.round_trips.fetch_add(1, Ordering::SeqCst);
+            }
+            self.take_trap(data)
+        };
+        let answered = || is_answered.store(true, Ordering::SeqCst);
+        tokio::select! {
+            Some(trapped) = self.forward(from_client, to_server, intercept, || ()) => Some(trapped),
+            _ = self.forward(from_server, to_client, |_| None, answered) => None,
+        }
+    }
+}
+
+/// Serves `client` until the server closes the connection or the proxy cuts it.
+pub(super) async fn serve(network: Arc<Network>, mut client: TcpStream, server: SocketAddr) {
+    let mut faults = network.faults.subscribe();
+    let before = *faults.borrow();
+    let Ok(mut server) = TcpStream::connect(server).await else {
+        return;
+    };
+    let _ = (client.set_nodelay(true), server.set_nodelay(true));
+    let fault = async { drop(faults.wait_for(|now| *now != before).await) };
+    tokio::select! {
+        biased;
+        () = fault => {
+            // Both sockets stay open while the connection is silent.
+            let _ = faults.wait_for(|now| now.cuts > before.cuts).await;
+        }
+        trapped = network.exchange(&mut client, &mut server) => {
+            if let Some((trap, data)) = trapped {
+                trap.keep(&data, client, server).await;
+            }
+        }
+    }
+}

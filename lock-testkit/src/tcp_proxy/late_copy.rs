@@ -1,0 +1,110 @@
+//! A request that reaches the server after its connection broke.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::{oneshot, watch};
+
+/// How long a delivery waits for the server's answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Data of a client that [`TcpProxy::keep_next`](super::TcpProxy::keep_next) keeps back. If it is
+/// dropped before it is delivered, the server never gets the data.
+#[derive(Debug)]
+pub struct LateCopy {
+    stage: watch::Receiver<Stage>,
+    deliver: Option<oneshot::Sender<()>>,
+}
+
+/// The proxy's side of a [`LateCopy`].
+pub(super) struct Trap {
+    needle: Vec<u8>,
+    stage: watch::Sender<Stage>,
+    deliver: oneshot::Receiver<()>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Armed,
+    Kept,
+    Delivered,
+}
+
+pub(super) fn new(needle: &[u8]) -> (Trap, LateCopy) {
+    let (stage_sender, stage) = watch::channel(Stage::Armed);
+    let (deliver_sender, deliver) = oneshot::channel();
+    let trap = Trap {
+        needle: needle.to_vec(),
+        stage: stage_sender,
+        deliver,
+    };
+    let deliver = Some(deliver_sender);
+    (trap, LateCopy { stage, deliver })
+}
+
+impl LateCopy {
+    /// Whether the client has sent the data, and was cut off.
+    #[must_use]
+    pub fn is_kept(&self) -> bool {
+        *self.stage.borrow() >= Stage::Kept
+    }
+
+    /// Waits until the client has sent the data, and was cut off.
+    ///
+    /// # Panics
+    ///
+    /// If the proxy was dropped before.
+    pub async fn kept(&mut self) {
+        self.reach(Stage::Kept).await;
+    }
+
+    /// Sends the data to the server as soon as it is kept. Returns when the server has begun to
+    /// answer, has closed the connection, or was silent for 20 s.
+    ///
+    /// # Panics
+    ///
+    /// If the proxy was dropped before.
+    pub async fn deliver(&mut self) {
+        if let Some(deliver) = self.deliver.take() {
+            let _ = deliver.send(());
+        }
+        self.reach(Stage::Delivered).await;
+    }
+
+    async fn reach(&mut self, wanted: Stage) {
+        let reached = self.stage.wait_for(|stage| *stage >= wanted).await;
+        reached.expect("the proxy must outlive its late copies");
+    }
+}
+
+impl Trap {
+    /// Whether the test has dropped its [`LateCopy`].
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.stage.is_closed()
+    }
+
+    pub(super) fn matches(&self, data: &[u8]) -> bool {
+        let needle = self.needle.as_slice();
+        needle.is_empty() || data.windows(needle.len()).any(|part| part == needle)
+    }
+
+    /// Cuts the client off, and keeps `data` until the test delivers it to `server`.
+    pub(super) async fn keep(mut self, data: &[u8], client: TcpStream, mut server: TcpStream) {
+        self.stage.send_replace(Stage::Kept);
+        drop(client);
+        // Replies to earlier requests must not count as the answer to the copy.
+        let mut ignored = [0; 4096];
+        let is_wanted = loop {
+            tokio::select! {
+                biased;
+                Ok(1..) = server.read(&mut ignored) => {}
+                wanted = &mut self.deliver => break wanted.is_ok(),
+            }
+        };
+        if is_wanted && server.write_all(data).await.is_ok() {
+            let _ = tokio::time::timeout(ANSWER_TIMEOUT, server.read(&mut ignored)).await;
+        }
+        self.stage.send_replace(Stage::Delivered);
+    }
+}
