@@ -27,23 +27,25 @@ if ARGV[10] then
   -- themselves. A server that does not know ASKING never tells a client to send it.
   local OPTIONAL = {SPUBLISH = true, SSUBSCRIBE = true, SUNSUBSCRIBE = true, ASKING = true}
 
-  -- Fails if the user may not send a command, or if the server does not have it. Redis 7 and later
-  -- say so without logging a refusal.
+  -- Fails if the user may not send a command, or if the server does not have it.
   local function must(what, command, ...)
-    if not redis.acl_check_cmd then return end
+    local refused = refusal(command, ...)
     step = command
-    local exists, allowed = pcall(redis.acl_check_cmd, command, ...)
-    if exists and allowed or not exists and OPTIONAL[command] then return end
-    error(exists and 'NOPERM this user has no permissions to ' .. what or 'ERR unknown command', 0)
+    if refused == 'NOPERM' then error('NOPERM this user has no permissions to ' .. what, 0) end
+    if refused and not OPTIONAL[command] then error(refused, 0) end
   end
 
   -- Not all commands that wake-ups need can run in a script.
   local function check_channel()
+    local on_channel = 'run it on the channel "' .. wake .. '"'
     for i = 10, #ARGV do
       local command = ARGV[i]
-      if command ~= '' then must('run it', command) end
-      if command:find('SUBSCRIBE$') or command == publish and publish ~= '' then
-        must('access the channel "' .. wake .. '"', command, wake)
+      if command:find('PUBLISH$') then
+        must(on_channel, command, wake, '')
+      elseif command:find('SUBSCRIBE$') then
+        must(on_channel, command, wake)
+      elseif command ~= '' then
+        must('run it', command)
       end
     end
     if publish == 'PUBLISH' and not redis.acl_check_cmd then call(publish, wake, '') end
@@ -71,10 +73,7 @@ if ARGV[10] then
   -- tell only if the command runs, and log the refusal. Other errors do not last, or are about this
   -- key.
   local function is_refused(...)
-    if redis.acl_check_cmd then
-      local exists, allowed = pcall(redis.acl_check_cmd, ...)
-      return not (exists and allowed)
-    end
+    if redis.acl_check_cmd then return refusal(...) end
     local reply = redis.pcall(...)
     return type(reply) == 'table' and reply.err and reply.err:find("script can't")
   end

@@ -66,10 +66,21 @@ local function expire_with_last(key)
   if tonumber(last[2]) <= UNLIMITED then call('DEL', key) else call('PEXPIREAT', key, last[2]) end
 end
 
+-- The error with which the server would refuse a command, or nil. Redis 7 and later tell without
+-- running the command, and without logging a refusal. Pass all arguments: Redis 8.6 counts them. A
+-- question that fails for another reason counts as no refusal, so that it never refuses a lock.
+local function refusal(...)
+  if not redis.acl_check_cmd then return end
+  local answered, result = pcall(redis.acl_check_cmd, ...)
+  if answered then return not result and 'NOPERM' or nil end
+  local text = type(result) == 'table' and result.err or tostring(result)
+  return text:find('Invalid command') and 'ERR unknown command' or nil
+end
+
 -- Whether key, which is a sorted set, is a lock. To a user without the rights for shared locks it
 -- is another value.
 local function is_shared(key)
-  if redis.acl_check_cmd and not redis.acl_check_cmd('ZSCORE', key, MARK) then return false end
+  if refusal('ZSCORE', key, MARK) then return false end
   local score = redis.pcall('ZSCORE', key, MARK)
   return score and type(score) ~= 'table'
 end

@@ -157,6 +157,26 @@ async fn the_first_error_names_a_command_that_the_server_does_not_have() {
     assert_eq!(backend.may_evict().await.unwrap(), None);
 }
 
+/// Redis 8.6 checks the number of arguments in a question about a right. Later versions may find
+/// other faults in it.
+#[tokio::test]
+async fn a_question_about_rights_that_fails_for_an_unknown_reason_refuses_no_lock() {
+    const FAILS: &str = "
+        local function fail() error('ERR a reason that no version has yet', 0) end
+        local redis = {call = redis.call, pcall = redis.pcall, acl_check_cmd = fail}\n";
+    let server = RedisServer::start();
+    let port = rewriting(&server.url(), |request| run_behind(FAILS, request));
+    let backend = connected(format!("redis://127.0.0.1:{port}")).await;
+    round_trip(&backend).await;
+    let (key, mine) = (key("k"), owner());
+    let shared = AcquireRequest::new(&key, &mine, TTL).with_at_most(2);
+    granted(backend.try_acquire(shared).await);
+    let writer = busy(attempt(&backend, &key, &owner()).await);
+    assert!(writer.place.is_some(), "waiters are still served in order");
+    still_held(backend.release(&key, &mine).await);
+    assert_eq!(backend.may_evict().await.unwrap(), None);
+}
+
 /// Scripts cannot ask for the user's rights, and errors in them have no codes.
 const BEFORE_REDIS_7: &str = "
     local server = redis
