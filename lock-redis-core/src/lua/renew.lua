@@ -13,6 +13,8 @@ local function renew(i)
   if ends then
     local renewed = clock() + 1 + ttl
     if exactly == '1' or ends < renewed then
+      -- Removes nothing. A full server refuses ZADD, unless the script has sent a write before.
+      call('ZREM', lock, '')
       call('ZADD', lock, 'XX', string.format('%.0f', renewed), owner)
       expire_with_last(lock)
     end
