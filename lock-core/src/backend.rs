@@ -85,8 +85,8 @@ mod capabilities;
 ///    others in [`Holder::others`]. `shared::an_inspection_counts_the_other_readers`
 /// 7. When the lock comes free, all waiters for which it has room get it, not only the first.
 ///    `shared::readers_that_wait_get_the_lock_together`
-/// 8. With [`Capabilities::order`], an attempt is refused while another waiter is before it, also
-///    if the lock has room. So readers cannot keep a writer waiting forever.
+/// 8. With [`Capabilities::order`], an attempt is refused unless the lock also has room for all
+///    waiters before it. So readers cannot keep a writer waiting forever.
 ///    `shared::a_waiting_writer_is_served_before_later_readers`
 /// 9. [`ForceRelease`](crate::force::ForceRelease) ends all entries of the lock.
 ///    `shared::force_ends_all_readers`
@@ -236,7 +236,16 @@ pub struct AcquireRequest<'a> {
     /// Whether the caller waits if the lock is busy. Only then may it get a place in the store's
     /// queue.
     pub waits: bool,
+    /// How long the store keeps the waiter's place, and its turn, without a further attempt. It is
+    /// 3 s, or up to 30 s for a distant waiter. [`Busy::recheck`] must be at most a second for that.
+    pub max_silence: Duration,
 }
+
+/// The default of [`AcquireRequest::max_silence`].
+pub(crate) const USUAL_SILENCE: Duration = Duration::from_secs(3);
+
+/// The greatest [`AcquireRequest::max_silence`]. A frozen waiter delays the others for so long.
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 /// The limit of readers: any number of owners may have the lock at the same time.
 pub const UNLIMITED: u32 = u32::MAX;
@@ -255,6 +264,7 @@ impl<'a> AcquireRequest<'a> {
             from: None,
             at_most: 1,
             waits: true,
+            max_silence: USUAL_SILENCE,
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use crate::backend::{Place, Wakeup};
+use crate::backend::{MAX_SILENCE, Place, USUAL_SILENCE, Wakeup};
 use crate::client::Client;
 use crate::clock::Moment;
 use crate::key::LockKey;
@@ -18,6 +18,8 @@ use crate::timer;
 pub(crate) struct StoreSession {
     pub(crate) place: Option<PlaceGuard>,
     pub(crate) subscription: Subscription,
+    /// How long the last attempt took.
+    pub(crate) round_trip: Duration,
 }
 
 /// A subscription to wake-ups.
@@ -42,6 +44,14 @@ pub(crate) struct PlaceGuard {
 }
 
 impl StoreSession {
+    /// How long the store must keep the place after an attempt: the pause of a second, and twice
+    /// the round trip, because the next one may be slower.
+    pub(crate) fn max_silence(&self) -> Duration {
+        let travel = self.round_trip.saturating_mul(2);
+        let silence = travel.saturating_add(Duration::from_secs(1));
+        silence.clamp(USUAL_SILENCE, MAX_SILENCE)
+    }
+
     /// Keeps the place that the store returned with a busy answer.
     pub(crate) fn update_place(
         &mut self,

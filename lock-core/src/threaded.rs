@@ -129,6 +129,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
         let (place, from) = (request.place.cloned(), request.from.cloned());
         let (ttl, tokens, at_most, waits) =
             (request.ttl, request.tokens, request.at_most, request.waits);
+        let max_silence = request.max_silence;
         self.call(move |backend| {
             backend.try_acquire(AcquireRequest {
                 key: &key,
@@ -139,6 +140,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
                 from: from.as_ref(),
                 at_most,
                 waits,
+                max_silence,
             })
         })
         .await?

@@ -25,6 +25,30 @@ pub(crate) struct Hold {
     pub(crate) at_most: u32,
 }
 
+/// How many holders a lock has, and how many they tolerate.
+#[derive(Clone, Copy)]
+pub(crate) struct Room {
+    holders: u32,
+    limit: u32,
+}
+
+impl Room {
+    pub(crate) const FREE: Self = Self {
+        holders: 0,
+        limit: u32::MAX,
+    };
+
+    /// Whether there is room for one more owner that tolerates `at_most` holders.
+    pub(crate) fn fits(self, at_most: u32) -> bool {
+        self.holders < self.limit.min(at_most)
+    }
+
+    pub(crate) fn add(&mut self, at_most: u32) {
+        self.holders = self.holders.saturating_add(1);
+        self.limit = self.limit.min(at_most);
+    }
+}
+
 impl Entry {
     pub(crate) fn new(fencing: FencingRange, holder: Hold) -> Self {
         Self {
@@ -42,14 +66,12 @@ impl Entry {
         self.present(now).next().is_some()
     }
 
-    /// Whether there is room for one more owner that tolerates `at_most` holders.
-    pub(crate) fn has_room(&self, at_most: u32, now: &Moment) -> bool {
-        let (mut count, mut limit) = (0_u32, at_most);
-        for holder in self.present(now) {
-            count = count.saturating_add(1);
-            limit = limit.min(holder.at_most);
-        }
-        count < limit
+    /// The room that the holders leave.
+    pub(crate) fn room(&self, now: &Moment) -> Room {
+        let mut room = Room::FREE;
+        self.present(now)
+            .for_each(|holder| room.add(holder.at_most));
+        room
     }
 
     /// The part of `owner`, if it has time left.

@@ -3,24 +3,22 @@
 //! A waiter enters the queue with its first attempt after it has subscribed for its place. It stays
 //! until it is granted the lock, leaves, or ends its subscription.
 //!
-//! The store has no timers. So the next request for the key skips a waiter that is late, and wakes
-//! the one after it. The skipped waiter returns to its place with its next attempt.
+//! All leading waiters for which the lock has room are woken together, and their room is kept.
+//!
+//! The store has no timers. So the next request for the key skips a waiter that was silent for too
+//! long. The skipped waiter returns to its place with its next attempt.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::{Entry as Slot, OccupiedEntry};
+use std::collections::btree_map::Entry as Slot;
 use std::time::Duration;
 
-use lock_core::{Deadline, Moment, Place};
+use lock_core::{AcquireRequest, Deadline, Moment, Place};
 use tokio::sync::watch;
+
+use crate::entry::Room;
 
 /// How often a waiter with a place tries again.
 pub(crate) const RECHECK: Duration = Duration::from_secs(1);
-
-/// A waiter that sends no attempt for this long counts as dead.
-const MAX_SILENCE: Duration = Duration::from_secs(3);
-
-/// How long the others wait for the attempt of a waiter that was woken.
-pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The shard has this value exactly as long as there are subscriptions to the key.
 #[derive(Default)]
@@ -44,7 +42,7 @@ struct QueuedWaiter {
     at_most: u32,
     /// Whether it was woken since its last attempt.
     is_woken: bool,
-    /// When it counts as dead, or as too late for its wake-up.
+    /// When it counts as dead.
     skipped_from: Deadline,
 }
 
@@ -77,15 +75,16 @@ impl Waiters {
         !self.subscribers.is_empty()
     }
 
-    /// Records an attempt of the waiter at `place`, which stays in the queue.
-    pub(crate) fn enter(&mut self, place: Option<u64>, at_most: u32, now: &Moment) {
+    /// Records an attempt of a waiter, which stays in the queue.
+    pub(crate) fn enter(&mut self, request: &AcquireRequest<'_>, now: &Moment) {
+        let place = request.place.and_then(number);
         if let Some(number) = place
             && self.subscribers.contains_key(&place)
         {
             let waiter = QueuedWaiter {
-                at_most,
+                at_most: request.at_most,
                 is_woken: false,
-                skipped_from: now.after(MAX_SILENCE),
+                skipped_from: now.after(request.max_silence),
             };
             self.queue.insert(number, waiter);
         }
@@ -98,28 +97,50 @@ impl Waiters {
         }
     }
 
-    /// Whether no live waiter came before the one at `place`. A caller without a place comes last.
-    pub(crate) fn is_next(&mut self, place: Option<u64>, now: &Moment) -> bool {
-        self.first(now)
-            .is_none_or(|first| place.is_some_and(|number| number <= *first.key()))
+    /// Whether `room` is enough for the caller and for all live waiters before it. A caller without
+    /// a place comes last.
+    pub(crate) fn admits(
+        &self,
+        request: &AcquireRequest<'_>,
+        mut room: Room,
+        now: &Moment,
+    ) -> bool {
+        let place = request.place.and_then(number).unwrap_or(u64::MAX);
+        let ahead = self.queue.range(..place).map(|(_, waiter)| waiter);
+        let limits = ahead
+            .filter(|waiter| waiter.is_alive(now))
+            .map(|waiter| waiter.at_most);
+        limits.chain([request.at_most]).all(|at_most| {
+            let fits = room.fits(at_most);
+            room.add(at_most);
+            fits
+        })
     }
 
-    /// The wake-up for the first waiter, if the lock `has_room` for its limit and the waiter was
-    /// not woken yet.
-    pub(crate) fn wake_first(
-        &mut self,
-        now: &Moment,
-        has_room: impl FnOnce(u32) -> bool,
-    ) -> Option<watch::Sender<()>> {
-        let mut first = self.first(now)?;
-        let waiter = first.get_mut();
-        if waiter.is_woken || !has_room(waiter.at_most) {
-            return None;
+    /// The wake-ups for the leading waiters that fit into `room`, and were not woken yet. Removes
+    /// the dead waiters among them.
+    pub(crate) fn wake_leading(&mut self, mut room: Room, now: &Moment) -> Vec<watch::Sender<()>> {
+        let (mut woken, mut dead) = (Vec::new(), Vec::new());
+        for (place, waiter) in &mut self.queue {
+            if !waiter.is_alive(now) {
+                dead.push(*place);
+                continue;
+            }
+            if !room.fits(waiter.at_most) {
+                break;
+            }
+            room.add(waiter.at_most);
+            if !std::mem::replace(&mut waiter.is_woken, true) {
+                woken.push(*place);
+            }
         }
-        waiter.is_woken = true;
-        waiter.skipped_from = waiter.skipped_from.earlier(now.after(CLAIM_TIMEOUT));
-        let place = Some(*first.key());
-        self.changes(place)
+        for place in dead {
+            self.queue.remove(&place);
+        }
+        let woken = woken.into_iter();
+        woken
+            .filter_map(|place| self.changes(Some(place)))
+            .collect()
     }
 
     /// The wake-up for the subscribers of `place`.
@@ -127,17 +148,10 @@ impl Waiters {
         let subscribers = self.subscribers.get(&place)?;
         Some(subscribers.changes.clone())
     }
+}
 
-    /// The first live waiter. Removes the others before it.
-    fn first(&mut self, now: &Moment) -> Option<OccupiedEntry<'_, u64, QueuedWaiter>> {
-        let is_skipped = |waiter: &QueuedWaiter| waiter.skipped_from.left(now).is_zero();
-        while self
-            .queue
-            .first_key_value()
-            .is_some_and(|(_, first)| is_skipped(first))
-        {
-            self.queue.pop_first();
-        }
-        self.queue.first_entry()
+impl QueuedWaiter {
+    fn is_alive(&self, now: &Moment) -> bool {
+        !self.skipped_from.left(now).is_zero()
     }
 }

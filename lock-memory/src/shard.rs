@@ -5,7 +5,7 @@ use std::hash::BuildHasherDefault;
 
 use lock_core::{KeyHasher, LockKey, Moment};
 
-use crate::entry::Entry;
+use crate::entry::{Entry, Room};
 use crate::queue::Waiters;
 use crate::wakeups::PendingWakeups;
 
@@ -33,16 +33,16 @@ impl Shard {
         self.entries.get_mut(key).filter(|entry| entry.is_held(now))
     }
 
-    /// The wake-up for the first waiter of `key`, if the lock has room for it. Send it after the
-    /// mutex is unlocked.
-    pub(crate) fn wake_first(&mut self, key: &LockKey, now: &Moment) -> PendingWakeups {
+    /// The wake-ups for the leading waiters of `key` for which the lock has room. Send them after
+    /// the mutex is unlocked.
+    pub(crate) fn wake_leading(&mut self, key: &LockKey, now: &Moment) -> PendingWakeups {
         let Some(waiters) = self.waiters.get_mut(key) else {
             return PendingWakeups::default();
         };
         let entry = self.entries.get(key);
-        let has_room = |at_most| entry.is_none_or(|entry| entry.has_room(at_most, now));
+        let room = entry.map_or(Room::FREE, |entry| entry.room(now));
         PendingWakeups {
-            first: waiters.wake_first(now, has_room),
+            leading: waiters.wake_leading(room, now),
             others: None,
         }
     }
@@ -54,7 +54,7 @@ impl Shard {
                 .waiters
                 .get(key)
                 .and_then(|waiters| waiters.changes(None)),
-            ..self.wake_first(key, now)
+            ..self.wake_leading(key, now)
         }
     }
 

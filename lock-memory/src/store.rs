@@ -11,8 +11,8 @@ use lock_core::{
     LockKey, MAX_TOKENS, Moment, Owner, Ownership, Place, Renew, RenewRequest,
 };
 
-use crate::entry::{Entry, Hold};
-use crate::queue::{CLAIM_TIMEOUT, RECHECK, number};
+use crate::entry::{Entry, Hold, Room};
+use crate::queue::{RECHECK, number};
 use crate::shard::{KeyHash, Shard};
 
 /// The number of shards. Operations on keys in the same shard wait for each other, for well under a
@@ -55,9 +55,8 @@ impl Store {
             let now = Moment::now();
             shard.sweep(&now);
             let answer = self.attempt(&mut shard, request, &now);
-            // There may be room for the first waiter: after the grant of a shared lock, or because
-            // a holder's time has ended.
-            (answer, shard.wake_first(request.key, &now))
+            // There may be room for waiters, because the time of a holder or a waiter has ended.
+            (answer, shard.wake_leading(request.key, &now))
         };
         wakeups.send();
         answer
@@ -82,27 +81,15 @@ impl Store {
         if let Some(from) = request.from {
             return self.hand_over(entry, from, request, now);
         }
-        let mut waiters = shard.waiters.get_mut(request.key);
-        let place = request.place.and_then(number);
-        let is_next = waiters
-            .as_mut()
-            .is_none_or(|waiters| waiters.is_next(place, now));
-        let has_room_for = |at_most| {
-            let entry = entry.as_ref();
-            entry.is_none_or(|entry| entry.has_room(at_most, now))
+        let waiters = shard.waiters.get_mut(request.key);
+        let room = entry.as_ref().map_or(Room::FREE, |entry| entry.room(now));
+        let is_admitted = match &waiters {
+            Some(waiters) => waiters.admits(request, room, now),
+            None => room.fits(request.at_most),
         };
-        let has_room = has_room_for(request.at_most);
-        if !(is_next && has_room) {
-            // If there is room for the first waiter too, it is expected any moment, or is skipped
-            // then.
-            let mut is_expected = has_room;
+        if !is_admitted {
             if let Some(waiters) = waiters {
-                waiters.enter(place, request.at_most, now);
-                // This only looks: `try_acquire` wakes it.
-                waiters.wake_first(now, |at_most| {
-                    is_expected &= has_room_for(at_most);
-                    false
-                });
+                waiters.enter(request, now);
             }
             let mut busy = Busy::new(entry.map(|entry| entry.describe(now)).unwrap_or_default());
             busy.place = request.place.cloned();
@@ -110,8 +97,7 @@ impl Store {
                 shard.last_place = shard.last_place.saturating_add(1);
                 busy.place = Some(Place::new(shard.last_place.to_string()));
             }
-            let recheck = if is_expected { CLAIM_TIMEOUT } else { RECHECK };
-            busy.recheck = busy.place.is_some().then_some(recheck);
+            busy.recheck = busy.place.is_some().then_some(RECHECK);
             return Ok(Attempt::Busy(busy));
         }
         let holder = Hold {
@@ -132,7 +118,7 @@ impl Store {
             }
         };
         if let Some(waiters) = waiters {
-            waiters.leave(place);
+            waiters.leave(request.place.and_then(number));
         }
         Ok(Attempt::Granted(grant))
     }

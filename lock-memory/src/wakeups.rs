@@ -18,7 +18,7 @@ impl Store {
         wakeups.send();
     }
 
-    /// Changes the waiters of `key`, if there are any. If another one is the first now, wakes it.
+    /// Changes the waiters of `key`, if there are any. Wakes those that fit now.
     fn update_waiters(&self, key: &LockKey, update: impl FnOnce(&mut Waiters)) {
         let wakeups = {
             let mut shard = self.shard(key);
@@ -29,7 +29,7 @@ impl Store {
             if !waiters.has_subscribers() {
                 shard.waiters.remove(key);
             }
-            shard.wake_first(key, &Moment::now())
+            shard.wake_leading(key, &Moment::now())
         };
         wakeups.send();
     }
@@ -39,8 +39,8 @@ impl Store {
 #[derive(Default)]
 #[must_use = "`send` wakes the waiters"]
 pub(crate) struct PendingWakeups {
-    /// For the first waiter of the queue.
-    pub(crate) first: Option<watch::Sender<()>>,
+    /// For the leading waiters of the queue.
+    pub(crate) leading: Vec<watch::Sender<()>>,
     /// For all subscribers without a place.
     pub(crate) others: Option<watch::Sender<()>>,
 }
@@ -48,7 +48,7 @@ pub(crate) struct PendingWakeups {
 impl PendingWakeups {
     /// Wakes the waiters. No mutex may be held, because this runs the wakers of other code.
     pub(crate) fn send(self) {
-        for changes in self.first.iter().chain(&self.others) {
+        for changes in self.leading.iter().chain(&self.others) {
             changes.send_replace(());
         }
     }

@@ -35,8 +35,8 @@ macro_rules! script {
 script!(
     /// KEYS: lock, fencing counter, perhaps the wait queue. ARGV: owner, ttl (ms), how long the
     /// counter is kept (ms) or nothing, [`PUBLISH`] or nothing; then perhaps number of tokens,
-    /// owner to take over from or empty, limit, waiter and its arrival; then perhaps commands of
-    /// which to check the permission.
+    /// owner to take over from or empty, limit, waiter, its arrival, and how long it counts as
+    /// alive (ms); then perhaps commands of which to check the permission.
     ACQUIRE, "take_free", "acquire_free", "prelude", "queue", "holders", "acquire"
 );
 script!(

@@ -17,7 +17,7 @@ use crate::owner::Owner;
 use crate::policy::{ResolvedOptions, validity};
 use crate::queue::AttemptFailure;
 use crate::shield::Shield;
-use crate::subscription::PlaceGuard;
+use crate::subscription::{PlaceGuard, StoreSession};
 use crate::timer;
 
 /// An attempt that was not granted. Boxed where it is returned, to keep the result small.
@@ -209,6 +209,7 @@ impl PendingAttempt {
             .with_from(self.from.as_ref())
             .with_at_most(self.at_most);
         request.waits = self.waits;
+        request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
         let answer = self.shared.client.backend.try_acquire(request);
         let timeout = options.op_timeout();
         let answer = timer::timeout_from(Some(self.sent), timeout, answer).await;
@@ -234,6 +235,7 @@ impl PendingAttempt {
             return;
         }
         let session = head.session.get_or_insert_default();
+        session.round_trip = self.sent.elapsed();
         session.update_place(
             place,
             &self.shared.client,

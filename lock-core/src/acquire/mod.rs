@@ -124,9 +124,10 @@ impl<'a> Acquirer<'a> {
             Box::pin(releases.answered(self.key, timeout)).await;
             now = Moment::now();
         }
-        let detached = || QueueHead::detached(queues, self.key);
         let entered = if self.is_shared() {
-            queues.check_shared(self.key, now).map(|()| detached())
+            queues
+                .check_shared(self.key, now)
+                .map(|()| QueueHead::detached(queues, self.key))
         } else {
             queues.try_enter(self.key, now, timeout)
         };
@@ -135,9 +136,7 @@ impl<'a> Acquirer<'a> {
             Err(EnterError::Busy(failure)) => Err(failure),
             Err(EnterError::Releasing) => {
                 let left = timeout.saturating_sub(start.until(&now));
-                let (head, now) = Box::pin(self.enter_after_release(now, left)).await?;
-                let head = if self.is_shared() { detached() } else { head };
-                Ok((head, now))
+                Box::pin(self.enter_after_release(now, left)).await
             }
         }
     }
@@ -150,7 +149,7 @@ impl<'a> Acquirer<'a> {
         limit: Duration,
     ) -> Result<(QueueHead, Moment), AttemptFailure> {
         let (queues, timeout) = (&self.shared.queues, self.resolved.op_timeout());
-        let requirements = || HandoffRequirements {
+        let requirements = HandoffRequirements {
             // An attempt asks the store. It does not accept a lease.
             handoff: LocalHandoff::never(),
             ..self.requirements()
@@ -208,10 +207,8 @@ impl<'a> Acquirer<'a> {
                 }
                 Err(failure) => return Err(failure.into_timeout(self.key, start.elapsed())),
             }
-        } else if self.is_shared() {
-            Ok(QueueHead::detached(queues, self.key))
         } else {
-            queues.enter_or_enqueue(self.key, start, timeout, || self.requirements())
+            queues.enter_or_enqueue(self.key, start, timeout, self.requirements())
         };
         let next = match entered {
             Err(waiter) => NextStep::Attempt(Err(waiter)),
@@ -316,8 +313,7 @@ impl<'a> Acquirer<'a> {
         Err(Ok(entered))
     }
 
-    /// Whether others may hold the lock at the same time. Then the caller does not wait in the
-    /// queue of this process, where one holder follows the other, but only in that of the store.
+    /// Whether others may hold the lock at the same time.
     fn is_shared(&self) -> bool {
         self.at_most != 1
     }
@@ -327,6 +323,7 @@ impl<'a> Acquirer<'a> {
         HandoffRequirements {
             ttl: self.resolved.ttl(),
             label: self.options.shared_label(),
+            at_most: self.at_most,
             handoff: self.resolved.local_handoff(),
         }
     }

@@ -105,7 +105,7 @@ impl<'a> RetryLoop<'a> {
             if retry.is_counted() {
                 // Each delay uses up an attempt, because the lock is still busy then.
                 let Some(next_retry) = self.next_retry() else {
-                    return Err(self.give_up(waiter.last_failure()));
+                    return self.give_up_in_queue(&waiter);
                 };
                 pause = pause.min(next_retry.saturating_sub(self.start.elapsed()));
             }
@@ -120,11 +120,17 @@ impl<'a> RetryLoop<'a> {
                 None => {}
             }
             if self.is_time_over() {
-                return Err(self.give_up(waiter.last_failure()));
+                return self.give_up_in_queue(&waiter);
             }
             let elapsed = self.start.elapsed();
             self.next_retry = self.next_retry.filter(|retry| *retry > elapsed);
         }
+    }
+
+    /// Gives up, unless the lock may have room for the waiter. Then it gets one attempt.
+    fn give_up_in_queue(&self, waiter: &QueuedWaiter) -> Result<QueueHead, LockError> {
+        let head = waiter.pass_group();
+        head.ok_or_else(|| self.give_up(waiter.last_failure()))
     }
 
     /// Waits after a failed attempt until it is time for the next one, or gives up. Returns the

@@ -1,10 +1,11 @@
-//! The head of a wait queue: the only task of the process that talks to the store about a key.
+//! The head of a wait queue: the task of the process that talks to the store about a key, alone or
+//! as a member of a group.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use super::state::{Heartbeat, Promotion};
+use super::state::{AfterUnlock, Heartbeat, Promotion};
 use super::{AttemptFailure, HandoffRequirements, Holding, QueuedWaiter, Shard, WaitQueues};
 use crate::clock::Moment;
 use crate::key::LockKey;
@@ -26,6 +27,8 @@ pub(crate) struct QueueHead<H: Holding> {
     pub(crate) pause: Duration,
     /// It created the queue, and has not sent an attempt yet.
     is_new: bool,
+    /// It shares the position with a group.
+    is_member: bool,
 }
 
 /// The head position of a queue. A lease keeps it while it is held. Dropping it offers the position
@@ -45,19 +48,28 @@ impl<H: Holding> QueueHead<H> {
         rank: u64,
         promotion: Promotion<H>,
     ) -> Self {
+        AfterUnlock::<H>::wake_joining(promotion.joining).run();
         Self {
             slot: HeadSlot::new(queues, key, promotion.generation),
             rank,
-            session: promotion.session,
+            // A place in the store's queue has the limit of its waiter, so only exclusive waiters
+            // inherit it.
+            session: promotion.session.filter(|_| !promotion.is_member),
             lease: promotion.lease,
             took_over: promotion.took_over,
             pause: promotion.pause,
             is_new: false,
+            is_member: promotion.is_member,
         }
     }
 
     /// The head of a new queue.
-    pub(super) fn first(queues: &Arc<WaitQueues<H>>, key: &LockKey, generation: u64) -> Self {
+    pub(super) fn first(
+        queues: &Arc<WaitQueues<H>>,
+        key: &LockKey,
+        generation: u64,
+        is_member: bool,
+    ) -> Self {
         Self {
             slot: HeadSlot::new(queues, key, generation),
             rank: generation,
@@ -66,12 +78,13 @@ impl<H: Holding> QueueHead<H> {
             took_over: false,
             pause: Duration::ZERO,
             is_new: true,
+            is_member,
         }
     }
 
-    /// A head without a queue, for a caller that can hold the lock together with others.
+    /// A head without a queue, for a single attempt that the waiters need not know of.
     pub(crate) fn detached(queues: &Arc<WaitQueues<H>>, key: &LockKey) -> Self {
-        Self::first(queues, key, 0)
+        Self::first(queues, key, 0, false)
     }
 
     /// Announces that the head will be active again within `timeout`. Returns `false` if another
@@ -86,11 +99,14 @@ impl<H: Holding> QueueHead<H> {
         let Some(queue) = shard.current(&slot.key, slot.generation) else {
             return slot.generation == 0;
         };
-        queue.set_heartbeat(Heartbeat {
-            since: now,
-            timeout,
-            polls_without_wakeups,
-        });
+        queue.set_heartbeat(
+            self.rank,
+            Heartbeat {
+                since: now,
+                timeout,
+                polls_without_wakeups,
+            },
+        );
         true
     }
 
@@ -107,6 +123,7 @@ impl<H: Holding> QueueHead<H> {
                 if let Some(at) = busy_at {
                     queue.end_streak(at);
                 }
+                queue.waiters.count_answer(false);
                 std::mem::replace(&mut queue.last_failure, failure)
             }
             None => failure,
@@ -121,7 +138,7 @@ impl<H: Holding> QueueHead<H> {
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,
     ) -> bool {
-        if std::mem::take(&mut self.is_new) {
+        if std::mem::take(&mut self.is_new) || self.is_member {
             return false;
         }
         let (mut shard, slot) = (self.slot.shard(), &self.slot);
@@ -159,8 +176,12 @@ impl<H: Holding> QueueHead<H> {
     }
 
     /// The store granted the lock: `lease` is the holder now. It keeps the position by its
-    /// generation, which is returned.
+    /// generation, which is returned. A member of a group leaves instead, and returns zero.
     pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
+        if self.is_member {
+            self.publish_grant();
+            return 0;
+        }
         let mut session = self.session.take();
         let (mut shard, slot) = (self.slot.shard(), &self.slot);
         let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
@@ -174,10 +195,37 @@ impl<H: Holding> QueueHead<H> {
         drop((failure, session));
         std::mem::take(&mut self.slot.generation)
     }
+
+    /// Tells the waiters that the store has admitted a member of the group.
+    fn publish_grant(&self) {
+        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
+            queue.waiters.count_answer(true);
+            queue.last_failure.take()
+        });
+        drop(shard);
+        drop(failure);
+    }
+
+    /// Leaves the group. The place in the store's queue is given up first, so that the next waiter
+    /// does not find it.
+    fn leave_group(&mut self) {
+        let generation = std::mem::take(&mut self.slot.generation);
+        catch_panic(|| self.session = None);
+        catch_panic(|| {
+            let (mut shard, key) = (self.slot.shard(), &self.slot.key);
+            let after = shard.leave_group(key, generation, self.rank);
+            drop(shard);
+            after.run();
+        });
+    }
 }
 
 impl<H: Holding> Drop for QueueHead<H> {
     fn drop(&mut self) {
+        if self.is_member {
+            return self.leave_group();
+        }
         let Some(lease) = self.lease.take() else {
             let session = self.session.take();
             return self.slot.leave(session);

@@ -26,6 +26,8 @@
 //!   asking the store.
 //! - *Offered*: the first waiter was woken to become the head. If the previous holder hands its
 //!   lease off, the lease is part of the offer, and the store is not asked.
+//! - *Sharing* replaces *Acquiring* for readers and semaphore tasks: several of them have the head
+//!   position together, and give it up with their grants. See `group.rs`.
 //!
 //! Each transition increments the queue's *generation*. A head of an older generation has lost its
 //! position, and its calls have no effect.
@@ -53,8 +55,8 @@
 //!
 //! # What the next head inherits
 //!
-//! The next head inherits the `StoreSession`, so that there is one subscription per key. Now and
-//! then it must pause first, so that other processes get the lock: see `hold_streak.rs`.
+//! The next exclusive head inherits the `StoreSession`, so that there is one subscription per key.
+//! Now and then it must pause first, so that other processes get the lock: see `hold_streak.rs`.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -70,6 +72,7 @@ use crate::observe::catch_panic;
 use crate::owner::Owner;
 use crate::policy::{GuardPolicy, LocalHandoff, ResolvedOptions};
 
+mod group;
 mod head;
 mod hold_streak;
 mod snapshot;
@@ -149,7 +152,9 @@ impl<H: Holding> WaitQueues<H> {
         self.yields.store(!in_order, Ordering::Relaxed);
     }
 
-    /// Tries to become the head for a single attempt that is made now, within `timeout`.
+    /// Tries to become the head for a single attempt that is made now, within `timeout`. If another
+    /// head has no answer from the store, the result is a head without a position: only the store
+    /// can tell whether the lock is busy.
     ///
     /// # Errors
     ///
@@ -163,8 +168,8 @@ impl<H: Holding> WaitQueues<H> {
         let heartbeat = Heartbeat::attempt(now, timeout);
         let (snapshot, has_waiters, last_failure) = {
             let mut shard = self.shard(key);
-            if let Some(generation) = shard.create(key, heartbeat) {
-                return Ok(QueueHead::first(self, key, generation));
+            if let Some(generation) = shard.create(key, heartbeat, false) {
+                return Ok(QueueHead::first(self, key, generation, false));
             }
             let Some(queue) = shard.queues.get(key) else {
                 return Err(AttemptFailure::busy(now).into());
@@ -194,7 +199,9 @@ impl<H: Holding> WaitQueues<H> {
         }
         match last_failure.map(|failure| *failure) {
             Some(busy @ AttemptFailure::Busy { .. }) => Err(busy.into()),
-            Some(AttemptFailure::Error(_)) | None => Err(AttemptFailure::busy(now).into()),
+            // The lock passes to the next waiter.
+            None if !snapshot.is_acquiring() => Err(AttemptFailure::busy(now).into()),
+            Some(AttemptFailure::Error(_)) | None => Ok(QueueHead::detached(self, key)),
         }
     }
 
@@ -228,16 +235,17 @@ impl<H: Holding> WaitQueues<H> {
         key: &LockKey,
         now: Moment,
         timeout: Duration,
-        requirements: impl FnOnce() -> HandoffRequirements,
+        requirements: HandoffRequirements,
     ) -> Result<QueueHead<H>, QueuedWaiter<H>> {
         let mut shard = self.shard(key);
-        if let Some(generation) = shard.create(key, Heartbeat::attempt(now, timeout)) {
+        let is_member = requirements.is_shared();
+        if let Some(generation) = shard.create(key, Heartbeat::attempt(now, timeout), is_member) {
             drop(shard);
-            return Ok(QueueHead::first(self, key, generation));
+            return Ok(QueueHead::first(self, key, generation, is_member));
         }
         let rank = shard.next_generation();
         if let Some(queue) = shard.queues.get_mut(key) {
-            queue.waiters.insert(rank, requirements());
+            queue.waiters.insert(rank, requirements);
         }
         drop(shard);
         Err(QueuedWaiter::new(self, key, rank, timeout))
@@ -254,7 +262,7 @@ impl<H: Holding> WaitQueues<H> {
         let mut shard = self.shard(key);
         let Some(queue) = shard.queues.get_mut(key) else {
             drop(shard);
-            return self.enter_or_enqueue(key, Moment::now(), timeout, || requirements);
+            return self.enter_or_enqueue(key, Moment::now(), timeout, requirements);
         };
         queue.waiters.insert(rank, requirements);
         drop(shard);
@@ -401,10 +409,17 @@ fn aged(mut holder: Holder, at: Moment) -> Holder {
 pub(crate) struct HandoffRequirements {
     pub(crate) ttl: Duration,
     pub(crate) label: Option<Arc<str>>,
+    /// How many may hold the lock at the same time.
+    pub(crate) at_most: u32,
     pub(crate) handoff: LocalHandoff,
 }
 
 impl HandoffRequirements {
+    /// Whether the waiter is a reader or a semaphore task. Such a waiter accepts no lease.
+    fn is_shared(&self) -> bool {
+        self.at_most != 1
+    }
+
     /// Whether a lease of `owner` that is about to be requested with `options` can be handed off to
     /// this waiter later.
     pub(crate) fn allow_handoff(&self, options: &ResolvedOptions, owner: &Owner) -> bool {
@@ -415,7 +430,7 @@ impl HandoffRequirements {
     /// Whether the waiter would get a lease like this from the store. Otherwise others would see a
     /// wrong label or ttl.
     pub(crate) fn match_lease(&self, options: &ResolvedOptions, owner: &Owner) -> bool {
-        self.ttl == options.ttl() && owner.has_label(self.label.as_deref())
+        !self.is_shared() && self.ttl == options.ttl() && owner.has_label(self.label.as_deref())
     }
 }
 

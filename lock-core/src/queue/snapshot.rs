@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::state::{Offer, QueueState, WaitQueue, doublings};
+use super::state::{Heartbeat, Offer, QueueState, WaitQueue, doublings};
 use super::{CLAIM_TIMEOUT, Holding, MAX_POLL_INTERVAL};
 use crate::clock::Moment;
 use crate::holder::Holder;
@@ -12,18 +12,26 @@ use crate::policy::MIN_DELAY;
 /// A copy of a queue's state, to be examined without the mutex, because a holder may be asked.
 pub(super) struct QueueSnapshot<H> {
     pub(super) generation: u64,
-    pub(super) state: QueueState<H>,
+    position: Position<H>,
     pub(super) waiters_ahead: usize,
     /// The position is offered to a waiter that was skipped before.
     pub(super) offered_to_skipped: bool,
 }
 
+/// The head position. A group counts as one head.
+enum Position<H> {
+    Acquiring(Option<Heartbeat>),
+    Held(Weak<H>),
+    Offered(Offer<H>),
+}
+
 impl<H> WaitQueue<H> {
     /// What the waiter with this rank finds. A newcomer has none.
     pub(super) fn snapshot(&self, rank: Option<u64>) -> QueueSnapshot<H> {
-        let (state, offered_to_skipped) = match &self.state {
-            QueueState::Acquiring(heartbeat) => (QueueState::Acquiring(*heartbeat), false),
-            QueueState::Held(lease) => (QueueState::Held(Weak::clone(lease)), false),
+        let (position, offered_to_skipped) = match &self.state {
+            QueueState::Acquiring(heartbeat) => (Position::Acquiring(Some(*heartbeat)), false),
+            QueueState::Sharing(group) => (Position::Acquiring(group.heartbeat()), false),
+            QueueState::Held(lease) => (Position::Held(Weak::clone(lease)), false),
             QueueState::Offered(offer) => {
                 let copy = Offer {
                     rank: offer.rank,
@@ -31,12 +39,12 @@ impl<H> WaitQueue<H> {
                     lease: offer.lease.as_ref().map(Arc::clone),
                 };
                 let skipped = !self.waiters.is_active(offer.rank);
-                (QueueState::Offered(copy), skipped)
+                (Position::Offered(copy), skipped)
             }
         };
         QueueSnapshot {
             generation: self.generation,
-            state,
+            position,
             waiters_ahead: self.waiters.count_before(rank.unwrap_or(u64::MAX)),
             offered_to_skipped,
         }
@@ -45,7 +53,11 @@ impl<H> WaitQueue<H> {
 
 impl<H: Holding> QueueSnapshot<H> {
     pub(super) fn is_held(&self) -> bool {
-        matches!(self.state, QueueState::Held(_))
+        matches!(self.position, Position::Held(_))
+    }
+
+    pub(super) fn is_acquiring(&self) -> bool {
+        matches!(self.position, Position::Acquiring(_))
     }
 
     /// How long the head position has been overdue: the first waiter may take it. As an error, the
@@ -55,16 +67,17 @@ impl<H: Holding> QueueSnapshot<H> {
         now: Moment,
         max_delay: Option<Duration>,
     ) -> Result<Duration, Duration> {
-        let (since, limit) = match &self.state {
-            QueueState::Acquiring(heartbeat) => {
+        let (since, limit) = match &self.position {
+            Position::Acquiring(None) => return Ok(Duration::MAX),
+            Position::Acquiring(Some(heartbeat)) => {
                 let limit = heartbeat.timeout.saturating_add(CLAIM_TIMEOUT);
                 let own = max_delay.filter(|_| heartbeat.polls_without_wakeups);
                 let own = own.map_or(Duration::MAX, |delay| delay.saturating_mul(2));
                 (heartbeat.since, limit.min(own))
             }
-            QueueState::Offered(_) if self.offered_to_skipped => return Ok(Duration::MAX),
-            QueueState::Offered(offer) => (offer.since, CLAIM_TIMEOUT),
-            QueueState::Held(lease) => {
+            Position::Offered(_) if self.offered_to_skipped => return Ok(Duration::MAX),
+            Position::Offered(offer) => (offer.since, CLAIM_TIMEOUT),
+            Position::Held(lease) => {
                 let Some(lease) = lease.upgrade() else {
                     return Ok(Duration::MAX);
                 };
@@ -92,10 +105,10 @@ impl<H: Holding> QueueSnapshot<H> {
 
     /// The holder, if it is a valid guard of this process, or one that is about to be created.
     pub(super) fn local_holder(&self) -> Option<Holder> {
-        match &self.state {
-            QueueState::Acquiring(_) => None,
-            QueueState::Held(lease) => lease.upgrade()?.describe(),
-            QueueState::Offered(offer) => offer.lease.as_ref()?.describe(),
+        match &self.position {
+            Position::Acquiring(_) => None,
+            Position::Held(lease) => lease.upgrade()?.describe(),
+            Position::Offered(offer) => offer.lease.as_ref()?.describe(),
         }
     }
 }

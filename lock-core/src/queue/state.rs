@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
+use super::group::HeadGroup;
 use super::hold_streak::HoldStreak;
 use super::waiters::Waiters;
 use super::{AttemptFailure, CLAIM_TIMEOUT, HandoffRequirements, Holding, Shard};
@@ -26,6 +27,7 @@ pub(super) struct WaitQueue<H> {
 
 pub(super) enum QueueState<H> {
     Acquiring(Heartbeat),
+    Sharing(HeadGroup),
     Held(Weak<H>),
     Offered(Offer<H>),
 }
@@ -59,6 +61,10 @@ impl Heartbeat {
 /// The new head's share of the queue. The wakers are dropped after the queue is unlocked.
 pub(super) struct Promotion<H> {
     pub(super) generation: u64,
+    /// The head is a member of a group.
+    pub(super) is_member: bool,
+    /// The waiters that may join the group too.
+    pub(super) joining: Vec<Waker>,
     pub(super) session: Option<Box<StoreSession>>,
     pub(super) lease: Option<Arc<H>>,
     /// The position was offered to another waiter, which did not accept it.
@@ -73,6 +79,7 @@ pub(super) struct Promotion<H> {
 #[must_use = "the next waiter is not woken otherwise"]
 pub(crate) struct AfterUnlock<H> {
     wake: Option<Waker>,
+    joining: Vec<Waker>,
     _dropped: (
         Option<Waker>,
         Option<WaitQueue<H>>,
@@ -84,13 +91,23 @@ impl<H> AfterUnlock<H> {
     fn wake(waker: Option<Waker>) -> Self {
         Self {
             wake: waker,
+            joining: Vec::new(),
             _dropped: (None, None, None),
+        }
+    }
+
+    /// Wakes waiters that may join a group.
+    pub(super) fn wake_joining(joining: Vec<Waker>) -> Self {
+        Self {
+            joining,
+            ..Self::wake(None)
         }
     }
 
     fn drop_queue(queue: Option<WaitQueue<H>>) -> Self {
         Self {
             wake: None,
+            joining: Vec::new(),
             _dropped: (None, queue, None),
         }
     }
@@ -101,7 +118,7 @@ impl<H> AfterUnlock<H> {
     }
 
     pub(crate) fn run(self) {
-        if let Some(waker) = self.wake {
+        for waker in self.wake.into_iter().chain(self.joining) {
             catch_panic(|| waker.wake());
         }
     }
@@ -113,16 +130,25 @@ impl<H: Holding> Shard<H> {
         self.last_generation
     }
 
-    /// Creates the queue of `key` with a head, and returns the head's generation. `None` if there
-    /// is a queue already.
-    pub(super) fn create(&mut self, key: &LockKey, heartbeat: Heartbeat) -> Option<u64> {
+    /// Creates the queue of `key` with a head, and returns the head's generation, which is also its
+    /// rank. `None` if there is a queue already.
+    pub(super) fn create(
+        &mut self,
+        key: &LockKey,
+        heartbeat: Heartbeat,
+        is_member: bool,
+    ) -> Option<u64> {
         let generation = self.next_generation();
         let Entry::Vacant(vacant) = self.queues.entry(key.clone()) else {
             return None;
         };
         vacant.insert(WaitQueue {
             generation,
-            state: QueueState::Acquiring(heartbeat),
+            state: if is_member {
+                QueueState::Sharing(HeadGroup::new(generation, heartbeat))
+            } else {
+                QueueState::Acquiring(heartbeat)
+            },
             waiters: Waiters::default(),
             last_failure: None,
             streak: None,
@@ -166,6 +192,23 @@ impl<H: Holding> Shard<H> {
         AfterUnlock::wake(queue.offer_position(next, now)).with_session(replaced)
     }
 
+    /// Removes the member `rank` from the group. The last member gives the head position up.
+    pub(super) fn leave_group(
+        &mut self,
+        key: &LockKey,
+        generation: u64,
+        rank: u64,
+    ) -> AfterUnlock<H> {
+        if let Some(queue) = self.current(key, generation)
+            && let QueueState::Sharing(group) = &mut queue.state
+            && group.len() > 1
+        {
+            group.remove(rank);
+            return AfterUnlock::wake_joining(queue.take_joining());
+        }
+        self.leave_head(key, generation, None, false)
+    }
+
     /// Removes a waiter. If a lease was offered to it, it becomes the head, so that it can return
     /// the lease.
     pub(super) fn remove_waiter(
@@ -181,7 +224,7 @@ impl<H: Holding> Shard<H> {
             QueueState::Offered(offer) if offer.rank == rank => {
                 Some((offer.lease.is_some(), Moment::now()))
             }
-            QueueState::Acquiring(_) | QueueState::Held(_) | QueueState::Offered(_) => None,
+            _ => None,
         };
         if let Some((true, now)) = offer {
             let heartbeat = Heartbeat::attempt(now, Duration::ZERO);
@@ -192,7 +235,7 @@ impl<H: Holding> Shard<H> {
             (Some(_), true) => AfterUnlock::drop_queue(self.queues.remove(key)),
             (Some((_, now)), false) => AfterUnlock::wake(queue.offer_position(next, now)),
             (None, true) => AfterUnlock::wake(None).with_session(queue.waiters.take_session()),
-            (None, false) => AfterUnlock::wake(None),
+            (None, false) => AfterUnlock::wake_joining(queue.take_joining()),
         };
         after._dropped.0 = removed.and_then(|waiter| waiter.waker);
         Ok(after)
@@ -225,8 +268,8 @@ impl<H: Holding> Shard<H> {
         Some(queue.promote(next, rank, heartbeat))
     }
 
-    /// Accepts the position if it is offered to `rank`. Otherwise stores `waker` for the offer, and
-    /// returns the previous one.
+    /// Accepts the position if it is offered to `rank`, or joins the group that has it. Otherwise
+    /// stores `waker` for the offer, and returns the previous one.
     pub(super) fn accept_offer(
         &mut self,
         key: &LockKey,
@@ -247,9 +290,13 @@ impl<H: Holding> Shard<H> {
             return Err(waker);
         };
         waiter.skipped = false;
-        match waker {
-            Some(waker) => Err(waiter.waker.replace(waker)),
-            None => Err(None),
+        let replaced = waker.and_then(|waker| waiter.waker.replace(waker));
+        match queue.join(rank, heartbeat) {
+            Some(mut promotion) => {
+                promotion._wakers.1 = replaced;
+                Ok(promotion)
+            }
+            None => Err(replaced),
         }
     }
 
@@ -286,8 +333,43 @@ impl<H: Holding> WaitQueue<H> {
         self.state = QueueState::Held(Arc::downgrade(lease));
     }
 
-    pub(super) fn set_heartbeat(&mut self, heartbeat: Heartbeat) {
-        self.state = QueueState::Acquiring(heartbeat);
+    pub(super) fn set_heartbeat(&mut self, rank: u64, heartbeat: Heartbeat) {
+        match &mut self.state {
+            QueueState::Sharing(group) => group.insert(rank, heartbeat),
+            state => *state = QueueState::Acquiring(heartbeat),
+        }
+    }
+
+    /// Makes the waiter at `rank` a member of the group, if there is a group with room for it.
+    fn join(&mut self, rank: u64, heartbeat: impl FnOnce() -> Heartbeat) -> Option<Promotion<H>> {
+        let QueueState::Sharing(group) = &mut self.state else {
+            return None;
+        };
+        let joining = self.waiters.joining(group.len());
+        joining
+            .map(|waiter| waiter.rank)
+            .find(|found| *found == rank)?;
+        group.insert(rank, heartbeat());
+        let waiter = self.waiters.remove(rank);
+        Some(Promotion {
+            generation: self.generation,
+            is_member: true,
+            joining: Vec::new(),
+            session: None,
+            lease: None,
+            took_over: false,
+            pause: Duration::ZERO,
+            _wakers: (waiter.and_then(|waiter| waiter.waker), None),
+        })
+    }
+
+    /// Takes the wakers of the waiters that may join the group, if there is one.
+    fn take_joining(&mut self) -> Vec<Waker> {
+        let QueueState::Sharing(group) = &self.state else {
+            return Vec::new();
+        };
+        let joining = self.waiters.joining(group.len());
+        joining.filter_map(|waiter| waiter.waker.take()).collect()
     }
 
     /// Another process has the lock.
@@ -308,12 +390,21 @@ impl<H: Holding> WaitQueue<H> {
         let before = std::mem::replace(&mut self.state, QueueState::Acquiring(heartbeat));
         let (lease, took_over) = match before {
             QueueState::Offered(offer) => (offer.lease, rank != Some(offer.rank)),
-            QueueState::Acquiring(_) | QueueState::Held(_) => (None, false),
+            _ => (None, false),
         };
         let waiter = rank.and_then(|rank| self.waiters.remove(rank));
+        // A head that has found a lease is alone until it has returned that.
+        let member = waiter
+            .as_ref()
+            .filter(|waiter| waiter.requirements.is_shared() && lease.is_none());
+        if let Some(member) = member {
+            self.state = QueueState::Sharing(HeadGroup::new(member.rank, heartbeat));
+        }
         let pause = |streak: &mut Box<HoldStreak>| streak.take_pause(heartbeat.since);
         Promotion {
             generation,
+            is_member: member.is_some(),
+            joining: self.take_joining(),
             session: self.waiters.take_session(),
             lease,
             took_over,

@@ -62,12 +62,13 @@ fn requirements() -> HandoffRequirements {
     HandoffRequirements {
         ttl: SECOND,
         label: None,
+        at_most: 1,
         handoff: LocalHandoff::never(),
     }
 }
 
 fn enter(queues: &Queues, key: &LockKey) -> Result<Head, Queued> {
-    queues.enter_or_enqueue(key, Moment::now(), SECOND, requirements)
+    queues.enter_or_enqueue(key, Moment::now(), SECOND, requirements())
 }
 
 fn head(queues: &Queues, key: &LockKey) -> Head {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::state::{Heartbeat, Promotion};
+use super::state::{Heartbeat, Promotion, QueueState};
 use super::{AttemptFailure, CLAIM_TIMEOUT, Holding, QueueHead, WaitQueues};
 use crate::clock::Moment;
 use crate::key::LockKey;
@@ -100,6 +100,21 @@ impl<H: Holding> QueuedWaiter<H> {
             }
         })
         .await
+    }
+
+    /// A head without a position, if only the bound of the group has kept this waiter from asking
+    /// the store. The lock may have room for it.
+    pub(crate) fn pass_group(&self) -> Option<QueueHead<H>> {
+        let shard = self.queues.shard(&self.key);
+        let queue = shard.queues.get(&self.key)?;
+        let has_group = match &queue.state {
+            QueueState::Sharing(_) => true,
+            QueueState::Offered(offer) => offer.lease.is_none(),
+            QueueState::Acquiring(_) | QueueState::Held(_) => false,
+        };
+        let may_pass =
+            has_group && queue.last_failure.is_none() && queue.waiters.are_shared_up_to(self.rank);
+        may_pass.then(|| QueueHead::detached(&self.queues, &self.key))
     }
 
     /// Why the lock is not free, as far as the queue knows.

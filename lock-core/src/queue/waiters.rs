@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::task::Waker;
 
 use super::HandoffRequirements;
+use super::group::size_limit;
 use crate::subscription::StoreSession;
 
 /// The waiters by rank. Boxed, because most queues never have any.
@@ -15,6 +16,8 @@ struct List {
     waiters: VecDeque<Waiter>,
     /// The session of the last head, for the next one.
     session: Option<Box<StoreSession>>,
+    /// The grants to members of a group since the store last refused one.
+    grants_in_a_row: usize,
 }
 
 pub(super) struct Waiter {
@@ -47,6 +50,32 @@ impl Waiters {
 
     pub(super) fn take_session(&mut self) -> Option<Box<StoreSession>> {
         self.0.as_mut()?.session.take()
+    }
+
+    /// Records whether the store has granted the attempt of a member of a group.
+    pub(super) fn count_answer(&mut self, is_granted: bool) {
+        if let Some(list) = &mut self.0 {
+            let grants = list.grants_in_a_row.saturating_add(1);
+            list.grants_in_a_row = if is_granted { grants } else { 0 };
+        }
+    }
+
+    /// The leading active waiters that may join a group of `members`.
+    pub(super) fn joining(&mut self, members: usize) -> impl Iterator<Item = &mut Waiter> {
+        let grants = self.0.as_ref().map_or(0, |list| list.grants_in_a_row);
+        let waiters = self.0.iter_mut().flat_map(|list| &mut list.waiters);
+        let active = waiters.filter(|waiter| !waiter.skipped).zip(members..);
+        active.map_while(move |(waiter, size)| {
+            let requirements = &waiter.requirements;
+            let fits = requirements.is_shared() && size < size_limit(requirements.at_most, grants);
+            fits.then_some(waiter)
+        })
+    }
+
+    /// Whether the waiter at `rank` and all ahead of it are readers or semaphore tasks.
+    pub(super) fn are_shared_up_to(&self, rank: u64) -> bool {
+        let mut leading = self.iter().take_while(|waiter| waiter.rank <= rank);
+        leading.all(|waiter| waiter.requirements.is_shared())
     }
 
     /// The number of waiters ahead of `rank`.
@@ -137,6 +166,7 @@ mod tests {
         HandoffRequirements {
             ttl: Duration::from_secs(1),
             label: None,
+            at_most: 1,
             handoff: LocalHandoff::never(),
         }
     }

@@ -235,17 +235,34 @@ async fn an_attempt_behind_waiters_is_busy_and_names_the_holder() {
     let remaining = holder.remaining.unwrap();
     assert!(remaining <= backend.entries()["k"].remaining);
     assert_eq!(backend.calls().len(), calls);
-
-    // The same while an attempt is in flight.
     head.abort();
-    assert!(head.await.is_err());
-    backend.on(Op::Acquire).next(Effect::DelayBefore(SECOND));
-    let asking = waiter(&lock);
-    sleep(MS).await;
-    let calls = backend.calls().len();
-    assert!(lock.try_acquire().await.unwrap_err().is_busy());
-    assert_eq!(backend.calls().len(), calls);
-    asking.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_behind_a_waiter_is_not_busy_while_the_store_is_down() {
+    for effect in [Effect::FailBefore(refused()), Effect::HangBefore] {
+        for at_most in [1, 2] {
+            let backend = Scripted::honest();
+            backend.on(Op::Acquire).always(effect.clone());
+            let lock = lock(&backend);
+            let _waiting = waiters(&patient(lock.clone()).at_most(at_most), 3).await;
+            // During the first attempt of the waiter, and after several.
+            for pause in [MS, 10 * SECOND] {
+                sleep(pause).await;
+                let error = lock.try_acquire().await.unwrap_err();
+                assert!(error.is_retryable() && !error.is_busy(), "{error:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_attempts_all_get_the_error_of_the_store() {
+    let backend = Scripted::honest();
+    backend.on(Op::Acquire).always(Effect::HangBefore);
+    let lock = lock(&backend);
+    let (one, other) = tokio::join!(lock.try_acquire(), lock.try_acquire());
+    assert!(!one.unwrap_err().is_busy() && !other.unwrap_err().is_busy());
 }
 
 #[tokio::test(start_paused = true)]

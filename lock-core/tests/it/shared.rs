@@ -8,7 +8,7 @@ use lock_testkit::{LeakCheck, Op, Scripted, cancel_sweep};
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
-async fn each_reader_asks_the_store_itself() {
+async fn a_few_readers_ask_the_store_together() {
     let backend = Scripted::honest();
     backend.steal("k", HOUR);
     let lock = patient(lock(&backend)).shared();

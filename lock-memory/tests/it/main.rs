@@ -10,6 +10,7 @@
 mod blocking;
 mod conformance;
 mod faults;
+mod flow;
 mod histories;
 mod locks;
 mod model;

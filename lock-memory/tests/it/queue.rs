@@ -144,13 +144,13 @@ async fn a_first_attempt_without_a_second_one_delays_no_other_client() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_woken_waiter_that_does_not_come_is_skipped_after_250_ms() {
+async fn a_woken_waiter_that_does_not_come_is_skipped_after_three_seconds() {
     let (store, holder) = held(1).await;
     let [mut late, mut next, mut last] = [(); 3].map(|()| Client::new(&store, 1));
     late.wait().await;
     next.wait().await;
     holder.release().await;
-    sleep(240 * MS).await;
+    sleep(2990 * MS).await;
     assert!(next.attempt().await.is_none());
     sleep(15 * MS).await;
     assert!(next.attempt().await.is_some());

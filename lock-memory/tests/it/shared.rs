@@ -5,7 +5,7 @@ use std::time::Duration;
 use lock_core::backend::UNLIMITED;
 use lock_core::{
     AcquireRequest, Attempt, ForceRelease, LockBackend, LockGuard, Locks, LossReason, Moment,
-    Owner, Ownership, Renew, RenewRequest, RenewalPolicy,
+    Ownership, Renew, RenewRequest, RenewalPolicy,
 };
 use lock_memory::{MemoryBackend, lock_core};
 
@@ -64,27 +64,10 @@ async fn a_waiting_writer_is_served_before_later_readers() {
     assert!(writer.is_woken().await);
     assert!(writer.attempt().await.is_some());
     writer.release().await;
-    // The grant of the first reader wakes the next one.
-    for reader in &mut later {
+    for reader in later.iter_mut().rev() {
         assert!(reader.is_woken().await);
         assert!(reader.attempt().await.is_some());
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_reader_behind_a_writer_tries_again_soon_if_the_writer_was_woken() {
-    let (store, reader) = held(UNLIMITED).await;
-    let mut writer = Client::new(&store, 1);
-    writer.wait().await;
-    let owner = Owner::fresh(None).unwrap();
-    let later = AcquireRequest::new(&reader.key, &owner, TTL).with_at_most(UNLIMITED);
-    let recheck = async || match store.try_acquire(later).await.unwrap() {
-        Attempt::Busy(busy) => busy.recheck,
-        Attempt::Granted(_) => panic!("the writer came first"),
-    };
-    assert_eq!(recheck().await, Some(SECOND));
-    reader.release().await;
-    assert_eq!(recheck().await, Some(SECOND / 4));
 }
 
 #[tokio::test(start_paused = true)]

@@ -77,7 +77,7 @@ impl<C: Client> Backend<C> {
         };
         let usual = [owner, &ttl, &keep, self.publish()];
         let waiter = queue.as_ref().and_then(|_| self.waiter(request));
-        let (tokens, limit, all);
+        let (tokens, limit, silence, all);
         let checked = self.rights_checked.load(Ordering::Relaxed);
         let is_usual = request.tokens <= 1 && request.from.is_none() && request.at_most == 1;
         let args = if checked && is_usual && waiter.is_none() {
@@ -85,13 +85,13 @@ impl<C: Client> Backend<C> {
         } else {
             tokens = argument(request.tokens.clamp(1, MAX_TOKENS));
             let from = request.from.map_or("", Owner::expose);
-            limit = limit_of(request);
+            (limit, silence) = (limit_of(request), milliseconds(request.max_silence));
             let (member, arrival) = waiter.as_ref().map_or(("", ""), QueuedWaiter::parts);
             let rights = std::iter::once(&usual[3]).chain(self.rights());
             let rights = rights.filter(|_| !checked).copied();
             let args = usual
                 .into_iter()
-                .chain([&*tokens, from, &*limit, member, arrival]);
+                .chain([&*tokens, from, &*limit, member, arrival, &*silence]);
             all = args.chain(rights).collect::<Vec<_>>();
             &all
         };

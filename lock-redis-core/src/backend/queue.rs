@@ -219,7 +219,7 @@ impl<C: Client> Backend<C> {
         reply.map_err(|failure| self.request_failed(&failure))
     }
 
-    /// Releases a lock or removes a waiter, and wakes the next one.
+    /// Releases a lock or removes a waiter, and wakes the next ones.
     pub(super) async fn release_and_wake(
         &self,
         key: &LockKey,

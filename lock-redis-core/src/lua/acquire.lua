@@ -2,7 +2,8 @@
 -- owner, ttl (ms), how long the counter is kept (ms, see reserve), 'PUBLISH', 'SPUBLISH' or ''.
 -- Then, except for an exclusive lock with one token and without a place in the queue: number of
 -- tokens, owner to take over from or '', how many may hold the lock together, waiter (see
--- queue.lua) or '', its arrival or ''. To check permissions, other commands that the user needs.
+-- queue.lua) or '', its arrival or '', how long it counts as alive (ms). To check permissions,
+-- other commands that the user needs.
 --
 -- acquire_free.lua runs before this, and has returned already if the lock was free. See there for
 -- `taken` and `made`.
@@ -13,7 +14,7 @@
 local lock, fence, queue = KEYS[1], KEYS[2], KEYS[3]
 local owner, ttl, keep, publish = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local tokens, from, limit = tonumber(ARGV[5] or 1), ARGV[6] or '', tonumber(ARGV[7] or 1)
-local me, arrival = ARGV[8] or '', ARGV[9] or ''
+local me, arrival, max_silence = ARGV[8] or '', ARGV[9] or '', tonumber(ARGV[10] or 0)
 -- The name of the counter ends with `fence`.
 local wake = fence:sub(1, -6) .. 'wake'
 
@@ -22,7 +23,7 @@ if limit ~= 1 then tokens = 1 end
 
 -- Only to check permissions. A function costs the server something each time it is defined.
 local check, may_queue
-if ARGV[10] then
+if ARGV[11] then
   -- A cluster works without these. Before Redis 7 it has none for wake-ups, so waiters try again by
   -- themselves. A server that does not know ASKING never tells a client to send it.
   local OPTIONAL = {SPUBLISH = true, SSUBSCRIBE = true, SUNSUBSCRIBE = true, ASKING = true}
@@ -38,7 +39,7 @@ if ARGV[10] then
   -- Not all commands that wake-ups need can run in a script.
   local function check_channel()
     local on_channel = 'run it on the channel "' .. wake .. '"'
-    for i = 10, #ARGV do
+    for i = 11, #ARGV do
       local command = ARGV[i]
       if command:find('PUBLISH$') then
         must(on_channel, command, wake, '')
@@ -109,22 +110,26 @@ local function token_of_period()
   return {'granted', last, last}
 end
 
--- Whether another waiter is first, and the lock has room for it.
-local expected
+-- Whether the caller is a reader or a semaphore's waiter for which the queue keeps room. It need not
+-- look at the waiters before it then, which would take long in a crowd.
+local function is_woken()
+  if limit == 1 or me == '' then return false end
+  local ends = redis.pcall('ZSCORE', queue, '!' .. me)
+  return (tonumber(ends) or 0) % 1 ~= 0
+end
 
--- Takes the lock if it has room, and no other waiter is first.
+-- Takes the lock if it has room for the caller and for all waiters before it.
 local function take(ms)
   -- An earlier copy of the request got the lock.
   if limit ~= 1 and ownership(lock, owner) == 'held' then return end
   look(lock, ms)
   if count >= math.min(limit, least) then return end
-  if queue then
+  local must_look = queue and not is_woken()
+  if must_look then
     -- Without a queue that works, there is no order.
-    local ok, first, fits = pcall(next_waiter, queue, me, publish, wake, ms, '0')
-    if ok and first ~= nil and first ~= me then
-      expected = fits
-      return
-    end
+    local before = arrival ~= '' and arrival or nil
+    local ok, holders, lowest = pcall(admit, queue, publish, wake, ms, '0', me, before)
+    if ok and holders >= math.min(limit, lowest) then return end
   end
   if limit == 1 then
     taken = redis.pcall('SET', lock, owner, 'NX', 'PX', ttl)
@@ -138,10 +143,10 @@ local function take(ms)
   add_entry(ms + 1 + ttl, limit)
   expire_with_last(lock)
   leave_queue()
-  if queue then
-    -- There may be room for the next one too.
+  if must_look and arrival ~= '' then
+    -- No release has woken this waiter, so the waiters behind it may not know of the room either.
     count, least = count + 1, math.min(limit, least)
-    pcall(next_waiter, queue, nil, publish, wake, ms, '0')
+    pcall(admit, queue, publish, wake, ms, '0')
   end
   return reply
 end
@@ -168,13 +173,12 @@ local function take_over()
   return reply
 end
 
--- When the next attempt makes sense, although no wake-up comes (ms): when the woken waiter is late,
--- or when an entry of a shared lock ends.
+-- When the next attempt makes sense, although no wake-up comes (ms): when an entry of a shared lock
+-- ends, or after RECHECK.
 local function recheck(state, head, ms)
-  if state == 'absent' or expected then return CLAIM end
-  if head or call('TYPE', lock).ok ~= 'zset' then return SILENT / 3 end
+  if state == 'absent' or head or call('TYPE', lock).ok ~= 'zset' then return RECHECK end
   local next = call('ZRANGEBYSCORE', lock, ms + 1, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)[2]
-  return math.min(next - ms, SILENT / 3)
+  return math.min(next - ms, RECHECK)
 end
 
 -- The answer to a waiter. With a place it enters the queue. Without one it learns its arrival, and
@@ -190,16 +194,16 @@ local function wait(state, head)
     for _, dead in ipairs(redis.pcall('ZRANGEBYSCORE', queue, '0', ms, 'LIMIT', '0', '10')) do
       redis.pcall('ZREM', queue, dead, dead:sub(2))
     end
-    local entered = redis.pcall('ZADD', queue, arrival, me, ms + SILENT, '!' .. me)
+    local entered = redis.pcall('ZADD', queue, arrival, me, ms + max_silence, '!' .. me)
     if type(entered) ~= 'number' then arrival = '' end
-    redis.pcall('PEXPIRE', queue, SILENT)
+    pcall(keep_queue, queue, max_silence)
   end
   reply[6], reply[7] = math.floor(recheck(state, head, ms)), arrival
   return reply
 end
 
 local function acquire()
-  if ARGV[10] then check() end
+  if ARGV[11] then check() end
   if from == '' and taken == nil then
     -- Without a clock there are neither queues nor shared locks.
     local reply = take((queue or limit ~= 1) and clock() or 0)
@@ -225,7 +229,7 @@ local function acquire()
   return from ~= '' and take_over() or wait(state, head)
 end
 
-local unordered = ARGV[10] and queue and not may_queue()
+local unordered = ARGV[11] and queue and not may_queue()
 if unordered then queue = nil end
 local reply = answer(acquire)
 if made and reply[1] ~= 'granted' then

@@ -7,9 +7,9 @@ local taken, made
 
 -- One token, no owner to take over from, and one holder. These arguments can be missing.
 local is_usual = not ARGV[5] or ARGV[5] == '1' and ARGV[6] == '' and ARGV[7] == '1'
-if is_usual and ARGV[3] ~= '' and not ARGV[10] then
+if is_usual and ARGV[3] ~= '' and not ARGV[11] then
   local queue, me = KEYS[3], ARGV[8] or ''
-  -- As in next_waiter. Without a queue that works, there is no order.
+  -- As in admit. Without a queue that works, there is no order.
   local first = queue and me ~= ''
     and redis.pcall('ZRANGEBYSCORE', queue, '1e15', '+inf', 'LIMIT', '0', '1')[1]
   if not first or first == me then

@@ -1,12 +1,15 @@
 -- The wait queue of a lock: waiters are served in the order of their first attempts. It is a sorted
--- set with two members for each waiter: LIMIT:CLIENT.NUMBER has its arrival (us), and
--- !LIMIT:CLIENT.NUMBER the time until which it counts as alive (ms). It expires with the last
--- waiter.
+-- set with two members for each waiter, and expires with the last waiter.
 --
--- A waiter tries again each second. One that is silent for longer than SILENT is dead. A waiter
--- that was woken has CLAIM for its attempt. After that it loses its turn, and gets its place back
--- when it tries again, because it sends its arrival with each attempt.
-local SILENT, CLAIM = 3000, 250 -- ms
+--   member                 score
+--   LIMIT:CLIENT.NUMBER    the waiter's arrival (us)
+--   !LIMIT:CLIENT.NUMBER   the time until which it counts as alive (ms), plus WOKEN if it was woken
+--
+-- All leading waiters for which the lock has room are woken together. Their room is kept until they
+-- take it or count as dead. A waiter tries again after RECHECK at the latest, and each attempt says
+-- how long it counts as alive. A waiter that was removed gets its place back with its next attempt,
+-- which has its arrival.
+local RECHECK, WOKEN = 1000, 0.5 -- ms
 
 -- How many holders that have ended and how many waiters this run still looks at, because the server
 -- does nothing else meanwhile.
@@ -15,33 +18,53 @@ local looks = 1000
 -- Of a lock: the number of holders, and the smallest of their limits. See holders.lua.
 local count, least
 
--- Returns the first waiter that still listens, and removes those before it. If the lock has room
--- for that waiter, wakes it: it sends its attempt after `delay` (ms, as text). `me` is not woken.
-local function next_waiter(queue, me, publish, wake, ms, delay)
+-- Keeps the queue for at least `time` (ms).
+local function keep_queue(queue, time)
+  if redis.call('PTTL', queue) < time then redis.call('PEXPIRE', queue, time) end
+end
+
+-- Wakes the leading waiters for which the lock has room, and removes those that are dead or do not
+-- listen. They send their attempts after `delay` (ms, as text). An attempt passes the waiter `me`
+-- and its arrival, so that only the waiters before it count.
+--
+-- Returns `count` and `least` as they will be when the woken waiters hold the lock; `least` is 0 if
+-- a waiter does not fit. The third result is whether a waiter is alive.
+local function admit(queue, publish, wake, ms, delay, me, arrival)
   -- Not that of prelude.lua, which a release defines later.
   local call = redis.call
-  while looks > 0 do
+  local holders, limit, admitted, waiters, i = count, least, 0, {}, 0
+  while true do
+    i = i + 1
+    if not waiters[i] then
+      -- Each call returns twice as many as the one before.
+      waiters, i = call('ZRANGEBYSCORE', queue, '1e15', arrival or '+inf',
+        'LIMIT', tostring(admitted), tostring(admitted + 1)), 1
+    end
+    local waiter = waiters[i]
+    if not waiter or waiter == me then return holders, limit, admitted > 0 end
+    -- The further waiters may be alive.
+    if looks <= 0 then return holders, 0, admitted > 0 end
     looks = looks - 1
-    local waiter = call('ZRANGEBYSCORE', queue, '1e15', '+inf', 'LIMIT', '0', '1')[1]
-    if not waiter or waiter == me then return waiter end
+
     local alive = '!' .. waiter
-    local limit, client, number = waiter:match('^(%d+):([^.]*)%.(%d+)$')
-    -- Whether the lock has room for it, which is the second result. `limit` is text, with which Lua
-    -- calculates, but which it does not compare with numbers.
-    local fits = limit and limit - count > 0 and least > count
-    local left = (call('ZSCORE', queue, alive) or 0) - ms
-    -- It was woken before, and its attempt is expected.
-    if fits and left > 0 and left <= CLAIM then return waiter, fits end
-    if limit and left > 0 then
+    local its_limit, client, number = waiter:match('^(%d+):([^.]*)%.(%d+)$')
+    local ends = tonumber(its_limit and call('ZSCORE', queue, alive) or 0)
+    local fits = ends > ms and holders < math.min(limit, tonumber(its_limit))
+    local is_woken = fits and ends % 1 ~= 0
+    if ends > ms and not is_woken then
       local message = number .. ' ' .. (fits and delay or 'ping')
       local heard = redis.pcall(publish, wake .. ':' .. client, message)
       if type(heard) == 'number' and heard > 0 then
-        if fits then call('ZADD', queue, ms + CLAIM, alive) end
-        return waiter, fits
+        if not fits then return holders, 0, true end
+        call('ZADD', queue, ends + WOKEN, alive)
+        is_woken = true
       end
     end
-    call('ZREM', queue, waiter, alive)
+    if is_woken then
+      holders, limit, admitted = holders + 1, math.min(limit, tonumber(its_limit)), admitted + 1
+      if holders >= limit then return holders, limit, true end
+    else
+      call('ZREM', queue, waiter, alive)
+    end
   end
-  -- False and not nil if there are more, because they may be alive.
-  return call('ZRANGEBYSCORE', queue, '1e15', '+inf', 'LIMIT', '0', '1')[1] and false
 end

@@ -6,7 +6,7 @@
 -- In the same script, release_held.lua and serve.lua run before this, and have returned already if
 -- that was enough. The functions that this file calls are in the files before it.
 
--- Removes the waiter that leaves, and wakes the next one. Returns whether there is one.
+-- Removes the waiter that leaves, and wakes the next ones. Returns whether there is one.
 local function leave_and_serve(lock, queue, wake, released)
   local ms = clock()
   if leaver then call('ZREM', queue, leaver, '!' .. leaver) end

@@ -1,4 +1,4 @@
--- Wakes the next waiter of each lock that release_held.lua has released, and returns the answer if
+-- Wakes the next waiters of each lock that release_held.lua has released, and returns the answer if
 -- that was all.
 
 -- While there are waiters, older versions of the library, which do not know the queue, learn of a
@@ -6,16 +6,16 @@
 -- has the time until which they are not told again (ms).
 local WINDOW, DELAY = 100, '3' -- ms
 
--- Wakes the next waiter of a lock with `count` holders. Returns whether there is one.
+-- Wakes the next waiters of a lock with `count` holders. Returns whether there is one.
 local function serve(queue, wake, released, ms)
   local delay = '0'
   if released and count == 0 and ms - (redis.call('ZSCORE', queue, 'window') or 0) >= 0 then
     redis.pcall(publish, wake, 'window')
     redis.call('ZADD', queue, ms + WINDOW, 'window')
-    redis.call('PEXPIRE', queue, SILENT)
+    keep_queue(queue, WINDOW)
     delay = DELAY
   end
-  return next_waiter(queue, nil, publish, wake, ms, delay)
+  return (select(3, admit(queue, publish, wake, ms, delay)))
 end
 
 local now

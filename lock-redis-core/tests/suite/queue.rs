@@ -1,5 +1,6 @@
 //! The wait queue of a lock.
 
+mod flow;
 mod shared;
 
 use futures_util::FutureExt;
@@ -14,6 +15,9 @@ use crate::suite::support::*;
 struct Waiter {
     backend: Backend,
     key: LockKey,
+    at_most: u32,
+    /// Longer than any test, so that the waiter does not count as dead on a busy machine.
+    max_silence: Duration,
     place: Place,
     wakeup: Box<dyn Wakeup>,
 }
@@ -21,8 +25,16 @@ struct Waiter {
 impl Waiter {
     /// Enters the queue of a lock that is held.
     async fn enter(backend: &Backend, key: &LockKey) -> Self {
-        let answer = busy(attempt(backend, key, &owner()).await);
-        let waiter = Self::subscribe(backend, key, answer.place.unwrap()).await;
+        Self::enter_with(backend, key, 1).await
+    }
+
+    /// The same for a waiter that tolerates `at_most` holders.
+    async fn enter_with(backend: &Backend, key: &LockKey, at_most: u32) -> Self {
+        let first = owner();
+        let request = AcquireRequest::new(key, &first, TTL).with_at_most(at_most);
+        let answer = busy(backend.try_acquire(request).await);
+        let mut waiter = Self::subscribe(backend, key, answer.place.unwrap()).await;
+        waiter.at_most = at_most;
         busy(waiter.attempt(&owner()).await);
         waiter
     }
@@ -36,13 +48,18 @@ impl Waiter {
         Self {
             backend: backend.clone(),
             key: key.clone(),
+            at_most: 1,
+            max_silence: LASTING,
             place,
             wakeup,
         }
     }
 
     async fn attempt(&self, owner: &Owner) -> Result<Attempt, BackendError> {
-        let request = AcquireRequest::new(&self.key, owner, TTL).with_place(Some(&self.place));
+        let mut request = AcquireRequest::new(&self.key, owner, TTL)
+            .with_place(Some(&self.place))
+            .with_at_most(self.at_most);
+        request.max_silence = self.max_silence;
         self.backend.try_acquire(request).await
     }
 
@@ -69,8 +86,8 @@ impl Waiter {
     }
 }
 
-/// Repeats `case`, each time with another lock that `holder` has taken, until it succeeds. A waiter
-/// that is silent for 3 s counts as dead, which can happen on a busy machine.
+/// Repeats `case`, each time with another lock that `holder` has taken, until it succeeds. A
+/// turn can take too long on a busy machine.
 async fn succeeds(what: &str, holder: &Backend, mut case: impl AsyncFnMut(LockKey, Owner) -> bool) {
     let mut number = 0;
     eventually(what, async || {
@@ -246,9 +263,10 @@ async fn the_queue_vanishes_after_the_last_wait_though_the_lock_is_in_use() {
     let (server, holder, backend) = start().await;
     let (key, mine) = (key("k"), owner());
     take(&holder, &key, &mine).await;
-    let mut waiter = Waiter::enter(&backend, &key).await;
+    let waiting = start_waiter(Locks::new(backend).lock("k").with_options(lasting()));
+    eventually("it is queued", async || queued(&server, "k") == 1).await;
     holder.release(&key, &mine).await.unwrap();
-    waiter.take_turn().await;
+    is_served(waiting).await;
     eventually("only the fencing counter is left", async || {
         attempt(&holder, &key, &mine).await.unwrap();
         holder.release(&key, &mine).await.unwrap();
@@ -374,24 +392,38 @@ async fn a_waiter_whose_first_attempt_is_not_answered_leaves_the_queue() {
 }
 
 #[tokio::test]
-async fn a_woken_waiter_that_is_late_is_skipped_and_keeps_its_place() {
+async fn a_silent_waiter_is_skipped_and_keeps_its_place() {
     let (_server, holder, backend) = start().await;
-    succeeds("the late one is served last", &holder, async |key, mine| {
-        let theirs = owner();
-        let mut late = Waiter::enter(&holder, &key).await;
-        let next = Waiter::enter(&backend, &key).await;
-        holder.release(&key, &mine).await.unwrap();
-        sleep(300 * MS).await;
-        if let Attempt::Busy(_) = next.attempt(&theirs).await.unwrap() {
-            return false;
-        }
-        let mut last = Waiter::enter(&backend, &key).await;
-        busy(late.attempt(&owner()).await);
-        backend.release(&key, &theirs).await.unwrap();
-        let early = last.attempt(&owner()).await.unwrap();
-        matches!(early, Attempt::Busy(_)) && late.take_turn().await && last.take_turn().await
-    })
-    .await;
+    let (key, mine, theirs) = (key("k"), owner(), owner());
+    take(&holder, &key, &mine).await;
+    let mut late = Waiter::enter(&holder, &key).await;
+    let next = Waiter::enter(&backend, &key).await;
+    late.max_silence = 200 * MS;
+    busy(late.attempt(&owner()).await);
+    still_held(holder.release(&key, &mine).await);
+    sleep(late.max_silence + 10 * MS).await;
+    granted(next.attempt(&theirs).await);
+
+    let last = Waiter::enter(&backend, &key).await;
+    late.max_silence = LASTING;
+    busy(late.attempt(&owner()).await);
+    still_held(backend.release(&key, &theirs).await);
+    busy(last.attempt(&owner()).await);
+    granted(late.attempt(&owner()).await);
+}
+
+/// The waiter was removed, for example because its subscription was not active for a moment.
+#[tokio::test]
+async fn a_waiter_that_is_not_queued_comes_before_those_that_arrived_later() {
+    let (_server, holder, backend) = start().await;
+    let (key, mine) = (key("k"), owner());
+    take(&holder, &key, &mine).await;
+    let place = busy(attempt(&backend, &key, &owner()).await).place;
+    let first = Waiter::subscribe(&backend, &key, place.unwrap()).await;
+    let later = Waiter::enter(&holder, &key).await;
+    still_held(holder.release(&key, &mine).await);
+    granted(first.attempt(&owner()).await);
+    busy(later.attempt(&owner()).await);
 }
 
 #[tokio::test]

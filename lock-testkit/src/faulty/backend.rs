@@ -128,7 +128,7 @@ impl Interceptor {
                     .with_place(place.as_ref())
                     .with_from(from.as_ref())
                     .with_at_most(sent.at_most);
-                request.waits = sent.waits;
+                (request.waits, request.max_silence) = (sent.waits, sent.max_silence);
                 Reply::Acquire(self.inner.try_acquire(request).await)
             }
             Request::Renew(renewals) => {

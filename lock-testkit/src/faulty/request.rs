@@ -73,6 +73,8 @@ pub(super) struct SentRequest {
     pub(super) at_most: u32,
     /// [`AcquireRequest::waits`]
     pub(super) waits: bool,
+    /// [`AcquireRequest::max_silence`]
+    pub(super) max_silence: Duration,
 }
 
 /// One [`RenewRequest`].
@@ -200,6 +202,7 @@ impl From<AcquireRequest<'_>> for SentRequest {
         Self {
             at_most: request.at_most,
             waits: request.waits,
+            max_silence: request.max_silence,
             request: request.into(),
         }
     }
@@ -212,6 +215,7 @@ impl From<Request> for SentRequest {
             request,
             at_most: 1,
             waits: true,
+            max_silence: Duration::ZERO,
         }
     }
 }

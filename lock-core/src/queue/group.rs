@@ -1,0 +1,57 @@
+//! Several heads at once: waiters that can hold a lock together also ask the store together.
+//!
+//! With a single head, a process would get one grant per round trip. So the leading readers and
+//! semaphore tasks of a queue share the head position. Each member of this group has a place of its
+//! own in the store's queue, and leaves the group with its grant. An exclusive waiter becomes the
+//! head when the group is empty, and the waiters behind it wait for it.
+//!
+//! The group has a bound, because each member asks the store once a second while the lock is busy.
+
+use super::state::Heartbeat;
+
+/// The bound of a group after the store has refused a member.
+const MIN_SIZE: usize = 32;
+
+/// The bound of a group after many grants in a row.
+const MAX_SIZE: usize = 1024;
+
+/// The members, by their ranks. Never empty while it is the state of a queue.
+pub(super) struct HeadGroup {
+    members: Vec<(u64, Heartbeat)>,
+}
+
+impl HeadGroup {
+    pub(super) fn new(rank: u64, heartbeat: Heartbeat) -> Self {
+        Self {
+            members: vec![(rank, heartbeat)],
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Adds a member, or replaces its heartbeat.
+    pub(super) fn insert(&mut self, rank: u64, heartbeat: Heartbeat) {
+        self.remove(rank);
+        self.members.push((rank, heartbeat));
+    }
+
+    pub(super) fn remove(&mut self, rank: u64) {
+        self.members.retain(|(member, _)| *member != rank);
+    }
+
+    /// The heartbeat that ends last. The group is overdue only when all its members are.
+    pub(super) fn heartbeat(&self) -> Option<Heartbeat> {
+        let heartbeats = self.members.iter().map(|(_, heartbeat)| *heartbeat);
+        let first = self.members.first()?.1.since;
+        heartbeats.max_by_key(|heartbeat| heartbeat.since.after(heartbeat.timeout).left(&first))
+    }
+}
+
+/// The size up to which a waiter that tolerates `at_most` holders joins a group, after `grants` in
+/// a row. On a free lock the size doubles with each round trip.
+pub(super) fn size_limit(at_most: u32, grants: usize) -> usize {
+    let limit = MIN_SIZE.saturating_add(grants).min(MAX_SIZE);
+    limit.min(usize::try_from(at_most).unwrap_or(usize::MAX))
+}

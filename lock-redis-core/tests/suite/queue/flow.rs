@@ -1,0 +1,137 @@
+//! The queue admits all waiters that fit, and waits for distant ones.
+
+use lock_testkit::tcp_proxy::TcpProxy;
+
+use super::*;
+
+#[tokio::test]
+async fn a_release_wakes_all_readers_before_the_next_writer() {
+    let (_server, holder, backend) = start().await;
+    let (key, mine) = (key("k"), owner());
+    take(&holder, &key, &mine).await;
+    let mut readers = Vec::new();
+    for _ in 0..20 {
+        readers.push(Waiter::enter_with(&backend, &key, UNLIMITED).await);
+    }
+    let writer = Waiter::enter(&backend, &key).await;
+    let last = Waiter::enter_with(&backend, &key, UNLIMITED).await;
+    still_held(holder.release(&key, &mine).await);
+    for reader in readers.iter_mut().rev() {
+        soon("a wake-up", reader.wakeup.notified()).await;
+        granted(reader.attempt(&owner()).await);
+        busy(last.attempt(&owner()).await);
+    }
+    busy(writer.attempt(&owner()).await);
+}
+
+#[tokio::test]
+async fn a_new_reader_does_not_wait_for_readers_that_were_woken() {
+    let (_server, holder, backend) = start().await;
+    let (key, mine) = (key("k"), owner());
+    take(&holder, &key, &mine).await;
+    let woken = Waiter::enter_with(&backend, &key, UNLIMITED).await;
+    still_held(holder.release(&key, &mine).await);
+    let single = AcquireRequest::new(&key, &mine, TTL).without_waiting();
+    busy(holder.try_acquire(single).await);
+    granted(holder.try_acquire(single.with_at_most(UNLIMITED)).await);
+    granted(woken.attempt(&owner()).await);
+}
+
+#[tokio::test]
+async fn a_semaphore_keeps_a_place_for_each_waiter_that_was_woken() {
+    let (_server, holder, backend) = start().await;
+    let (key, mine) = (key("k"), owner());
+    take(&holder, &key, &mine).await;
+    let mut waiters = Vec::new();
+    for _ in 0..5 {
+        waiters.push(Waiter::enter_with(&backend, &key, 3).await);
+    }
+    still_held(holder.release(&key, &mine).await);
+    busy(waiters[3].attempt(&owner()).await);
+    granted(waiters[2].attempt(&mine).await);
+    busy(waiters[3].attempt(&owner()).await);
+    // The first two have not come yet.
+    still_held(backend.release(&key, &mine).await);
+    soon("a wake-up", waiters[3].wakeup.notified()).await;
+    busy(waiters[4].attempt(&owner()).await);
+    for n in [3, 1, 0] {
+        granted(waiters[n].attempt(&owner()).await);
+    }
+    busy(waiters[4].attempt(&owner()).await);
+}
+
+/// No release wakes them if the entry of the holder ends.
+#[tokio::test]
+async fn the_first_reader_that_finds_the_lock_free_wakes_the_others() {
+    let (server, holder, backend) = start().await;
+    let key = key("k");
+    take(&holder, &key, &owner()).await;
+    let mut readers = Vec::new();
+    for _ in 0..5 {
+        readers.push(Waiter::enter_with(&backend, &key, UNLIMITED).await);
+    }
+    server.cli(&["DEL", "k"]);
+    granted(readers.remove(2).attempt(&owner()).await);
+    for reader in &mut readers {
+        soon("a wake-up", reader.wakeup.notified()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_400_ms_away_is_served_in_its_turn() {
+    let server = RedisServer::start();
+    let proxy = TcpProxy::start(server.port());
+    let far = connected(format!("redis://{}", proxy.address())).await;
+    proxy.set_delay(400 * MS);
+    let holder = locks(&server).await.lock("k").acquire().await.unwrap();
+    let far = start_waiter(Locks::new(far).lock("k").with_options(lasting()));
+    eventually("it is queued", async || queued(&server, "k") == 1).await;
+    let near = start_waiter(
+        locks(&server)
+            .await
+            .lock("k")
+            .with_options(lasting().with_recheck(50 * MS)),
+    );
+    eventually("both are queued", async || queued(&server, "k") == 2).await;
+    holder.release().await.unwrap();
+    let (far, near) = tokio::join!(token_of(far), token_of(near));
+    assert!(far < near, "the near waiter came first");
+}
+
+/// The waiter gets the lock and releases it. Returns its fencing token.
+async fn token_of(waiting: Waiting) -> u64 {
+    token(&soon("a grant", waiting).await.unwrap().unwrap())
+}
+
+#[tokio::test]
+async fn two_thousand_tasks_wait_for_a_semaphore_with_four_requests_each() {
+    const TASKS: u64 = 2000;
+    let server = RedisServer::start();
+    let semaphore = locks(&server).await.lock("k").at_most(10);
+    let mut tasks = JoinSet::new();
+    for _ in 0..TASKS {
+        let semaphore = semaphore.clone();
+        tasks.spawn(async move {
+            let guard = semaphore.acquire().await.unwrap();
+            sleep(5 * MS).await;
+            guard.release().await.unwrap();
+        });
+    }
+    soon("all are served", tasks.join_all()).await;
+    let requests = calls(&server, "evalsha") + calls(&server, "eval");
+    assert!(requests <= 4 * TASKS, "{requests}");
+}
+
+#[tokio::test]
+async fn readers_and_semaphores_are_renewed_on_a_full_server() {
+    let (server, backend) = server_and_client().await;
+    let (key, mine) = (key("k"), owner());
+    granted(share(&backend, &key, &mine).await);
+    server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
+    for (ttl, how) in [(3 * TTL, Renew::AtLeast), (2 * TTL, Renew::Exactly)] {
+        still_held(renew(&backend, &key, &mine, ttl, how).await);
+        let left = backend.inspect(&key).await.unwrap().unwrap().remaining;
+        assert!((ttl - TTL..=ttl).contains(&left.unwrap()), "{left:?}");
+    }
+    still_held(backend.release(&key, &mine).await);
+}
