@@ -1,5 +1,5 @@
-//! Wire format, version 1: processes of the released version and of today's exclude each other,
-//! wake each other, and issue growing fencing tokens, on one server and on a cluster.
+//! Wire formats 1 and 2: processes of the released versions and of today's exclude each other, wake
+//! each other, and issue growing fencing tokens, on one server and on a cluster.
 #![cfg(unix)]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -10,6 +10,7 @@
 )]
 
 mod cases;
+mod queued;
 mod released;
 
 use std::sync::Arc;
@@ -67,7 +68,7 @@ impl Stage {
 
 /// Tests of one client: each case on a server of its own, and all of them on one cluster.
 macro_rules! client {
-    ($client:ident, $backend:ident, $builder:ident: $($case:ident)*) => {
+    ($client:ident, $backend:ident, $builder:ident: $($module:ident::$case:ident)*) => {
         mod $client {
             use super::*;
 
@@ -81,7 +82,7 @@ macro_rules! client {
                 async fn $case() {
                     let server = RedisServer::start();
                     let today = connect($backend::builder(server.url())).await;
-                    cases::$case(&Stage { store: Store::Server(Box::new(server)), today }).await;
+                    $module::$case(&Stage { store: Store::Server(Box::new(server)), today }).await;
                 }
             )*
 
@@ -93,7 +94,7 @@ macro_rules! client {
                     let cluster = RedisCluster::start();
                     let today = connect($backend::cluster(cluster.urls())).await;
                     let stage = Stage { store: Store::Cluster(cluster), today };
-                    $(cases::$case(&stage).await;)*
+                    $($module::$case(&stage).await;)*
                 }
             }
         }
@@ -101,25 +102,28 @@ macro_rules! client {
 }
 
 macro_rules! clients {
-    ($($case:ident)*) => {
-        client!(redis, RedisBackend, RedisBackendBuilder: $($case)*);
-        client!(fred, FredBackend, FredBackendBuilder: $($case)*);
+    ($($module:ident::$case:ident)*) => {
+        client!(redis, RedisBackend, RedisBackendBuilder: $($module::$case)*);
+        client!(fred, FredBackend, FredBackendBuilder: $($module::$case)*);
     };
 }
 
 clients! {
-    a_lock_of_a_released_process_is_busy
-    a_lock_of_todays_process_is_busy_for_a_released_one
-    a_release_by_a_released_process_wakes_todays_waiter
-    a_release_by_todays_process_wakes_a_released_waiter
-    fencing_tokens_grow_across_versions
-    fencing_tokens_grow_across_versions_after_the_counter_has_ended
-    a_released_holder_keeps_its_counter
-    neither_version_changes_a_lock_of_the_other
-    a_lock_that_is_held_during_an_upgrade_stays_held
-    a_ticket_passes_a_lock_to_the_other_version
-    a_forced_release_reaches_the_other_version
-    every_released_key_has_the_same_counter_and_channel
-    a_shared_lock_is_a_conflict_for_a_released_process
-    a_released_waiter_is_woken_although_todays_waiters_are_queued
+    cases::a_lock_of_a_released_process_is_busy
+    cases::a_lock_of_todays_process_is_busy_for_a_released_one
+    cases::a_release_by_a_released_process_wakes_todays_waiter
+    cases::a_release_by_todays_process_wakes_a_released_waiter
+    cases::fencing_tokens_grow_across_versions
+    cases::fencing_tokens_grow_across_versions_after_the_counter_has_ended
+    cases::a_released_holder_keeps_its_counter
+    cases::neither_version_changes_a_lock_of_the_other
+    cases::a_lock_that_is_held_during_an_upgrade_stays_held
+    cases::a_ticket_passes_a_lock_to_the_other_version
+    cases::a_forced_release_reaches_the_other_version
+    cases::every_released_key_has_the_same_counter_and_channel
+    cases::a_shared_lock_is_a_conflict_for_a_released_process
+    cases::a_released_waiter_is_woken_although_todays_waiters_are_queued
+    queued::todays_release_wakes_a_queued_waiter_of_format_2
+    queued::a_release_of_format_2_wakes_todays_queued_waiter
+    queued::a_semaphore_counts_the_holders_of_both_versions
 }

@@ -112,6 +112,10 @@ impl<'a> Released<'a> {
 
     /// Waits for a release of the lock as a released waiter does.
     pub(crate) fn subscribe(&self) -> Subscription {
+        self.subscribe_to(&self.wake)
+    }
+
+    pub(crate) fn subscribe_to(&self, wake: &str) -> Subscription {
         let stream = TcpStream::connect(("127.0.0.1", self.server.port())).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
         let command = if self.is_cluster {
@@ -119,7 +123,7 @@ impl<'a> Released<'a> {
         } else {
             "SUBSCRIBE"
         };
-        let (length, wake) = (self.wake.len(), &self.wake);
+        let length = wake.len();
         write!(
             &stream,
             "*2\r\n${}\r\n{command}\r\n${length}\r\n{wake}\r\n",
@@ -127,10 +131,7 @@ impl<'a> Released<'a> {
         )
         .unwrap();
         let mut subscription = Subscription(BufReader::new(stream));
-        assert_eq!(
-            subscription.next(),
-            [&command.to_lowercase(), &self.wake, "1"]
-        );
+        assert_eq!(subscription.next(), [&command.to_lowercase(), wake, "1"]);
         subscription
     }
 
@@ -144,7 +145,7 @@ impl<'a> Released<'a> {
         self.server.cli(&["PUBSUB", command, &self.wake]).array()[1].integer()
     }
 
-    fn publish(&self) -> &'static str {
+    pub(crate) fn publish(&self) -> &'static str {
         if self.is_cluster {
             "SPUBLISH"
         } else {
@@ -152,7 +153,7 @@ impl<'a> Released<'a> {
         }
     }
 
-    fn run(&self, script: &str, keys: &[&str], args: &[&str]) -> Reply {
+    pub(crate) fn run(&self, script: &str, keys: &[&str], args: &[&str]) -> Reply {
         let count = keys.len().to_string();
         self.server
             .cli(&[&["EVAL", script, &count], keys, args].concat())
