@@ -5,8 +5,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use super::state::{AfterUnlock, Heartbeat, Promotion};
-use super::{AttemptFailure, HandoffRequirements, Holding, QueuedWaiter, Shard, WaitQueues};
+use super::state::{Heartbeat, Promotion};
+use super::{
+    AfterUnlock, AttemptFailure, HandoffRequirements, Holding, QueuedWaiter, Shard, WaitQueues,
+};
 use crate::clock::Moment;
 use crate::key::LockKey;
 use crate::observe::catch_panic;
@@ -207,8 +209,7 @@ impl<H: Holding> QueueHead<H> {
         drop(failure);
     }
 
-    /// Leaves the group. The place in the store's queue is given up first, so that the next waiter
-    /// does not find it.
+    /// Gives up the place in the store's queue, and leaves the group.
     fn leave_group(&mut self) {
         let generation = std::mem::take(&mut self.slot.generation);
         catch_panic(|| self.session = None);

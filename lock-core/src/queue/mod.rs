@@ -65,13 +65,14 @@ use std::task::Waker;
 use std::time::Duration;
 
 use crate::clock::{Deadline, Moment};
-use crate::error::LockError;
 use crate::holder::Holder;
 use crate::key::{KeyHash, LockKey};
 use crate::observe::catch_panic;
 use crate::owner::Owner;
 use crate::policy::{GuardPolicy, LocalHandoff, ResolvedOptions};
 
+mod after_unlock;
+mod failure;
 mod group;
 mod head;
 mod hold_streak;
@@ -80,8 +81,9 @@ mod state;
 mod waiter;
 mod waiters;
 
+pub(crate) use after_unlock::AfterUnlock;
+pub(crate) use failure::AttemptFailure;
 pub(crate) use head::{HeadSlot, QueueHead};
-pub(crate) use state::AfterUnlock;
 use state::{Heartbeat, WaitQueue};
 pub(crate) use waiter::QueuedWaiter;
 
@@ -330,78 +332,6 @@ impl From<AttemptFailure> for EnterError {
     fn from(failure: AttemptFailure) -> Self {
         Self::Busy(failure)
     }
-}
-
-/// Why the last attempt to take a lock failed.
-#[derive(Clone)]
-pub(crate) enum AttemptFailure {
-    Busy {
-        holder: Holder,
-        /// When the holder was seen.
-        at: Moment,
-        in_this_process: bool,
-    },
-    Error(LockError),
-}
-
-impl AttemptFailure {
-    /// The lock has a holder about which nothing is known.
-    pub(crate) fn busy(at: Moment) -> Self {
-        Self::Busy {
-            holder: Holder::new(),
-            at,
-            in_this_process: false,
-        }
-    }
-
-    /// The lock has a holder in this process.
-    fn busy_here(holder: Holder, at: Moment) -> Self {
-        Self::Busy {
-            holder,
-            at,
-            in_this_process: true,
-        }
-    }
-
-    /// The error of a single attempt.
-    pub(crate) fn into_error(self, key: &LockKey) -> LockError {
-        match self {
-            Self::Error(error) => error,
-            Self::Busy {
-                holder,
-                at,
-                in_this_process,
-            } => LockError::Busy {
-                key: key.clone(),
-                holder: aged(holder, at),
-                in_this_process,
-            },
-        }
-    }
-
-    /// The error of a caller that has waited for `waited` and gives up.
-    pub(crate) fn into_timeout(self, key: &LockKey, waited: Duration) -> LockError {
-        match self {
-            Self::Error(error) => error,
-            Self::Busy {
-                holder,
-                at,
-                in_this_process,
-            } => LockError::TimedOut {
-                key: key.clone(),
-                waited,
-                holder: aged(holder, at),
-                in_this_process,
-            },
-        }
-    }
-}
-
-/// A holder that was seen at `at`, with the time that remains now.
-fn aged(mut holder: Holder, at: Moment) -> Holder {
-    let age = at.elapsed();
-    holder.remaining = holder.remaining.map(|left| left.saturating_sub(age));
-    holder
 }
 
 /// What a waiter requires of a lease that is handed off to it.

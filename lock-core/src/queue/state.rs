@@ -9,10 +9,9 @@ use std::time::Duration;
 use super::group::HeadGroup;
 use super::hold_streak::HoldStreak;
 use super::waiters::Waiters;
-use super::{AttemptFailure, CLAIM_TIMEOUT, HandoffRequirements, Holding, Shard};
+use super::{AfterUnlock, AttemptFailure, CLAIM_TIMEOUT, HandoffRequirements, Holding, Shard};
 use crate::clock::Moment;
 use crate::key::LockKey;
-use crate::observe::catch_panic;
 use crate::subscription::StoreSession;
 
 pub(super) struct WaitQueue<H> {
@@ -72,56 +71,6 @@ pub(super) struct Promotion<H> {
     /// The new head must wait this long before its first attempt, so that others get the lock.
     pub(super) pause: Duration,
     _wakers: (Option<Waker>, Option<Waker>),
-}
-
-/// What remains to be done after the mutex is unlocked: waking a task, and dropping foreign values.
-/// Both run code that may call this module again.
-#[must_use = "the next waiter is not woken otherwise"]
-pub(crate) struct AfterUnlock<H> {
-    wake: Option<Waker>,
-    joining: Vec<Waker>,
-    _dropped: (
-        Option<Waker>,
-        Option<WaitQueue<H>>,
-        Option<Box<StoreSession>>,
-    ),
-}
-
-impl<H> AfterUnlock<H> {
-    fn wake(waker: Option<Waker>) -> Self {
-        Self {
-            wake: waker,
-            joining: Vec::new(),
-            _dropped: (None, None, None),
-        }
-    }
-
-    /// Wakes waiters that may join a group.
-    pub(super) fn wake_joining(joining: Vec<Waker>) -> Self {
-        Self {
-            joining,
-            ..Self::wake(None)
-        }
-    }
-
-    fn drop_queue(queue: Option<WaitQueue<H>>) -> Self {
-        Self {
-            wake: None,
-            joining: Vec::new(),
-            _dropped: (None, queue, None),
-        }
-    }
-
-    fn with_session(mut self, session: Option<Box<StoreSession>>) -> Self {
-        self._dropped.2 = session;
-        self
-    }
-
-    pub(crate) fn run(self) {
-        for waker in self.wake.into_iter().chain(self.joining) {
-            catch_panic(|| waker.wake());
-        }
-    }
 }
 
 impl<H: Holding> Shard<H> {
@@ -231,14 +180,13 @@ impl<H: Holding> Shard<H> {
             return Err(queue.promote(next, Some(rank), heartbeat));
         }
         let removed = queue.waiters.remove(rank);
-        let mut after = match (offer, queue.waiters.is_empty()) {
+        let after = match (offer, queue.waiters.is_empty()) {
             (Some(_), true) => AfterUnlock::drop_queue(self.queues.remove(key)),
             (Some((_, now)), false) => AfterUnlock::wake(queue.offer_position(next, now)),
             (None, true) => AfterUnlock::wake(None).with_session(queue.waiters.take_session()),
             (None, false) => AfterUnlock::wake_joining(queue.take_joining()),
         };
-        after._dropped.0 = removed.and_then(|waiter| waiter.waker);
-        Ok(after)
+        Ok(after.with_waker(removed.and_then(|waiter| waiter.waker)))
     }
 
     /// Makes the caller the head of a queue that was `overdue` by that time when it had this
