@@ -7,9 +7,9 @@ use std::time::Duration;
 use lock_core::backend::UNLIMITED;
 use lock_core::{DistributedLock, Locks};
 use lock_memory::{MemoryBackend, lock_core};
-use lock_testkit::{Faulty, Op};
+use lock_testkit::{Faulty, Op, seed};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -180,4 +180,50 @@ async fn readers_of_a_free_lock_do_not_time_out() {
         tasks.spawn(async move { lock.acquire().await });
     }
     assert!(tasks.join_all().await.iter().all(Result::is_ok));
+}
+
+/// Their futures exist, as in a branch of `select!` whose task does something else.
+#[tokio::test(start_paused = true)]
+async fn readers_that_are_not_polled_delay_a_writer_of_their_process_by_seconds() {
+    for count in [1, 100] {
+        let store = MemoryBackend::new();
+        store.steal("k", "other", SECOND).unwrap();
+        let writer = distant(&store, MS);
+        let reader = writer.clone().shared();
+        let mut readers: Vec<_> = (0..count).map(|_| Box::pin(reader.acquire())).collect();
+        for reader in &mut readers {
+            assert!(timeout(5 * MS, reader).await.is_err());
+        }
+        let guard = writer.with_wait(10 * SECOND).acquire().await.unwrap();
+        guard.release().await.unwrap();
+        for reader in readers {
+            reader.await.unwrap().release().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_of_all_kinds_that_are_cancelled_at_random_stall_no_other() {
+    let mut random = fastrand::Rng::with_seed(seed());
+    for _ in 0..20 {
+        let store = MemoryBackend::new();
+        let processes = [1, 1, 3].map(|delay| distant(&store, delay * MS));
+        let (mut tasks, served) = (JoinSet::new(), Arc::default());
+        for _ in 0..200 {
+            let at_most = random.choice([1, 3, 40, UNLIMITED, UNLIMITED]).unwrap();
+            let lock = random.choice(&processes).unwrap().clone().at_most(at_most);
+            let turn = take_turn(lock, (), Arc::clone(&served));
+            let (start, cancel) = (random.u32(..100) * MS, random.u32(..300) * MS);
+            let is_cancelled = random.bool();
+            tasks.spawn(async move {
+                sleep(start).await;
+                // Less than the time after which a place that was left behind counts as dead.
+                let limit = if is_cancelled { cancel } else { 2900 * MS };
+                timeout(limit, turn).await.is_ok() || is_cancelled
+            });
+        }
+        assert!(tasks.join_all().await.into_iter().all(|is_fine| is_fine));
+        sleep(100 * MS).await;
+        assert!(processes[0].try_acquire().await.is_ok());
+    }
 }
