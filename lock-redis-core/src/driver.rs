@@ -72,7 +72,7 @@ pub trait ExternalConnection: Send + Sync + 'static {
 /// An open connection for subscriptions. Dropping it closes it.
 ///
 /// Outer errors mean that the connection is of no use any more. Inner errors are the server's
-/// refusals.
+/// refusals. A call begins only after the previous one has returned.
 pub trait Subscriber: Send + Sync + 'static {
     /// Returns when the server has confirmed or refused each subscription.
     fn subscribe(

@@ -1,7 +1,7 @@
 //! Subscriptions with redis-rs.
 
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::VecDeque;
+use std::iter::once;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -9,7 +9,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use lock_redis_core::{ChannelKind, Event, Failure, FailureKind, Subscriber};
 use redis::aio::{MultiplexedConnection, PubSubSink};
 use redis::{AsyncConnectionConfig, ErrorKind, PushInfo, PushKind, RedisResult, Value};
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 use crate::connection::failure;
 
@@ -26,24 +26,11 @@ enum Pushing {
     /// Over RESP2.
     PubSub(PubSubSink),
     /// Over RESP3, where subscriptions are commands like any other.
-    Multiplexed(MultiplexedConnection, ChannelKind, Arc<Unsubscribing>),
+    Multiplexed(MultiplexedConnection, ChannelKind, Unsubscribing),
 }
 
-/// The channels that we are unsubscribing from.
-#[derive(Default)]
-struct Unsubscribing(Mutex<HashSet<String>>);
-
-impl Unsubscribing {
-    fn insert(&self, channel: &str) {
-        let mut channels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        channels.insert(channel.to_owned());
-    }
-
-    fn remove(&self, channel: &str) -> bool {
-        let mut channels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        channels.remove(channel)
-    }
-}
+/// The channels of each `SUNSUBSCRIBE` that the server has yet to confirm, oldest first.
+type Unsubscribing = watch::Sender<VecDeque<String>>;
 
 impl RedisSubscriber {
     pub(crate) async fn over_resp2(
@@ -83,20 +70,23 @@ impl RedisSubscriber {
     ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
         // `None`: the connection is of no use any more.
         let (sender, events) = broadcast::channel::<Option<Event>>(MAX_EVENTS);
-        let unsubscribing = Arc::new(Unsubscribing::default());
-        let ours = Arc::clone(&unsubscribing);
+        let unsubscribing = Unsubscribing::default();
+        let ours = unsubscribing.clone();
         let config = config.set_push_sender(move |push: PushInfo| {
             let text = |index: usize| match push.data.get(index) {
                 Some(Value::BulkString(text)) => String::from_utf8_lossy(text).into_owned(),
                 _ => String::new(),
             };
             let channel = text(0);
+            let confirm = |channels: &mut VecDeque<String>| {
+                channels.front() == Some(&channel) && channels.pop_front().is_some()
+            };
             let event = match push.kind {
                 PushKind::Message | PushKind::SMessage => Some(Event::Message(channel, text(1))),
-                // If we did not ask for it, the slot has moved. redis-rs takes this push for the
-                // reply to its oldest request, so all later replies would be those of other
+                // If we did not ask for it, the slot has moved. redis-rs 1.8.1 takes this push for
+                // the reply to its oldest request, so all later replies would be those of other
                 // requests.
-                PushKind::SUnsubscribe if !ours.remove(&channel) => None,
+                PushKind::SUnsubscribe if !ours.send_if_modified(confirm) => None,
                 PushKind::Disconnection => None,
                 _ => return Ok(()),
             };
@@ -181,18 +171,16 @@ impl Subscriber for RedisSubscriber {
                 let result = self.answer(sink.clone().unsubscribe(channels)).await?;
                 Ok(channels.iter().map(|_| result.clone()).collect())
             }
-            Pushing::Multiplexed(connection, kind, unsubscribing) => {
-                let sent = channels.iter().map(|channel| {
-                    let command = match kind {
-                        ChannelKind::Plain => "UNSUBSCRIBE",
-                        ChannelKind::Sharded => {
-                            unsubscribing.insert(channel);
-                            "SUNSUBSCRIBE"
-                        }
-                    };
-                    self.send(connection, command, channel)
-                });
+            Pushing::Multiplexed(connection, ChannelKind::Plain, _) => {
+                let sent = channels
+                    .iter()
+                    .map(|channel| self.send(connection, "UNSUBSCRIBE", channel));
                 join_all(sent).await.into_iter().collect()
+            }
+            Pushing::Multiplexed(connection, ChannelKind::Sharded, unsubscribing) => {
+                let confirmed = unsubscribe_sharded(connection.clone(), unsubscribing, channels);
+                self.answer(confirmed).await??;
+                Ok(channels.iter().map(|_| Ok(())).collect())
             }
         }
     }
@@ -211,4 +199,33 @@ impl Subscriber for RedisSubscriber {
             }
         }
     }
+}
+
+/// Returns when the server has confirmed the end of all these subscriptions. After an error, more
+/// replies may follow, and the connection is of no use any more.
+///
+/// Some versions of redis-rs take the confirmation of `SUNSUBSCRIBE` for the reply to their oldest
+/// request, and others never do. All of them pass it to the push sender, and drop the replies that
+/// they do not expect. So redis-rs is told to expect one reply: the answer to a first
+/// `SUNSUBSCRIBE`, which may be a refusal, or else that to a `PING`. The last confirmation shows
+/// that no further reply is on its way.
+async fn unsubscribe_sharded(
+    mut connection: MultiplexedConnection,
+    unsubscribing: &Unsubscribing,
+    channels: &[String],
+) -> RedisResult<()> {
+    let Some(first) = channels.first() else {
+        return Ok(());
+    };
+    let mut commands = redis::pipe();
+    commands.cmd("SUNSUBSCRIBE").arg(first).cmd("PING");
+    for channel in channels {
+        commands.cmd("SUNSUBSCRIBE").arg(channel);
+    }
+    unsubscribing.send_replace(once(first).chain(channels).cloned().collect());
+    let reply = connection.send_packed_commands(&commands, 0, 1).await?;
+    Value::Array(reply).extract_error()?;
+    // This cannot fail while the sender is borrowed.
+    drop(unsubscribing.subscribe().wait_for(VecDeque::is_empty).await);
+    Ok(())
 }

@@ -8,6 +8,8 @@ mod native;
 mod replicas;
 mod sentinel;
 mod settings;
+#[cfg(feature = "cluster")]
+mod shard_channels;
 mod steps;
 #[cfg(feature = "tls")]
 mod tls;
