@@ -1,6 +1,7 @@
 //! A connection to one server that is replaced when it breaks or stops answering.
 //!
-//! A request that finds its connection closed or logged out is sent again over a new one.
+//! A request that finds its connection closed or logged out is sent again over a new one, if
+//! [`may_be_repeated`] allows that.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,8 +16,10 @@ use crate::driver::{Client, Connection as _};
 use crate::endpoint::Protocol;
 use crate::error::reports_demotion;
 use crate::failure::{Failure, FailureKind, after_earlier_copy};
+use crate::repetition::{
+    endangered_lock, is_release, known_from_second_copy, may_be_repeated, with_source,
+};
 use crate::reply::Reply;
-use crate::scripts;
 use crate::silence::Silence;
 use crate::topology::Server;
 
@@ -194,6 +197,15 @@ impl<C: Client> ManagedConnection<C> {
         open: &Arc<OpenConnection<C>>,
         command: &[&str],
     ) -> Result<Reply, Failure> {
+        let tested;
+        let open = match endangered_lock(command) {
+            Some(key) if open.begin_request(&Moment::now()) => {
+                // Boxed, because it is rare.
+                tested = Box::pin(self.tested(open, key)).await?;
+                &tested
+            }
+            _ => open,
+        };
         let pending = PendingReply::new(self, open, None);
         let after_pause = pending.after_pause;
         let mut result = open.connection.send(command).await;
@@ -211,6 +223,20 @@ impl<C: Client> ManagedConnection<C> {
             self.discard(open);
         }
         result
+    }
+
+    /// Returns `open` if it still works after a pause, or else a new connection. This is for a
+    /// request about `key` that cannot be repeated.
+    async fn tested(
+        self: &Arc<Self>,
+        open: &Arc<OpenConnection<C>>,
+        key: &str,
+    ) -> Result<Arc<OpenConnection<C>>, Failure> {
+        let pending = PendingReply::new(self, open, None);
+        // Every user has the right to this command, unlike `PING`.
+        let result = open.connection.send(&["TYPE", key]).await;
+        pending.finish(result.as_ref().err());
+        self.open().await.map_err(|error| not_sent(&error))
     }
 
     /// Sends commands over `open`, directly one after the other.
@@ -311,73 +337,6 @@ fn has_connection_id(hello: &Reply) -> bool {
 /// The error of a request outside a tokio runtime.
 pub(crate) fn no_runtime() -> BackendError {
     BackendError::transient("call this inside a tokio runtime: connections need one")
-}
-
-/// Whether commands that have failed may be sent again. `after_pause`: there was no reply between a
-/// long pause and them.
-///
-/// After some requests, a first copy that arrives late does harm: it takes a lock that was released
-/// since. These are only repeated if the first copy was not sent, or was refused.
-fn may_be_repeated<'a>(
-    commands: &[impl AsRef<[&'a str]>],
-    failure: &Failure,
-    after_pause: bool,
-) -> bool {
-    let mut commands = commands.iter().map(AsRef::as_ref);
-    match failure.kind() {
-        FailureKind::NotSent => true,
-        // Nothing has run, and a new connection logs in again.
-        FailureKind::ServerError => failure.is_logged_out(),
-        FailureKind::Disconnected if after_pause => !commands.any(is_forced),
-        FailureKind::Disconnected => commands.any(is_release),
-        _ => false,
-    }
-}
-
-/// Whether the command takes a lock from its holder. A second copy could meet the next one.
-fn is_forced(command: &[&str]) -> bool {
-    command
-        .get(1)
-        .is_some_and(|script| scripts::FORCE.is(script))
-}
-
-pub(crate) fn is_release(command: &[&str]) -> bool {
-    match command {
-        ["DELIFEQ" | "DELEX", ..] => true,
-        [_, script, ..] => scripts::RELEASE.is(script),
-        _ => false,
-    }
-}
-
-/// A release with its whole script, because a new primary does not know the digest. The reply to a
-/// third copy would look like that to the first.
-fn with_source<'a>(command: &[&'a str]) -> Vec<&'a str> {
-    match command {
-        ["EVALSHA", script, rest @ ..] if scripts::RELEASE.is(script) => {
-            [&["EVAL", scripts::RELEASE.source][..], rest].concat()
-        }
-        _ => command.to_vec(),
-    }
-}
-
-/// What the reply to a second copy of a release says. If a lock was not held any more, the first
-/// copy may have released it: its letter becomes `u`, for unknown. `None` if no lock was held.
-fn known_from_second_copy(reply: Reply) -> Option<Reply> {
-    match reply {
-        Reply::Number(0) => None,
-        Reply::List(mut parts) => {
-            // The others are details of errors.
-            parts.truncate(2);
-            let Some(Reply::Text(letters)) = parts.get_mut(1) else {
-                return None;
-            };
-            for letter in letters.iter_mut().filter(|letter| **letter != b'h') {
-                *letter = b'u';
-            }
-            letters.contains(&b'h').then_some(Reply::List(parts))
-        }
-        reply => Some(reply),
-    }
 }
 
 /// A request that has no reply yet. Dropping it, also because the caller gave up, counts as

@@ -11,7 +11,7 @@
 //! | Why is my Redis error not retried? | `server_error.rs` knows which of the server's error codes are permanent, and `error.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core decides by that. |
 //! | How does a waiter learn that the lock is free? | The script of a release (`lua/serve.lua`) publishes a message for the first waiter in the lock's queue (`next_waiter` in `lua/queue.lua`), or for all waiters if the queue is empty or not used. A task in `subscriptions.rs` receives it, and `wakeups.rs` wakes the waiters. |
 //! | How is a lock taken, renewed or released? | `backend/operations.rs` and `backend/renewals.rs` send one script for each: `lua/acquire.lua`, `lua/renew.lua`, `lua/release.lua`. Requests that are ready at the same time share one: `backend/batches.rs`. |
-//! | When is a request sent again? | `may_be_repeated` in `connection.rs` decides. |
+//! | When is a request sent again? | `may_be_repeated` in `repetition.rs` decides. |
 //! | What is the difference between the two client libraries? | `driver.rs` has the traits that `lock-redis` and `lock-fred` implement. |
 //!
 //! | Module | Job |
@@ -21,7 +21,7 @@
 //! | `builder`, `settings`, `server_url`, `endpoint`, `credentials` | what to connect to, and how |
 //! | `topology` | one server, Sentinel or a cluster: which server gets a request |
 //! | `resolver` | the addresses of host names, and which of them to use |
-//! | `connection`, `silence`, `runtimes` | one connection to one server, for each tokio runtime |
+//! | `connection`, `repetition`, `silence`, `runtimes` | one connection to one server, for each tokio runtime |
 //! | `backend`, `native`, `force`, `list`, `eviction`, `replicas` | the lock operations |
 //! | `scripts`, `lua/`, `keys`, `prefix` | the wire format |
 //! | `reply`, `script_reply` | replies |
@@ -45,6 +45,7 @@ mod list;
 mod native;
 pub mod prefix;
 mod public_types;
+mod repetition;
 mod replicas;
 mod reply;
 mod resolver;

@@ -241,7 +241,7 @@ impl UpdatePermit {
     }
 
     /// Sends the request until the store answers or the time limit is reached. Retries ask only for
-    /// the time that is left until the target.
+    /// the time that is left until the target, if the store accepts any ttl.
     async fn run(self, request: UpdateRequest) -> Result<(), LockError> {
         let lease = &self.0;
         let _call = lease.shared.client.call();
@@ -256,7 +256,12 @@ impl UpdatePermit {
         loop {
             let sent = Moment::now();
             let elapsed = start.until(&sent);
-            let ttl = target.saturating_sub(elapsed);
+            let ttl = if lease.shared.client.capabilities.any_ttl {
+                target.saturating_sub(elapsed)
+            } else {
+                // The store sets this ttl, so a late copy with less would shorten the entry.
+                target
+            };
             if elapsed >= limit {
                 return Err(last_error);
             }

@@ -6,6 +6,7 @@ use lock_fred::fred::interfaces::{EventInterface, PubsubInterface};
 use lock_fred::fred::prelude::{Builder, ClientLike, Config, ReconnectPolicy};
 use lock_fred::fred::types::config::Server;
 
+use crate::suite::late_copies;
 use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
 use crate::suite::support::fixture::{Deployed, Deployment};
 use crate::suite::support::*;
@@ -38,6 +39,12 @@ async fn pool(url: &str, size: usize) -> Pool {
     let pool = builder(url).build_pool(size).unwrap();
     pool.init().await.unwrap();
     pool
+}
+
+#[tokio::test]
+async fn a_late_renew_for_ends_no_entry_before_its_guard() {
+    let connect = async |url: String| client_and_backend(&url).await.1;
+    late_copies::run_with(&RedisServer::start(), connect, late_copies::renew_for).await;
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use crate::driver::Client;
 use crate::error::unexpected_reply;
 use crate::failure::{Failure, FailureKind};
 use crate::keys::{Names, check_prefix};
+use crate::repetition::SHORTENS;
 use crate::script_reply::ScriptReply;
 use crate::scripts;
 use crate::topology::slot;
@@ -183,7 +184,7 @@ impl<C: Client> Backend<C> {
         let mut args = vec![lifetime.as_deref().unwrap_or_default()];
         args.extend(batch.iter().map(|(_, renewal)| renewal.owner.expose()));
         for (ttl, shortens) in &terms {
-            args.extend([ttl.as_str(), if *shortens { "1" } else { "" }]);
+            args.extend([ttl.as_str(), if *shortens { SHORTENS } else { "" }]);
         }
         let reply = self.try_run(&scripts::RENEW, &keys, &args).await?;
         Ok(reply.map(|reply| ScriptReply::parse_ownerships(&reply, batch.len())))

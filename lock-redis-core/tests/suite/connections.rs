@@ -2,6 +2,7 @@
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use lock_core::ForceRelease;
 
 use crate::suite::support::*;
 
@@ -29,6 +30,9 @@ async fn all_calls_work_after_the_server_has_closed_an_idle_connection() {
         assert!(backend.inspect(&key).await.unwrap().is_some());
         close().await;
         still_held(backend.release(&key, &mine).await);
+        take(&backend, &key, &mine).await;
+        close().await;
+        assert!(backend.force_release(&key).await.unwrap().is_some());
     }
 }
 

@@ -15,6 +15,7 @@ mod eviction;
 mod faults;
 mod fencing;
 mod force;
+pub mod late_copies;
 mod list;
 mod managed;
 mod proxied;

@@ -4,6 +4,7 @@ use lock_redis::redis::aio::ConnectionManagerConfig;
 use lock_redis::redis::{AsyncConnectionConfig, Client};
 use lock_testkit::Gap;
 
+use crate::suite::late_copies;
 use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
 use crate::suite::support::fixture::{Deployed, Deployment};
 use crate::suite::support::*;
@@ -32,6 +33,12 @@ async fn a_hundred_waiters_on_one_connection_do_not_delay_its_releases() {
     a_hundred_waiters_do_not_delay_releases(clients, async || sleep(500 * MS).await).await;
     // This one, and that of the test itself.
     eventually("two connections", async || connections(&server) == 2).await;
+}
+
+#[tokio::test]
+async fn a_late_renew_for_of_a_manager_ends_no_entry_before_its_guard() {
+    let connect = async |url| managed(&Client::open(url).unwrap()).await;
+    late_copies::run_with(&RedisServer::start(), connect, late_copies::renew_for).await;
 }
 
 /// The default timeouts of the client are too short on a busy machine.

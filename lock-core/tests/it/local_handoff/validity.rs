@@ -210,3 +210,19 @@ async fn a_lease_that_was_lost_unnoticed_leads_to_a_normal_wait() {
         assert_quiet(&backend, &leaks, CLEAN).await;
     }
 }
+
+/// Such a store sets the ttl that it is sent. A late copy with less would shorten the entry.
+#[tokio::test(start_paused = true)]
+async fn a_store_with_one_ttl_gets_the_full_ttl_in_each_retry() {
+    let backend = Scripted::honest();
+    let capabilities = lock_core::LockBackend::capabilities(&backend);
+    let backend = backend.with_capabilities(capabilities.with_any_ttl(false));
+    let (guard, receiving) = old_lease(&backend).await;
+    backend.on(Op::Renew).always(Effect::Ask);
+    guard.release().await.unwrap();
+    backend.next_call().await.fail(refused());
+    let retry = backend.next_call().await;
+    assert_eq!(retry.renewals()[0].ttl, TTL);
+    retry.reply_honestly().await;
+    assert!(granted(receiving).await.is_held());
+}

@@ -1,0 +1,90 @@
+//! Which requests may be sent again over a new connection.
+//!
+//! The first copy can reach the server at any later time, and lock-core does not learn that there
+//! were two. So a request is repeated only if a late copy gives no second holder:
+//!
+//! | Request | A late copy |
+//! |---|---|
+//! | attempt, hand-over | changes no entry of a holder. On a free lock its entry ends with its ttl |
+//! | release, leaving the queue | names an owner or a waiter that is never used again |
+//! | renewal that does not shorten | can only make the entry of its own owner last longer |
+//! | renewal that shortens | can end the entry before the holder's deadline: never repeated |
+//! | force | can take the lock from the next holder: never repeated |
+
+use crate::failure::{Failure, FailureKind};
+use crate::reply::Reply;
+use crate::scripts;
+
+/// The argument with which a renewal may shorten an entry.
+pub(crate) const SHORTENS: &str = "1";
+
+/// Whether commands that have failed may be sent again. `after_pause`: there was no reply between a
+/// long pause and them.
+pub(crate) fn may_be_repeated<'a>(
+    commands: &[impl AsRef<[&'a str]>],
+    failure: &Failure,
+    after_pause: bool,
+) -> bool {
+    let mut commands = commands.iter().map(AsRef::as_ref);
+    match failure.kind() {
+        FailureKind::NotSent => true,
+        // Nothing has run, and a new connection logs in again.
+        FailureKind::ServerError => failure.is_logged_out(),
+        // The first copy has most likely met a connection that was closed during the pause.
+        FailureKind::Disconnected if after_pause => {
+            commands.all(|command| endangered_lock(command).is_none())
+        }
+        // An attempt is not repeated: lock-core must learn that it has to release its entry.
+        FailureKind::Disconnected => commands.any(is_release),
+        _ => false,
+    }
+}
+
+/// The key of the command's first lock, if a late copy of the command can give a second holder.
+pub(crate) fn endangered_lock<'a>(command: &[&'a str]) -> Option<&'a str> {
+    let [_, script, _count, key, rest @ ..] = command else {
+        return None;
+    };
+    // Another argument may have the same text. That only costs a repetition.
+    let shortens = scripts::RENEW.is(script) && rest.contains(&SHORTENS);
+    (shortens || scripts::FORCE.is(script)).then_some(key)
+}
+
+pub(crate) fn is_release(command: &[&str]) -> bool {
+    match command {
+        ["DELIFEQ" | "DELEX", ..] => true,
+        [_, script, ..] => scripts::RELEASE.is(script),
+        _ => false,
+    }
+}
+
+/// A release with its whole script, because a new primary does not know the digest. The reply to a
+/// third copy would look like that to the first.
+pub(crate) fn with_source<'a>(command: &[&'a str]) -> Vec<&'a str> {
+    match command {
+        ["EVALSHA", script, rest @ ..] if scripts::RELEASE.is(script) => {
+            [&["EVAL", scripts::RELEASE.source][..], rest].concat()
+        }
+        _ => command.to_vec(),
+    }
+}
+
+/// What the reply to a second copy of a release says. If a lock was not held any more, the first
+/// copy may have released it: its letter becomes `u`, for unknown. `None` if no lock was held.
+pub(crate) fn known_from_second_copy(reply: Reply) -> Option<Reply> {
+    match reply {
+        Reply::Number(0) => None,
+        Reply::List(mut parts) => {
+            // The others are details of errors.
+            parts.truncate(2);
+            let Some(Reply::Text(letters)) = parts.get_mut(1) else {
+                return None;
+            };
+            for letter in letters.iter_mut().filter(|letter| **letter != b'h') {
+                *letter = b'u';
+            }
+            letters.contains(&b'h').then_some(Reply::List(parts))
+        }
+        reply => Some(reply),
+    }
+}
