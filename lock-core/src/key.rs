@@ -1,6 +1,8 @@
 //! Lock keys: a prefix and a name, checked once. How a store uses the key, and where it keeps
 //! helper entries, is up to the store.
 
+mod helpers;
+
 use std::cell::Cell;
 use std::fmt;
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
@@ -15,16 +17,6 @@ pub const MAX_KEY_BYTES: usize = 512;
 
 /// The buffer for the next name keeps at most this capacity.
 const USUAL_BYTES: usize = 1024;
-
-/// Endings of the keys that stores use for helper entries beside a lock's entry.
-const RESERVED_ENDINGS: [&str; 6] = [
-    ":fencelock:fence",
-    ":fencelock:line",
-    ":fencelock:wake",
-    ":fencelock:tag:fence",
-    ":fencelock:tag:line",
-    ":fencelock:tag:wake",
-];
 
 /// The key of a lock: a prefix, which may be empty, followed by a name.
 ///
@@ -57,9 +49,12 @@ impl LockKey {
     ///
     /// # Errors
     ///
-    /// [`LockError::Invalid`] if the name is empty, too long, or ends like a helper entry of a
-    /// store: in `:fencelock:fence`, `:fencelock:line`, `:fencelock:wake`, or one of these with
-    /// `:tag` in the middle.
+    /// [`LockError::Invalid`] if the name is empty, too long, or reserved for the helper entries of
+    /// stores:
+    ///
+    /// - It ends in `:fencelock:fence`, `:fencelock:line`, `:fencelock:wake`, or one of these with
+    ///   `:tag` in the middle.
+    /// - It is the key of another lock's wait queue, such as `{job}:fencelock:queue`.
     pub fn new(name: impl LockName) -> Result<Self, LockError> {
         Self::with_prefix("", name)
     }
@@ -117,9 +112,7 @@ impl LockKey {
                  for example by hashing the long part"
             ));
         }
-        let ending = RESERVED_ENDINGS
-            .iter()
-            .find(|ending| self.full.ends_with(**ending))?;
+        let ending = helpers::reserved_ending(&self.full)?;
         Some(format!(
             "{self} ends in {ending:?}, which stores use for helper entries; choose another name"
         ))
@@ -283,9 +276,9 @@ mod tests {
             assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
             assert!(error.to_string().len() < 300, "the error repeats the name");
         }
-        for ending in RESERVED_ENDINGS {
+        for kind in ["fence", "line", "wake", "tag:fence", "tag:line", "tag:wake"] {
             assert!(matches!(
-                LockKey::new(format!("a{ending}")),
+                LockKey::new(format!("a:fencelock:{kind}")),
                 Err(LockError::Invalid { .. })
             ));
         }

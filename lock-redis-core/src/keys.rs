@@ -1,4 +1,6 @@
 //! The names of what is stored beside a lock. The lock's entry is at exactly the caller's key.
+//!
+//! lock-core has the list of these names, because it refuses them as the keys of locks.
 
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 
@@ -15,11 +17,6 @@ pub(crate) fn wake(key: &LockKey) -> Result<String, BackendError> {
 /// The key of the wait queue.
 pub(crate) fn queue(key: &LockKey) -> Result<String, BackendError> {
     beside(key, "queue")
-}
-
-/// Whether this is the name of a wait queue.
-pub(crate) fn is_queue(name: &str) -> bool {
-    name.ends_with(":fencelock:queue") || name.ends_with(":fencelock:tag:queue")
 }
 
 /// Refuses a key for which no other name is in the same slot of a cluster.
@@ -51,21 +48,8 @@ pub(crate) fn check_prefix(key: &LockKey) -> Result<(), BackendError> {
 fn beside(key: &LockKey, what: &str) -> Result<String, BackendError> {
     check_prefix(key)?;
     let mut name = String::with_capacity(length_beside(key));
-    push_beside(&mut name, key, what);
+    key.__push_helper(&mut name, what);
     Ok(name)
-}
-
-/// Appends such a name. `format!` costs enough here to show in a profile.
-fn push_beside(names: &mut String, key: &LockKey, what: &str) {
-    let full = key.as_str();
-    let parts = if hash_tag(full).is_some() {
-        ["", "", full, ":fencelock:tag:", what]
-    } else {
-        [key.prefix(), "{", full, "}:fencelock:", what]
-    };
-    for part in parts {
-        names.push_str(part);
-    }
 }
 
 /// At least the length of a name beside `key`.
@@ -94,7 +78,7 @@ impl Names {
         };
         for kind in kinds {
             for key in keys.clone() {
-                push_beside(&mut names.text, key, kind);
+                key.__push_helper(&mut names.text, kind);
                 names.ends.push(names.text.len());
             }
         }
@@ -111,16 +95,15 @@ impl Names {
     }
 }
 
-/// The part of `key` that a cluster hashes instead of all of it: what is between the first `{` and
-/// the next `}`, if that is not empty.
+/// The part of `key` that a cluster hashes instead of all of it, if it has one.
 pub(crate) fn hash_tag(key: &str) -> Option<&str> {
-    let (_, rest) = key.split_once('{')?;
-    let (tag, _) = rest.split_once('}')?;
-    (!tag.is_empty()).then_some(tag)
+    LockKey::__hash_tag(key)
 }
 
 #[cfg(all(test, unix))]
 mod tests {
+    use std::collections::HashMap;
+
     use lock_testkit::server::REDIS_KEY_VECTORS;
 
     use super::*;
@@ -157,5 +140,48 @@ mod tests {
             rows += 1;
         }
         assert!(rows > 10);
+    }
+
+    /// All texts of up to `length` characters that matter for a helper's name.
+    fn texts(length: u32) -> impl Iterator<Item = String> + Clone {
+        (0..=length).flat_map(|length| {
+            (0..4_usize.pow(length)).map(move |number| {
+                let letter = |place| ['a', 'b', '{', '}'][number / 4_usize.pow(place) % 4];
+                (0..length).map(letter).collect()
+            })
+        })
+    }
+
+    /// The helpers' names of all short keys, each with its key.
+    fn helpers() -> HashMap<String, LockKey> {
+        let mut helpers = HashMap::new();
+        for (prefix, name) in texts(2).flat_map(|p| texts(6).map(move |n| (p.clone(), n))) {
+            let Ok(key) = LockKey::with_prefix(&prefix, name) else {
+                continue;
+            };
+            for helper in [fence(&key), wake(&key), queue(&key)].into_iter().flatten() {
+                let other = helpers.insert(helper.clone(), key.clone());
+                assert!(other.is_none_or(|other| other == key), "{helper}");
+            }
+        }
+        helpers
+    }
+
+    #[test]
+    fn a_name_is_refused_exactly_if_it_meets_a_helper_and_no_two_keys_share_one() {
+        let helpers = helpers();
+        for helper in helpers.keys() {
+            for (prefix, name) in [0, 1, helper.len() - 1].map(|end| helper.split_at(end)) {
+                assert!(LockKey::with_prefix(prefix, name).is_err(), "{helper}");
+            }
+        }
+        // No key that is longer than those above has a helper of this length.
+        for start in texts(6) {
+            for ending in [":fencelock:queue", ":fencelock:tag:queue"] {
+                let name = format!("{start}{ending}");
+                let is_refused = LockKey::new(&name).is_err();
+                assert_eq!(is_refused, helpers.contains_key(&name), "{name}");
+            }
+        }
     }
 }

@@ -9,7 +9,6 @@ use lock_core::{BackendError, BackendErrorKind, Holder, LockKey};
 use crate::backend::Backend;
 use crate::driver::Client;
 use crate::error::unexpected_reply;
-use crate::keys;
 use crate::reply::Reply;
 
 /// How many keys one step of a scan looks at. The server does nothing else meanwhile, for less than
@@ -159,13 +158,13 @@ fn parse_step(reply: &Reply) -> Result<(String, Vec<String>), BackendError> {
     };
     match reply {
         Reply::List(parts) => match parts.as_slice() {
-            // Keys that are not UTF-8 are not ours. A wait queue is no lock, and the user may have
-            // no right to read it.
+            // Keys that are not UTF-8 are not ours. A helper entry is no lock, and the user may
+            // have no right to read it.
             [cursor, Reply::List(keys)] => Ok((
                 text(cursor).ok_or_else(unexpected_reply)?,
                 keys.iter()
                     .filter_map(text)
-                    .filter(|key| !keys::is_queue(key))
+                    .filter(|key| LockKey::new(key).is_ok())
                     .collect(),
             )),
             _ => Err(unexpected_reply()),

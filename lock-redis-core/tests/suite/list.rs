@@ -65,7 +65,10 @@ async fn a_user_with_few_rights_lists_its_own_locks() {
     let error = operator.list("", 10).await.unwrap_err().to_string();
     assert!(error.to_lowercase().contains("scan"), "{error}");
     server.add_user("few", "pw", &format!("{LEAST_RIGHTS} +scan"));
-    for queue in ["lock:{a}:fencelock:queue", "lock:{b}:fencelock:tag:queue"] {
+    for queue in [
+        "lock:{lock:a}:fencelock:queue",
+        "lock:{b}:fencelock:tag:queue",
+    ] {
         server.cli(&["ZADD", queue, "1", "x"]);
     }
     for prefix in ["", "lock:"] {
@@ -75,4 +78,12 @@ async fn a_user_with_few_rights_lists_its_own_locks() {
     }
     let refused = all_refusals(&server);
     assert!(!refused.contains(&"zscore".to_owned()), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_lock_that_only_ends_like_a_wait_queue_is_listed() {
+    let (server, backend) = server_and_client().await;
+    let lock = locks(&server).await.lock("job:fencelock:queue");
+    let _guard = lock.try_acquire().await.unwrap();
+    assert_eq!(list(&backend, "").await.len(), 1);
 }

@@ -1,0 +1,83 @@
+//! The names of the helper entries and channels beside a lock. A store builds them here, and no
+//! lock may have one of them as its key.
+//!
+//! A name is `PREFIX{KEY}:fencelock:KIND`, or `KEY:fencelock:tag:KIND` if the key has a hash tag.
+//! So it starts with the key's prefix, and a Redis cluster keeps it in the key's slot.
+
+use super::LockKey;
+
+const MARK: &str = ":fencelock:";
+const TAGGED: &str = "tag:";
+
+/// Which keys are reserved for a kind of helper.
+enum Reserved {
+    /// Each key that ends like the helper's name.
+    Ending,
+    /// Only the helper's names. Users may have locks with other keys that end like them.
+    Name,
+}
+
+/// All kinds of helpers. A new kind is [`Reserved::Name`].
+const KINDS: [(&str, Reserved); 4] = [
+    ("fence", Reserved::Ending),
+    ("line", Reserved::Ending),
+    ("wake", Reserved::Ending),
+    ("queue", Reserved::Name),
+];
+
+/// For the stores of this project. These methods are no part of the public API.
+#[doc(hidden)]
+impl LockKey {
+    /// Appends the name of this key's helper of `kind`. `format!` would show in a profile.
+    pub fn __push_helper(&self, names: &mut String, kind: &str) {
+        debug_assert!(
+            KINDS.iter().any(|(known, _)| *known == kind),
+            "no keys are reserved for the helper {kind:?}"
+        );
+        let full = self.as_str();
+        let parts = if Self::__hash_tag(full).is_some() {
+            ["", "", full, MARK, TAGGED, kind]
+        } else {
+            [self.prefix(), "{", full, "}", MARK, kind]
+        };
+        for part in parts {
+            names.push_str(part);
+        }
+    }
+
+    /// The part of `key` that a cluster hashes instead of all of it: the text between the first `{`
+    /// and the next `}`, if that is not empty.
+    #[must_use]
+    pub fn __hash_tag(key: &str) -> Option<&str> {
+        let (_, rest) = key.split_once('{')?;
+        let (tag, _) = rest.split_once('}')?;
+        (!tag.is_empty()).then_some(tag)
+    }
+}
+
+/// The ending of `key`, if the key is reserved for a helper.
+pub(super) fn reserved_ending(key: &str) -> Option<&str> {
+    KINDS.iter().find_map(|(kind, reserved)| {
+        let rest = key.strip_suffix(kind)?;
+        let tagged = rest.strip_suffix(TAGGED);
+        let start = tagged.unwrap_or(rest).strip_suffix(MARK)?;
+        let is_reserved = match reserved {
+            Reserved::Ending => true,
+            Reserved::Name if tagged.is_some() => LockKey::__hash_tag(start).is_some(),
+            Reserved::Name => is_key_in_braces(start),
+        };
+        key.get(start.len()..).filter(|_| is_reserved)
+    })
+}
+
+/// Whether `text` is `PREFIX{KEY}` for a key without a hash tag. The prefix of such a key has no
+/// `{`, because stores refuse that.
+fn is_key_in_braces(text: &str) -> bool {
+    let parts = text.strip_suffix('}').and_then(|text| text.split_once('{'));
+    parts.is_some_and(|(prefix, key)| {
+        let has_name = key
+            .strip_prefix(prefix)
+            .is_some_and(|name| !name.is_empty());
+        has_name && LockKey::__hash_tag(key).is_none()
+    })
+}
