@@ -2,6 +2,8 @@
 //!
 //! No error repeats a part of the URL: it may belong to a password that was not escaped.
 
+mod tls_parameters;
+
 use std::borrow::Cow;
 
 use lock_core::BackendError;
@@ -11,6 +13,7 @@ use url::{Host, ParseError, Url};
 use crate::endpoint::{Address, Endpoint, Protocol};
 use crate::error::invalid_url;
 use crate::settings::Settings;
+use tls_parameters::asks_for_tls;
 
 const SERVER_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
@@ -81,6 +84,12 @@ pub(crate) fn parse<S: Clone>(
         parameters.add(&url, credentials, kind)?;
         urls.push(url);
         hosts.extend(named);
+    }
+    if !tls && kind != Kind::Unix && urls.iter().any(asks_for_tls) {
+        return Err(invalid_url(
+            "a parameter asks for TLS, but only the scheme turns it on: write rediss://host:6379, \
+             rediss-cluster:// or rediss-sentinel://",
+        ));
     }
     parameters.check(kind)?;
     hosts.append(&mut parameters.hosts);

@@ -214,3 +214,64 @@ fn an_error_names_the_wrong_part_of_the_url_and_does_not_repeat_it() {
         assert!(!said.contains("secret"), "{said}");
     }
 }
+
+/// As redis-py, Lettuce (Spring), ioredis, Predis, go-redis and JDBC drivers write it.
+const ASKING_FOR_TLS: [&str; 19] = [
+    "ssl=true",
+    "tls=true",
+    "SSL=True",
+    "tls=1",
+    "ssl",
+    "useSsl=yes",
+    "use_tls=on",
+    "tls-enabled=true",
+    "startTls=true",
+    "secure=true",
+    "encrypt=true",
+    "sslmode=require",
+    "scheme=tls",
+    "ssl_cert_reqs=required",
+    "ssl_cert_reqs=none",
+    "ssl_check_hostname=false",
+    "ssl[cafile]=/secret",
+    "cacert=/secret",
+    "tls=false&ssl=true",
+];
+
+#[test]
+fn a_parameter_that_asks_for_tls_never_gives_plain_text() {
+    for parameter in ASKING_FOR_TLS {
+        for (kind, rest) in [("", ""), ("-cluster", ""), ("-sentinel", "&masterName=m")] {
+            let url = |scheme| format!("{scheme}{kind}://:secret@h?{parameter}{rest}");
+            let Err(error) = target(&url("redis")) else {
+                panic!("{}", url("redis"))
+            };
+            assert_eq!(error.kind(), BackendErrorKind::Invalid, "{parameter}");
+            let said = format!("{error} {error:?}");
+            assert!(said.contains("rediss://"), "{parameter}: {said}");
+            assert!(!said.contains("secret"), "{said}");
+            assert!(target(&url("rediss")).is_ok(), "{parameter}");
+        }
+    }
+}
+
+#[test]
+fn other_parameters_leave_tls_to_the_scheme() {
+    for parameter in [
+        "ssl=false",
+        "tls=0",
+        "sslmode=disable",
+        "scheme=tcp",
+        "ssl_ca_certs=",
+        "ssl=False&ssl_cert_reqs=required",
+        "classloader=x",
+        "ttls=1",
+        "clientName=ssl",
+    ] {
+        assert!(!server(&format!("redis://h?{parameter}")).tls);
+        assert!(server(&format!("rediss://h?{parameter}")).tls);
+    }
+    // A socket is on no network.
+    #[cfg(unix)]
+    assert!(!server("unix:///s?ssl=true").tls);
+}
