@@ -1,4 +1,5 @@
-//! A connection to one server that is replaced when it breaks or stops answering.
+//! A connection to one server that is replaced when it breaks or stops answering, and when
+//! sentinels name another primary.
 //!
 //! A request that finds its connection closed or logged out is sent again over a new one, if
 //! [`may_be_repeated`] allows that.
@@ -21,7 +22,7 @@ use crate::repetition::{
 };
 use crate::reply::Reply;
 use crate::silence::Silence;
-use crate::topology::Server;
+use crate::topology::{Server, Switch};
 
 /// A connection that breaks before the first reply after such a pause was closed during the pause.
 const LONG_PAUSE: Duration = Duration::from_secs(5);
@@ -37,6 +38,8 @@ pub(crate) struct ManagedConnection<C: Client> {
 pub(crate) struct OpenConnection<C: Client> {
     connection: C::Connection,
     protocol: Protocol,
+    /// `None` without sentinels.
+    switch: Option<Switch>,
     opened: Moment,
     /// When the last request was sent, in milliseconds after `opened`.
     last_request: AtomicU64,
@@ -120,7 +123,10 @@ impl<C: Client> ManagedConnection<C> {
     /// The open connection, or a new one. If this fails, nothing was sent.
     pub(crate) async fn open(self: &Arc<Self>) -> Result<Arc<OpenConnection<C>>, BackendError> {
         if let Some(open) = self.current.load_full() {
-            return Ok(open);
+            if !open.switch.as_ref().is_some_and(Switch::has_happened) {
+                return Ok(open);
+            }
+            self.discard(&open);
         }
         let mut opening = self.join_opening()?;
         match opening.wait_for(Option::is_some).await.as_deref() {
@@ -161,10 +167,11 @@ impl<C: Client> ManagedConnection<C> {
     }
 
     async fn connect(&self) -> Result<Arc<OpenConnection<C>>, BackendError> {
-        let (connection, server) = self.server.connect().await?;
+        let ((connection, server), switch) = self.server.connect().await?;
         let open = Arc::new(OpenConnection {
             connection,
             protocol: server.protocol,
+            switch,
             opened: Moment::now(),
             last_request: AtomicU64::new(0),
             after_pause: AtomicBool::new(false),

@@ -24,6 +24,7 @@ use crate::runtimes::PerRuntime;
 pub(crate) use cluster::MAX_REDIRECTIONS;
 use cluster::{Cluster, ClusterInfo};
 use sentinel::Sentinels;
+pub(crate) use sentinel::Switch;
 pub(crate) use server::Server;
 use server::Subscription;
 use slots::parse_redirection;

@@ -1,13 +1,20 @@
-//! Finding the primary through Sentinel, each time a connection is opened.
+//! Finding the primary through Sentinel: the server that most of the answering sentinels name.
+//!
+//! The sentinels are asked each time a connection is opened. A task also asks them all the time,
+//! because after a switch the old primary can keep its connections and accept writes.
+
+mod question;
+mod votes;
+mod watcher;
 
 use std::fmt;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use lock_core::__plaintext_password as plaintext_password;
 
 use super::ENCRYPTION;
@@ -16,6 +23,10 @@ use crate::driver::{Client, Connection};
 use crate::endpoint::{Address, Endpoint};
 use crate::failure::{Failure, FailureKind};
 use crate::reply::Reply;
+use question::Question;
+use votes::Votes;
+pub(crate) use watcher::Switch;
+use watcher::Watcher;
 
 /// The pause before the sentinels are asked again. It doubles each time, with jitter.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -23,9 +34,8 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 /// The sentinels of a primary.
 pub(crate) struct Sentinels<C: Client> {
-    sentinels: Vec<Endpoint<C::Settings>>,
-    /// What they call the primary.
-    name: String,
+    question: Arc<Question<C>>,
+    watcher: Watcher,
     /// How to connect to the primary, wherever it is.
     primary: Endpoint<C::Settings>,
     /// Whether a warning was logged about the primary's password.
@@ -33,14 +43,14 @@ pub(crate) struct Sentinels<C: Client> {
 }
 
 impl<C: Client> Sentinels<C> {
-    pub(super) const fn new(
+    pub(super) fn new(
         sentinels: Vec<Endpoint<C::Settings>>,
         name: String,
         primary: Endpoint<C::Settings>,
     ) -> Self {
         Self {
-            sentinels,
-            name,
+            question: Arc::new(Question { sentinels, name }),
+            watcher: Watcher::new(),
             primary,
             has_warned: AtomicBool::new(false),
         }
@@ -51,12 +61,12 @@ impl<C: Client> Sentinels<C> {
         &self.primary
     }
 
-    /// Connects to the primary as `primary` says, and returns its endpoint. While there is no
-    /// primary, this tries again.
+    /// Connects to the primary as `primary` says, and returns its endpoint and the signal of
+    /// the next switch. While there is no primary, this tries again.
     pub(super) async fn connect(
         &self,
         primary: &Endpoint<C::Settings>,
-    ) -> Result<Connected<C>, Failure> {
+    ) -> Result<(Connected<C>, Switch), Failure> {
         let mut last = None;
         let attempts = async {
             let mut pause = FIRST_PAUSE;
@@ -78,22 +88,21 @@ impl<C: Client> Sentinels<C> {
         Err(last.unwrap_or_else(no_answer))
     }
 
-    /// Asks all sentinels at once, and connects to all servers that they name. So a sentinel that
-    /// has not noticed a failover, does not answer, or refuses us does no harm. `Break`: the next
-    /// attempt would fail too.
+    /// Connects to the server that most sentinels name. In a tie, all clients must choose the same
+    /// one: the first that works. `Break`: the next attempt would fail too.
     async fn attempt(
         &self,
         primary: &Endpoint<C::Settings>,
-    ) -> Result<Connected<C>, ControlFlow<Failure, Failure>> {
-        let named = Mutex::default();
-        let attempts = self.sentinels.iter();
-        let attempts = attempts.map(|sentinel| self.attempt_by(sentinel, primary, &named));
-        let mut attempts: FuturesUnordered<_> = attempts.collect();
+    ) -> Result<(Connected<C>, Switch), ControlFlow<Failure, Failure>> {
+        let leaders = self.leaders().await.map_err(Continue)?;
+        let switch = self.watcher.watch(&self.question, &leaders);
+        let switch = switch.map_err(Continue)?;
+        let attempts = leaders.iter().map(|it| self.attempt_at(it, primary));
+        let mut attempts: FuturesOrdered<_> = attempts.collect();
         let mut last = Continue(no_answer());
         while let Some(attempt) = attempts.next().await {
             match attempt {
-                Ok(Some(connected)) => return Ok(connected),
-                Ok(None) => {}
+                Ok(connected) => return Ok((connected, switch)),
                 Err(failure) if last.is_continue() => last = failure,
                 Err(_) => {}
             }
@@ -101,58 +110,41 @@ impl<C: Client> Sentinels<C> {
         Err(last)
     }
 
-    /// Connects to the server that a sentinel names. `None` if it is among those that others have
-    /// `named` before.
-    async fn attempt_by(
-        &self,
-        sentinel: &Endpoint<C::Settings>,
-        primary: &Endpoint<C::Settings>,
-        named: &Mutex<Vec<Address>>,
-    ) -> Result<Option<Connected<C>>, ControlFlow<Failure, Failure>> {
-        let address = match self.ask(sentinel).await {
-            Ok(address) => address,
-            Err(failure) => return Err(Continue(failure)),
-        };
-        {
-            let mut named = named.lock().unwrap_or_else(PoisonError::into_inner);
-            if named.contains(&address) {
-                return Ok(None);
+    /// Asks all sentinels at once, and returns the servers with the most votes. It waits only for
+    /// answers that can change the result.
+    async fn leaders(&self) -> Result<Vec<Address>, Failure> {
+        let sentinels = &self.question.sentinels;
+        let answers = sentinels.iter().enumerate();
+        let answers = answers.map(|(index, sentinel)| async move {
+            (index, self.question.ask(sentinel, &mut None).await)
+        });
+        let mut answers: FuturesUnordered<_> = answers.collect();
+        let (mut votes, mut last) = (Votes::new(sentinels.len()), no_answer());
+        while let Some((index, answer)) = answers.next().await {
+            votes.set(index, answer.map_err(|failure| last = failure).ok());
+            if let Some(leaders) = votes.leaders() {
+                return Ok(leaders);
             }
-            named.push(address.clone());
         }
+        Err(last)
+    }
+
+    /// Connects to a server that sentinels name.
+    async fn attempt_at(
+        &self,
+        address: &Address,
+        primary: &Endpoint<C::Settings>,
+    ) -> Result<Connected<C>, ControlFlow<Failure, Failure>> {
         let timeout = primary.connect_timeout.mul_f64(0.5);
         let connecting = self.connect_to(primary.at(address.clone()));
         match tokio::time::timeout(timeout, connecting).await {
-            Ok(Ok(connected)) => Ok(Some(connected)),
+            Ok(Ok(connected)) => Ok(connected),
             Ok(Err(failure)) if failure.is_lasting() => Err(Break(failure)),
             Ok(Err(failure)) => Err(Continue(failure)),
             Err(_) => {
                 let text = format!("no answer from {address}");
                 Err(Continue(Failure::new(FailureKind::NotSent, text)))
             }
-        }
-    }
-
-    /// Asks a sentinel for the address of the primary.
-    async fn ask(&self, sentinel: &Endpoint<C::Settings>) -> Result<Address, Failure> {
-        let ask = async {
-            let (connection, _) = connect::<C>(sentinel).await?;
-            let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name];
-            connection.send(&question).await
-        };
-        match tokio::time::timeout(sentinel.connect_timeout.mul_f64(0.3), ask).await {
-            Ok(Ok(Reply::Nil)) => Err(Failure::new(
-                FailureKind::NotSent,
-                format!("a sentinel knows no primary called {:?}", self.name),
-            )),
-            Ok(Ok(reply)) => address(&reply).ok_or_else(|| {
-                Failure::new(FailureKind::Protocol, "unexpected reply of a sentinel")
-            }),
-            Ok(Err(failure)) => Err(failure),
-            Err(_) => Err(Failure::new(
-                FailureKind::NotSent,
-                "a sentinel does not answer",
-            )),
         }
     }
 
@@ -186,25 +178,12 @@ fn no_answer() -> Failure {
     Failure::new(FailureKind::NotSent, "no sentinel answers")
 }
 
-fn address(reply: &Reply) -> Option<Address> {
-    let Reply::List(parts) = reply else {
-        return None;
-    };
-    let text = |part: &Reply| match part {
-        Reply::Text(text) => String::from_utf8(text.clone()).ok(),
-        _ => None,
-    };
-    match parts.as_slice() {
-        [host, port] => Some(Address::Tcp(text(host)?, text(port)?.parse().ok()?)),
-        _ => None,
-    }
-}
-
 /// The primary's name and the sentinels' addresses.
 impl<C: Client> fmt::Display for Sentinels<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the primary {:?} of the sentinels at", self.name)?;
-        for sentinel in &self.sentinels {
+        let Question { sentinels, name } = &*self.question;
+        write!(f, "the primary {name:?} of the sentinels at")?;
+        for sentinel in sentinels {
             write!(f, " {}", sentinel.address)?;
         }
         Ok(())

@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::BoxStream;
+use futures_util::stream::{BoxStream, StreamExt};
 use lock_core::BackendError;
 
-use super::sentinel::Sentinels;
+use super::sentinel::{Sentinels, Switch};
 use crate::driver::{ChannelKind, Client, Event};
 use crate::endpoint::Endpoint;
 use crate::error::cannot_connect;
@@ -33,19 +33,23 @@ impl<C: Client> Clone for Server<C> {
 pub(super) type Subscription<C> = (<C as Client>::Subscriber, BoxStream<'static, Event>);
 
 impl<C: Client> Server<C> {
-    /// Connects within the connect timeout.
-    pub(crate) async fn connect(&self) -> Result<Connected<C>, BackendError> {
+    /// Connects within the connect timeout. After the switch, the connection must be replaced.
+    pub(crate) async fn connect(&self) -> Result<(Connected<C>, Option<Switch>), BackendError> {
         let server = self.authenticated().await?;
         let connecting = async {
             match self {
-                Self::Endpoint(_) => connect::<C>(&server).await,
-                Self::Sentinels(sentinels) => sentinels.connect(&server).await,
+                Self::Endpoint(_) => Ok((connect::<C>(&server).await?, None)),
+                Self::Sentinels(sentinels) => {
+                    let (connected, switch) = sentinels.connect(&server).await?;
+                    Ok((connected, Some(switch)))
+                }
             }
         };
         self.within(server.connect_timeout, connecting).await
     }
 
-    /// Opens a connection for subscriptions within the connect timeout.
+    /// Opens a connection for subscriptions within the connect timeout. Its events end when the
+    /// sentinels name another primary.
     pub(super) async fn subscriber(
         &self,
         channels: ChannelKind,
@@ -56,8 +60,9 @@ impl<C: Client> Server<C> {
                 Self::Endpoint(_) => subscriber::<C>(&server, channels).await,
                 Self::Sentinels(sentinels) => {
                     // With its address: the next lookup of its name may take too long.
-                    let (_, primary) = sentinels.connect(&server).await?;
-                    subscriber::<C>(&primary, channels).await
+                    let ((_, primary), switch) = sentinels.connect(&server).await?;
+                    let (subscriber, events) = subscriber::<C>(&primary, channels).await?;
+                    Ok((subscriber, events.take_until(switch.happened()).boxed()))
                 }
             }
         };

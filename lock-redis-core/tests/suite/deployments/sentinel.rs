@@ -1,5 +1,7 @@
 //! Locks on the primary that sentinels know, also after a failover.
 
+mod switches;
+
 use futures_util::future::join_all;
 use lock_testkit::Gap;
 use lock_testkit::server::RedisSentinel;
@@ -212,6 +214,13 @@ async fn sentinels_and_the_primary_have_separate_passwords() {
         let connecting = builder.with_connect_timeout(5 * SECOND).connect();
         let error = soon("a refusal", connecting).await.unwrap_err();
         assert_error(&error, BackendErrorKind::Permanent, "credentials");
+        // The primary's password is right.
+        assert_error(
+            &error,
+            BackendErrorKind::Permanent,
+            "the sentinel at 127.0.0.1:",
+        );
+        assert_error(&error, BackendErrorKind::Permanent, "sentinelPassword");
         assert!(!printed(&error).contains("secret"), "{error:?}");
     });
     join_all(refusals).await;

@@ -1,0 +1,140 @@
+//! Sentinels that disagree, and a switch of the primary while the old one still accepts writes.
+
+use lock_testkit::tcp_proxy::TcpProxy;
+
+use super::start;
+use crate::suite::support::*;
+
+/// Makes a sentinel call `server` the primary `other`. Sentinels that watch different servers do
+/// not correct each other.
+fn name(sentinel: &RedisServer, server: &RedisServer) {
+    sentinel.cli(&["SENTINEL", "REMOVE", "other"]);
+    let port = server.port().to_string();
+    let monitored = sentinel.cli(&["SENTINEL", "MONITOR", "other", "127.0.0.1", &port, "2"]);
+    assert_eq!(monitored.text(), "OK");
+}
+
+async fn client(sentinels: impl IntoIterator<Item = String>, primary: &str) -> Backend {
+    let connecting = patient(Backend::sentinel(sentinels, primary)).connect();
+    soon("a connection", connecting).await.unwrap()
+}
+
+/// The sentinel at a distance, and its URL there.
+fn far(sentinel: &RedisServer) -> (TcpProxy, String) {
+    let proxy = TcpProxy::start(sentinel.port());
+    proxy.set_delay(100 * MS);
+    let url = format!("redis://{}", proxy.address());
+    (proxy, url)
+}
+
+/// Waits until the client's requests reach `server`.
+async fn wait_until_at(client: &Backend, server: &RedisServer) {
+    server.cli(&["SET", "only-here", "x"]);
+    eventually("the client uses the new primary", async || {
+        matches!(client.inspect(&key("only-here")).await, Ok(Some(_)))
+    })
+    .await;
+}
+
+/// Orders a failover, and returns the old primary. The sentinels make it a replica after about
+/// 10 s. Here they may not, so that the test has no time limit.
+async fn fail_over(sentinel: &RedisSentinel) -> &RedisServer {
+    let (index, old) = (sentinel.primary_index(), sentinel.primary());
+    let denied = old.cli(&["ACL", "SETUSER", "default", "-slaveof", "-replicaof"]);
+    assert_eq!(denied.text(), "OK");
+    eventually("the failover begins", async || {
+        let ordered = sentinel.sentinels[0].cli(&["SENTINEL", "FAILOVER", RedisSentinel::NAME]);
+        !matches!(ordered, Reply::Error(_))
+    })
+    .await;
+    sentinel.wait_for_failover(index);
+    old
+}
+
+#[tokio::test]
+async fn old_and_new_clients_exclude_each_other_after_an_ordered_failover() {
+    let sentinel = keep_watching(start());
+    let urls = sentinel.sentinels.iter().map(|one| {
+        one.add_user("asks", "pw", "-@all +sentinel|get-master-addr-by-name");
+        one.url_for("asks", "pw")
+    });
+    let urls: Vec<_> = urls.collect();
+    let (key, mine) = (key("k"), owner());
+    let before = client(urls.clone(), RedisSentinel::NAME).await;
+    let _wakeup = subscribe(&before, &key).await;
+    let old = fail_over(&sentinel).await;
+    let new = sentinel.primary();
+    wait_until_at(&before, new).await;
+    let after = client(urls, RedisSentinel::NAME).await;
+    take(&after, &key, &mine).await;
+    busy(attempt(&before, &key, &owner()).await);
+    let has_moved = async || subscribers(new, "k") == 1;
+    eventually("the subscription has moved", has_moved).await;
+    assert_eq!(old.cli(&["ROLE"]).array()[0].text(), "master");
+}
+
+/// The guide recommends this setting for the time until a client learns of the switch.
+#[tokio::test]
+async fn an_old_primary_that_needs_a_replica_grants_nothing_after_an_ordered_failover() {
+    let sentinel = keep_watching(start());
+    let setting = ["CONFIG", "SET", "min-replicas-to-write", "1"];
+    assert_eq!(sentinel.primary().cli(&setting).text(), "OK");
+    let old = connected(fail_over(&sentinel).await.url()).await;
+    let error = attempt(&old, &key("k"), &owner()).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Transient, "NOREPLICAS");
+}
+
+#[tokio::test]
+async fn two_sentinels_outvote_one_that_answers_first() {
+    let (sentinel, old, new) = (start(), RedisServer::start(), RedisServer::start());
+    let [stale, second, third] = [0, 1, 2].map(|index| &sentinel.sentinels[index]);
+    for (one, server) in [(stale, &old), (second, &new), (third, &new)] {
+        name(one, server);
+    }
+    let ((_second, second), (_third, third)) = (far(second), far(third));
+    let client = client([stale.url(), second, third], "other").await;
+    take(&client, &key("k"), &owner()).await;
+    assert!(exists(&new, "k") && !exists(&old, "k"));
+}
+
+#[tokio::test]
+async fn all_clients_choose_the_same_primary_in_a_tie() {
+    let sentinel = start();
+    let [first, second] = [0, 1].map(|index| &sentinel.sentinels[index]);
+    let mut servers = [RedisServer::start(), RedisServer::start()];
+    // The tie goes to the lower address, so the first client must move.
+    servers.sort_by_key(RedisServer::port);
+    let [new, old] = &servers;
+    name(first, old);
+    name(second, old);
+    let before = client([first.url(), second.url()], "other").await;
+    name(second, new);
+    wait_until_at(&before, new).await;
+    take(&before, &key("k"), &owner()).await;
+    for (near, other) in [(first, second), (second, first)] {
+        let (_proxy, other) = far(other);
+        let after = client([near.url(), other], "other").await;
+        busy(attempt(&after, &key("k"), &owner()).await);
+    }
+}
+
+#[tokio::test]
+async fn a_client_keeps_its_primary_while_no_sentinel_answers() {
+    let mut sentinel = start();
+    let client = client(sentinel.urls(), RedisSentinel::NAME).await;
+    sentinel.sentinels.iter_mut().for_each(RedisServer::stop);
+    sleep(2 * SECOND).await;
+    round_trip(&client).await;
+}
+
+#[tokio::test]
+async fn the_sentinels_are_not_asked_after_the_backend_is_dropped() {
+    let sentinel = start();
+    let one = &sentinel.sentinels[0];
+    one.add_user("asks", "pw", "-@all +sentinel|get-master-addr-by-name");
+    let client = client([one.url_for("asks", "pw")], RedisSentinel::NAME).await;
+    let is_asked = || one.cli(&["CLIENT", "LIST"]).text().contains("user=asks");
+    eventually("a connection stays open", async || is_asked()).await;
+    drop(client);
+    eventually("the connection is closed", async || !is_asked()).await;
+}
