@@ -179,6 +179,19 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     fn address(&self) -> Option<String> {
         None
     }
+
+    /// Whether the server that has `key` copies the entries of another one. A
+    /// [`Quorum`](crate::Quorum) gives such a member no vote. The answer is `false` if the server
+    /// does not tell. Called only with [`Capabilities::role`].
+    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
+        let _ = key;
+        Ok(false)
+    }
+
+    /// Waits for the requests that go on after their call has ended, as those of a
+    /// [`Quorum`](crate::Quorum) to its slow members. [`Locks::shutdown`](crate::Locks::shutdown)
+    /// calls it, and only with [`Capabilities::background`].
+    async fn idle(&self) {}
 }
 
 /// Wakes the waiters of a key.

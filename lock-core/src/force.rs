@@ -38,6 +38,25 @@ pub trait ForceRelease: LockBackend {
     /// If the future is dropped, the entry may or may not have been deleted.
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError>;
 
+    /// Like [`force_release`](Self::force_release), but keeps a value that is plainly data, for
+    /// keys that a person has typed. On Redis, any string can be the lock of another library. A
+    /// JSON object or array, and a string of more than 512 bytes, are taken for data.
+    ///
+    /// # Errors
+    ///
+    /// As `force_release`. For such data, a [`Conflict`](crate::BackendErrorKind::Conflict) with a
+    /// message that begins with `a string`.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the entry may or may not have been deleted.
+    async fn force_release_unless_data(
+        &self,
+        key: &LockKey,
+    ) -> Result<Option<Forced>, BackendError> {
+        self.force_release(key).await
+    }
+
     /// Returns the locks that are held and have a key that starts with `prefix`, sorted by key. If
     /// there are more than `at_most`, returns any `at_most` of them.
     ///

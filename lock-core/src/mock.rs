@@ -125,4 +125,10 @@ impl LockBackend for NoStore {
     fn address(&self) -> Option<String> {
         None
     }
+
+    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
+        Ok(false)
+    }
+
+    async fn idle(&self) {}
 }

@@ -208,6 +208,14 @@ impl<B: LockBackend> LockBackend for Observed<B> {
     fn address(&self) -> Option<String> {
         self.backend.address()
     }
+
+    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
+        self.backend.is_replica(key).await
+    }
+
+    async fn idle(&self) {
+        self.backend.idle().await;
+    }
 }
 
 impl<B: fmt::Debug> fmt::Debug for Observed<B> {

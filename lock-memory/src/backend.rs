@@ -294,6 +294,12 @@ impl LockBackend for MemoryBackend {
     fn address(&self) -> Option<String> {
         Some(format!("memory at {:p}", Arc::as_ptr(&self.store)))
     }
+
+    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
+        Ok(false)
+    }
+
+    async fn idle(&self) {}
 }
 
 #[async_trait]

@@ -176,6 +176,12 @@ impl LockBackend for PostgresBackend {
         };
         Some(connections.address())
     }
+
+    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
+        Ok(false)
+    }
+
+    async fn idle(&self) {}
 }
 
 /// The answer to one renewal.

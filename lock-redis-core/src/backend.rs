@@ -246,6 +246,7 @@ impl<C: Client> Backend<C> {
             .with_order(self.is_ordered())
             .with_shared(self.has_clock())
             .with_counted(self.has_clock())
+            .with_role(!self.is_native())
     }
 
     /// See [`LockBackend::wakeups`](lock_core::LockBackend::wakeups).

@@ -13,6 +13,19 @@ use crate::scripts;
 impl<C: Client> Backend<C> {
     /// See [`ForceRelease::force_release`](lock_core::ForceRelease::force_release).
     pub async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
+        self.force(key, "").await
+    }
+
+    /// See [`force_release_unless_data`](lock_core::ForceRelease::force_release_unless_data).
+    pub async fn force_release_unless_data(
+        &self,
+        key: &LockKey,
+    ) -> Result<Option<Forced>, BackendError> {
+        self.force(key, "unless data").await
+    }
+
+    /// `condition` is the last argument of the script.
+    async fn force(&self, key: &LockKey, condition: &str) -> Result<Option<Forced>, BackendError> {
         if self.is_native() {
             return Err(BackendError::new(
                 BackendErrorKind::Unsupported,
@@ -21,7 +34,7 @@ impl<C: Client> Backend<C> {
         }
         let (fence, (channel, publish)) = (self.fence(key)?, self.wake(key)?);
         let keep = self.counter_ttl(Duration::ZERO);
-        let args = [channel.as_str(), publish, &keep];
+        let args = [channel.as_str(), publish, &keep, condition];
         let reply = self
             .run(&scripts::FORCE, &[key.as_str(), &fence], &args)
             .await?;

@@ -22,7 +22,7 @@
 //! | `topology` | one server, Sentinel or a cluster: which server gets a request |
 //! | `resolver` | the addresses of host names, and which of them to use |
 //! | `connection`, `repetition`, `silence`, `runtimes` | one connection to one server, for each tokio runtime |
-//! | `backend`, `native`, `force`, `list`, `eviction`, `replicas` | the lock operations |
+//! | `backend`, `native`, `force`, `list`, `eviction`, `replicas`, `role` | the lock operations |
 //! | `scripts`, `lua/`, `keys`, `prefix` | the wire format |
 //! | `reply`, `script_reply` | replies |
 //! | `failure`, `server_error`, `error` | what a failure means, and the errors that callers see |
@@ -49,6 +49,7 @@ mod repetition;
 mod replicas;
 mod reply;
 mod resolver;
+mod role;
 mod runtimes;
 mod script_reply;
 mod scripts;

@@ -388,6 +388,13 @@ macro_rules! public_types {
             fn address(&self) -> Option<String> {
                 self.0.address()
             }
+
+            async fn is_replica(
+                &self,
+                key: &::lock_core::LockKey,
+            ) -> Result<bool, ::lock_core::BackendError> {
+                self.0.is_replica(key).await
+            }
         }
 
         #[$crate::async_trait]
@@ -397,6 +404,13 @@ macro_rules! public_types {
                 key: &::lock_core::LockKey,
             ) -> Result<Option<::lock_core::Forced>, ::lock_core::BackendError> {
                 self.0.force_release(key).await
+            }
+
+            async fn force_release_unless_data(
+                &self,
+                key: &::lock_core::LockKey,
+            ) -> Result<Option<::lock_core::Forced>, ::lock_core::BackendError> {
+                self.0.force_release_unless_data(key).await
             }
 
             async fn list(

@@ -67,8 +67,13 @@ script!(
 
 script!(
     /// KEYS: lock, fencing counter. ARGV: wake channel, [`PUBLISH`] or nothing, how long the
-    /// counter is kept (ms) or nothing.
+    /// counter is kept (ms) or nothing, `unless data` or nothing.
     FORCE, "prelude", "force"
+);
+
+script!(
+    /// KEYS: a helper key that never exists. No arguments.
+    ROLE, "role"
 );
 
 script!(

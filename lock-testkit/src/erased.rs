@@ -182,4 +182,12 @@ impl LockBackend for Client {
     fn address(&self) -> Option<String> {
         self.0.address()
     }
+
+    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
+        self.0.is_replica(key).await
+    }
+
+    async fn idle(&self) {
+        self.0.idle().await;
+    }
 }

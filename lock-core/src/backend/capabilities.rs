@@ -34,6 +34,10 @@ pub struct Capabilities {
     pub shared: bool,
     /// [`AcquireRequest::at_most`] can be any other number.
     pub counted: bool,
+    /// [`LockBackend::is_replica`] asks the server for its role.
+    pub role: bool,
+    /// Requests can go on after their call has ended, and [`LockBackend::idle`] waits for them.
+    pub background: bool,
 }
 
 impl Capabilities {
@@ -51,6 +55,8 @@ impl Capabilities {
             any_runtime: false,
             shared: false,
             counted: false,
+            role: false,
+            background: false,
         }
     }
 
@@ -121,6 +127,20 @@ impl Capabilities {
     #[must_use]
     pub const fn with_counted(mut self, counted: bool) -> Self {
         self.counted = counted;
+        self
+    }
+
+    /// Declares whether the server can be asked if it is a replica.
+    #[must_use]
+    pub const fn with_role(mut self, role: bool) -> Self {
+        self.role = role;
+        self
+    }
+
+    /// Declares whether requests can go on after their call has ended.
+    #[must_use]
+    pub const fn with_background(mut self, background: bool) -> Self {
+        self.background = background;
         self
     }
 }

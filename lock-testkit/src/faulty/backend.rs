@@ -224,4 +224,12 @@ impl<B: LockBackend> LockBackend for Faulty<B> {
     fn address(&self) -> Option<String> {
         self.inner.address()
     }
+
+    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
+        self.inner.is_replica(key).await
+    }
+
+    async fn idle(&self) {
+        self.inner.idle().await;
+    }
 }

@@ -127,6 +127,12 @@ impl LockBackend for HonestStore {
     fn address(&self) -> Option<String> {
         None
     }
+
+    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
+        Ok(false)
+    }
+
+    async fn idle(&self) {}
 }
 
 #[async_trait]
