@@ -469,3 +469,47 @@ async fn an_observed_backend_reports_every_call() {
         assert!(seen.contains(&expected), "no {expected:?} in {seen:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_of_a_quorum_that_fails_is_logged_and_counted() {
+    let _one = ONE_AT_A_TIME.lock().await;
+    let (log, recorder) = (Log::default(), DebuggingRecorder::new());
+    let _logging = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let stores = [0, 1, 2, 3, 4].map(|_| Scripted::honest());
+    let refusal = BackendError::permanent("the login was refused for \"secret-name\"");
+    for op in Op::ALL {
+        stores[1].on(op).always(Effect::FailBefore(refusal.clone()));
+        stores[4].on(op).always(Effect::HangBefore);
+    }
+    let members = stores.map(|store| Arc::new(store) as Arc<dyn LockBackend>);
+    let locks = Locks::new(fencelock::Quorum::new(members).unwrap());
+    for _ in 0..10 {
+        assert_eq!(locks.lock("secret-name").status().await.unwrap(), None);
+    }
+    sleep(TTL).await;
+
+    let text = log.text();
+    let warnings: Vec<_> = text.lines().filter(|line| line.contains("WARN")).collect();
+    let [refusing, silent] = warnings[..] else {
+        panic!("{text}");
+    };
+    assert!(
+        refusing.contains("store 2") && refusing.contains("the login was refused"),
+        "{text}"
+    );
+    assert!(
+        silent.contains("store 5") && silent.contains("no answer"),
+        "{text}"
+    );
+    assert!(!text.contains("secret-name"), "{text}");
+    let mut failures = BTreeMap::new();
+    for (key, _, _, value) in recorder.snapshotter().snapshot().into_vec() {
+        if key.key().name() == "fencelock_quorum_failures_total" {
+            let member = key.key().labels().next().unwrap().value().to_owned();
+            failures.insert(member, value);
+        }
+    }
+    let expected = ["store 2", "store 5"].map(|it| (it.to_owned(), DebugValue::Counter(10)));
+    assert_eq!(failures, BTreeMap::from(expected));
+}

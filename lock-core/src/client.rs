@@ -73,15 +73,19 @@ impl Client {
         self.calls.load(Ordering::SeqCst)
     }
 
-    /// Waits until no request is in flight.
+    /// Waits until no request is in flight, also in the background of the backend.
     pub(crate) async fn idle(&self) {
         let _waiter = IdleWaiter::new(&self.idle_waiters);
         loop {
             let idle = self.idle.notified();
             if self.calls() == 0 {
-                return;
+                break;
             }
             idle.await;
+        }
+        // Last, because each call can leave requests there.
+        if self.capabilities.background {
+            self.backend.idle().await;
         }
     }
 

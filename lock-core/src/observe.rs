@@ -15,6 +15,7 @@
 //! | `fencelock_renewals_total` | counter | `outcome` |
 //! | `fencelock_losses_total` | counter | `reason` |
 //! | `fencelock_releases_total` | counter | `outcome` |
+//! | `fencelock_quorum_failures_total` | counter | `member` |
 #![cfg_attr(
     not(all(feature = "tracing", feature = "metrics")),
     allow(unused_variables, reason = "some arguments are for one feature only")
@@ -24,7 +25,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::error::{LockError, LossReason};
+use crate::error::{BackendError, LockError, LossReason};
 use crate::key::LockKey;
 use crate::released::Released;
 
@@ -211,6 +212,29 @@ pub(crate) fn released(key: &LockKey, result: &Result<Released, LockError>) {
         tracing::debug!(target: "fencelock", %key, outcome, "release");
         #[cfg(feature = "metrics")]
         metrics::counter!("fencelock_releases_total", "outcome" => outcome).increment(1);
+    });
+}
+
+/// A request to a member of a quorum failed. `warns` is set once in a while for each member.
+pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        {
+            if warns {
+                // Stores put keys in quotes.
+                let text = error.to_string();
+                let reason = text
+                    .split(['"', '\''])
+                    .next()
+                    .unwrap_or_default()
+                    .trim_end();
+                tracing::warn!(target: "fencelock", member, reason, "a store of the quorum fails");
+            }
+            tracing::debug!(target: "fencelock", member, %error, "a store of the quorum failed");
+        }
+        #[cfg(feature = "metrics")]
+        metrics::counter!("fencelock_quorum_failures_total", "member" => member.to_owned())
+            .increment(1);
     });
 }
 

@@ -1,39 +1,55 @@
-//! Work for slow members that goes on after the caller has its answer.
+//! Tasks that go on after the caller has its answer.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::watch;
 
 use crate::timer;
 
 /// How long a task may take.
-const LIMIT: Duration = Duration::from_secs(5);
+pub(super) const TASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// The maximum number of tasks. Beyond that, entries of slow members end with their ttl.
-const MAX_TASKS: usize = 1000;
+/// The maximum number of tasks. Beyond that, work is dropped, and entries end with their ttl.
+const MAX_TASKS: usize = 4096;
 
-/// Starts tasks, each of which has a permit. Clones share the permits.
-#[derive(Clone)]
-pub(super) struct Background(Arc<Semaphore>);
+/// A bounded set of tasks. Each task holds a receiver of the channel, which counts them.
+#[derive(Default)]
+pub(super) struct Background(watch::Sender<()>);
 
 impl Background {
-    pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_TASKS)))
+    /// Runs `task` for at most [`TASK_LIMIT`].
+    pub(super) fn run(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.run_or_else(task, || {});
     }
 
-    /// Runs `task`, for at most [`LIMIT`].
-    pub(super) fn run(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let permit = Arc::clone(&self.0).try_acquire_owned();
+    /// Like [`run`](Self::run), and calls `on_timeout` if the task does not end in time.
+    pub(super) fn run_or_else(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+        on_timeout: impl FnOnce() + Send + 'static,
+    ) {
         // Outside a runtime, nothing can wait for slow members.
-        let (Ok(permit), Ok(runtime)) = (permit, Handle::try_current()) else {
-            return;
-        };
-        runtime.spawn(async move {
-            timer::timeout(LIMIT, pin!(task)).await;
-            drop(permit);
-        });
+        if self.len() < MAX_TASKS
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let counted = self.0.subscribe();
+            runtime.spawn(async move {
+                if timer::timeout(TASK_LIMIT, pin!(task)).await.is_none() {
+                    on_timeout();
+                }
+                drop(counted);
+            });
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.receiver_count()
+    }
+
+    /// Waits until no task is running.
+    pub(super) async fn idle(&self) {
+        self.0.closed().await;
     }
 }

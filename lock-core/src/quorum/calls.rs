@@ -1,55 +1,43 @@
-//! Requests to several members at the same time.
+//! Futures that run at the same time in one task.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use crate::clock::Moment;
 use crate::timer;
 
 type Call<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Requests in flight, each with the index of its member. They make progress while the caller waits
+/// Calls in flight, each with the index of its member. They make progress while the caller waits
 /// for the next answer.
-pub(super) struct Calls<'a, T> {
-    in_flight: Vec<(usize, Moment, Call<'a, T>)>,
-    last_took: Duration,
-}
+pub(super) struct Calls<'a, T>(Vec<(usize, Call<'a, T>)>);
 
 impl<'a, T> Calls<'a, T> {
     pub(super) const fn new() -> Self {
-        Self {
-            in_flight: Vec::new(),
-            last_took: Duration::ZERO,
-        }
+        Self(Vec::new())
     }
 
     pub(super) fn push(&mut self, member: usize, call: impl Future<Output = T> + Send + 'a) {
-        self.in_flight.push((member, Moment::now(), Box::pin(call)));
+        self.0.push((member, Box::pin(call)));
     }
 
-    /// Moves the requests out.
-    pub(super) const fn take(&mut self) -> Self {
-        std::mem::replace(self, Self::new())
+    /// Moves the calls out.
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = (usize, Call<'a, T>)> {
+        self.0.drain(..)
     }
 
     pub(super) const fn is_empty(&self) -> bool {
-        self.in_flight.is_empty()
+        self.0.is_empty()
     }
 
     pub(super) const fn len(&self) -> usize {
-        self.in_flight.len()
+        self.0.len()
     }
 
     /// The members that have not answered yet.
     pub(super) fn members(&self) -> impl Iterator<Item = usize> {
-        self.in_flight.iter().map(|(member, ..)| *member)
-    }
-
-    /// How long the last answer took.
-    pub(super) const fn last_took(&self) -> Duration {
-        self.last_took
+        self.0.iter().map(|(member, _)| *member)
     }
 
     /// The next answer, and its member. Never resolves if nothing is in flight. Cancel safe.
@@ -57,8 +45,11 @@ impl<'a, T> Calls<'a, T> {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    /// An answer that is there already.
-    pub(super) async fn next_now(&mut self) -> Option<(usize, T)> {
+    /// The next answer, or `None` if there is none within `limit`. With zero, it needs no timer.
+    pub(super) async fn next_within(&mut self, limit: Duration) -> Option<(usize, T)> {
+        if !limit.is_zero() {
+            return timer::timeout(limit, pin!(self.next())).await;
+        }
         poll_fn(|context| match self.poll_next(context) {
             Poll::Ready(next) => Poll::Ready(Some(next)),
             Poll::Pending => Poll::Ready(None),
@@ -66,22 +57,16 @@ impl<'a, T> Calls<'a, T> {
         .await
     }
 
-    /// The next answer, or `None` if there is none within `limit`.
-    pub(super) async fn next_within(&mut self, limit: Duration) -> Option<(usize, T)> {
-        timer::timeout(limit, pin!(self.next())).await
-    }
-
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<(usize, T)> {
-        let mut calls = self.in_flight.iter_mut().enumerate();
-        let answered = calls.find_map(|(place, (_, _, call))| match call.as_mut().poll(context) {
+        let mut calls = self.0.iter_mut().enumerate();
+        let answered = calls.find_map(|(place, (_, call))| match call.as_mut().poll(context) {
             Poll::Ready(answer) => Some((place, answer)),
             Poll::Pending => None,
         });
         let Some((place, answer)) = answered else {
             return Poll::Pending;
         };
-        let (member, sent, _) = self.in_flight.swap_remove(place);
-        self.last_took = sent.elapsed();
+        let (member, _) = self.0.remove(place);
         Poll::Ready((member, answer))
     }
 

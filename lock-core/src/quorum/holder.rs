@@ -1,21 +1,17 @@
-//! Finding the holder of a lock.
+//! Finding the holder of a lock: the owner that a majority of the members names.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::Quorum;
-use super::attempt::MemberPlace;
-use super::calls::Calls;
-use super::members::{Members, errors_in};
-use crate::backend::{AcquireRequest, Attempt, Busy};
-use crate::error::BackendError;
+use super::members::{Members, with_causes};
+use super::requests::Requests;
+use crate::backend::Ownership;
+use crate::error::{BackendError, BackendErrorKind};
 use crate::holder::Holder;
 use crate::key::LockKey;
-use crate::owner::Owner;
-use crate::timer;
 
-/// The maximum number of looks for a holder, if each one finds another.
-const MAX_LOOKS: usize = 5;
+type Inspections = Requests<Result<Option<Holder>, BackendError>>;
 
 impl Members {
     /// The holder that a majority names, and the first member that names it.
@@ -29,7 +25,7 @@ impl Members {
             // The lock is free when the holder has no majority left. An entry without an end, which
             // another program wrote, comes first.
             same.sort_by_key(|holder| Reverse(holder.remaining.unwrap_or(Duration::MAX)));
-            let last = same.get(self.majority.checked_sub(1)?)?;
+            let last = same.get(self.majority().checked_sub(1)?)?;
             // The members' tokens have nothing to do with each other.
             Some((member, (*last).clone().with_fencing(None)))
         })
@@ -37,86 +33,70 @@ impl Members {
 }
 
 impl Quorum {
-    /// The answer that another holder has the lock, after one of these pauses. `None` if no other
-    /// holder has a majority.
-    pub(super) async fn look_for_holder(
-        &self,
-        request: &AcquireRequest<'_>,
-        pauses: &[Duration],
-    ) -> Result<Option<Attempt>, BackendError> {
-        let own = Some(Owner::id_of(request.owner.expose()));
-        for pause in pauses {
-            if !pause.is_zero() {
-                timer::sleep(*pause).await;
+    /// The holder, or `None` if the lock is known to be free.
+    pub(super) async fn status(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        let mut inspections = self.inspect_all(key).await?;
+        loop {
+            if let Some((_, holder)) = self.members.holder(named(&inspections)) {
+                return Ok(Some(holder));
             }
-            if let Some((member, holder)) = self.holder(request.key).await?
-                && holder.id != own
-            {
-                return Ok(Some(self.busy(request, member, holder)));
-            }
-        }
-        Ok(None)
-    }
-
-    /// The holder that a majority of the members names, and the first of these members.
-    pub(super) async fn holder(
-        &self,
-        key: &LockKey,
-    ) -> Result<Option<(usize, Holder)>, BackendError> {
-        // The members do not answer at the same moment. An owner that has given one of them back
-        // and got another one could seem to have both, but not twice.
-        let mut last: Option<(usize, Holder)> = None;
-        for _ in 0..MAX_LOOKS {
-            let next = self.look(key).await?;
-            let Some((_, holder)) = &next else {
+            let errors = inspections.errors();
+            let unknown = errors.len().saturating_add(inspections.pending());
+            if most_entries(&inspections).saturating_add(unknown) < self.members.majority() {
                 return Ok(None);
-            };
-            if last.is_some_and(|(_, before)| before.is_same(holder)) {
-                return Ok(next);
             }
-            last = next;
+            let left = inspections.time_for_slow_members();
+            if inspections.next_within(left).await.is_none() && left.is_zero() {
+                let message = "the lock may be held: the stores that have not answered decide";
+                let kind = BackendErrorKind::Transient;
+                return Err(with_causes(kind, message.to_owned(), &errors));
+            }
         }
-        Ok(last)
     }
 
-    /// The holder that a majority names when it is asked once.
-    pub(super) async fn look(
+    /// The holder and the first member that names it, without waiting for slow members. `None`
+    /// does not prove that the lock is free.
+    pub(super) async fn find_holder(
         &self,
         key: &LockKey,
     ) -> Result<Option<(usize, Holder)>, BackendError> {
-        let mut calls = Calls::new();
-        for (index, member) in self.members.iter().enumerate() {
-            calls.push(index, member.backend.inspect(key));
+        let inspections = self.inspect_all(key).await?;
+        Ok(self.members.holder(named(&inspections)))
+    }
+
+    /// Why an owner has no majority. Only if a member `is_taken`, another owner may have the lock.
+    pub(super) async fn absent_or_taken(&self, key: &LockKey, is_taken: bool) -> Ownership {
+        if is_taken && matches!(self.find_holder(key).await, Ok(Some(_))) {
+            Ownership::Taken
+        } else {
+            Ownership::Absent
         }
-        let answers = self.members.gather(&mut calls).await;
-        let errors = errors_in(answers.iter().flatten());
+    }
+
+    /// Fails unless a majority answers.
+    async fn inspect_all(&self, key: &LockKey) -> Result<Inspections, BackendError> {
+        let mut inspections = Requests::new(&self.members);
+        inspections.send(0..self.members.len(), |member| member.inspect(key.clone()));
+        inspections.gather().await;
+        let errors = inspections.errors();
         if self.members.are_too_many(errors.len()) {
             return Err(self.members.failure(&errors, false));
         }
-        let holders = answers.iter().enumerate().filter_map(|(member, answer)| {
-            let holder = answer.as_ref()?.as_ref().ok()?.as_ref()?;
-            Some((member, holder))
-        });
-        Ok(self.members.holder(holders))
+        Ok(inspections)
     }
+}
 
-    /// The answer that `holder` has the lock, `member` included. A waiter asks this member first,
-    /// and is not in its queue yet.
-    pub(super) fn busy(
-        &self,
-        request: &AcquireRequest<'_>,
-        member: usize,
-        holder: Holder,
-    ) -> Attempt {
-        let busy = Busy::new(holder);
-        Attempt::Busy(if request.waits {
-            let place = MemberPlace {
-                member,
-                place: None,
-            };
-            busy.with_place(place.to_place())
-        } else {
-            busy
-        })
-    }
+/// The members that have an entry, and its holder.
+fn named(inspections: &Inspections) -> impl Iterator<Item = (usize, &Holder)> + Clone {
+    let answers = inspections.answers().iter().enumerate();
+    answers.filter_map(|(member, answer)| Some((member, answer.as_ref()?.as_ref().ok()?.as_ref()?)))
+}
+
+/// The greatest number of entries that one holder has.
+fn most_entries(inspections: &Inspections) -> usize {
+    let entries_of = |(_, holder): (usize, &Holder)| {
+        let same = named(inspections).filter(|(_, other)| other.is_same(holder));
+        same.count()
+    };
+    named(inspections).map(entries_of).max().unwrap_or(0)
 }

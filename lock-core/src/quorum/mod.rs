@@ -1,21 +1,29 @@
-//! A lock over several independent stores.
+//! A lock over several independent stores, its *members*.
+//!
+//! Three rules keep a second holder out, however late a request arrives:
+//!
+//! 1. A grant or a renewal counts only if a majority confirms it.
+//! 2. An owner for which a release was sent never asks for the lock again.
+//! 3. A member that may still apply a shortening confirms no longer ttl.
+//!
+//! Everything else saves time or requests, or removes entries before their ttl ends.
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `attempt.rs` | trying to take the lock |
-//! | `round.rs` | asking the members until a majority has decided |
+//! | `round.rs` | one attempt, and what to do about a split vote |
+//! | `gate.rs`, `contention.rs` | asking one member first, and when |
 //! | `holder.rs` | finding the holder |
-//! | `renewals.rs` | renewing it, and setting lost entries again |
+//! | `renewals.rs`, `release.rs`, `tally.rs` | renewing and releasing |
+//! | `repair.rs` | setting lost entries again |
 //! | `shortenings.rs` | late requests that could undo a renewal |
+//! | `owners.rs` | late requests that a release must not miss |
 //! | `wakeups.rs` | waking waiters |
-//! | `members.rs`, `calls.rs` | asking all members, and what to do about slow ones |
-//! | `background.rs` | work for slow members after the caller has its answer |
-//! | `claims.rs` | late requests that a release must not miss |
-//! | `contention.rs` | when to ask one member first |
+//! | `requests.rs`, `calls.rs` | asking several members, and how long to wait for them |
+//! | `members.rs`, `member.rs`, `health.rs` | the stores, and which are slow, fail or replicate |
+//! | `background.rs` | work that goes on after the caller has its answer |
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -26,35 +34,37 @@ use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::holder::Holder;
 use crate::key::LockKey;
 use crate::owner::Owner;
-use crate::timer;
 
-mod attempt;
 mod background;
 mod calls;
-mod claims;
 mod contention;
+mod gate;
+mod health;
 mod holder;
+mod member;
 mod members;
+mod owners;
+mod release;
 mod renewals;
+mod repair;
+mod requests;
 mod round;
 mod shortenings;
+mod tally;
 mod wakeups;
 
-use calls::Calls;
-use claims::Claims;
+use background::Background;
 use contention::Contention;
-use members::{Members, errors_in};
-use renewals::{Answer, is_held, is_taken};
+use members::Members;
+use owners::ActiveOwners;
+use round::Round;
 use wakeups::QuorumWakeups;
-
-/// How long a release waits for the last answers to the attempt.
-const LATE_ANSWERS: Duration = Duration::from_millis(2);
 
 /// A lock over several independent stores: the lock belongs to the owner that a majority of them
 /// names (Redlock). It works while a majority answers.
 ///
 /// The stores can be of different kinds. They must not replicate each other, and all clients must
-/// name the same ones, in the same order.
+/// name the same ones, in the same order. A store that says that it is a replica has no vote.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -72,11 +82,15 @@ const LATE_ANSWERS: Duration = Duration::from_millis(2);
 /// A lock that `g` stores have granted survives that `g` minus a majority of them lose it. Usually
 /// all have granted it: with three stores, one may lose its data. It gets the entry back at the
 /// next renewal. To be safe in every case, a store that has lost its data stays out for a ttl, or
-/// loses none.
+/// loses none. A lock that is [kept](crate::LockGuard::keep_for) is not renewed, so it needs stores
+/// that keep their data.
 ///
 /// A store that has not answered a request to shorten a lock may still apply it. So it does not
-/// count for longer renewals of that guard, for good if there is no answer within 5 s. The lock is
-/// lost if that leaves no majority.
+/// count for longer renewals of that guard, for good if there is no answer within 5 to 10 s. The
+/// lock is lost if that leaves no majority.
+///
+/// Requests to slow stores go on in the background. [`Locks::shutdown`](crate::Locks::shutdown)
+/// waits for them.
 ///
 /// # What it cannot do
 ///
@@ -88,8 +102,10 @@ const LATE_ANSWERS: Duration = Duration::from_millis(2);
 /// not promised.
 pub struct Quorum {
     members: Members,
-    claims: Arc<Claims>,
+    owners: Arc<ActiveOwners>,
     contention: Contention,
+    /// Apart from the members' own tasks, which a silent member can use up.
+    repairs: Background,
 }
 
 impl Quorum {
@@ -118,31 +134,22 @@ impl Quorum {
             others = rest;
         }
         Ok(Self {
-            claims: Arc::default(),
+            owners: Arc::default(),
+            repairs: Background::default(),
             members: Members::new(stores),
             contention: Contention::new(),
         })
     }
 
-    /// Asks these members to release. Those that fail are asked again in the background.
-    async fn release_at(
-        &self,
-        asked: &[usize],
-        key: &LockKey,
-        owner: &Owner,
-    ) -> Vec<Option<Answer>> {
-        self.claims.release(key, owner);
-        let members = asked.iter();
-        let members = members.filter_map(|index| Some((*index, self.members.get(*index)?)));
-        let mut calls = Calls::new();
-        for (index, member) in members.clone() {
-            calls.push(index, member.backend.release(key, owner));
+    async fn attempt(&self, request: &AcquireRequest<'_>) -> Result<Attempt, BackendError> {
+        let mut round = Round::new(self, request);
+        // Boxed, so that the future of a lock without contention stays small.
+        if let Some(gate) = self.gate_for(request)
+            && let Some(busy) = Box::pin(self.ask_gate(gate, &mut round, request)).await?
+        {
+            return Ok(busy);
         }
-        let answers = self.members.gather(&mut calls).await;
-        let failed = members.filter(|(index, _)| !matches!(answers.get(*index), Some(Some(Ok(_)))));
-        let failed = failed.map(|(_, member)| Arc::clone(member)).collect();
-        self.members.release_later(failed, key, owner);
-        answers
+        round.run().await
     }
 }
 
@@ -169,55 +176,26 @@ impl LockBackend for Quorum {
     }
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
-        let mut all: Vec<_> = (0..self.members.len()).collect();
-        // A member that answers the attempt after the release has begun needs a second release.
-        if all.iter().all(|member| self.members.is_fast(*member))
-            && let Some(ended) = self.claims.ended(key, owner)
-        {
-            timer::timeout(LATE_ANSWERS, ended).await;
-        }
-        // The one that wakes the next waiter comes last, so that this waiter finds the others free.
-        if let Some(first) = self.contention.first(key) {
-            all.sort_by_key(|member| *member == first);
-        }
-        let answers = self.release_at(&all, key, owner).await;
-        let said = || answers.iter().flatten();
-        let (held, errors) = (said().filter(|answer| is_held(answer)), errors_in(said()));
-        let held = held.count();
-        if self.members.are_too_many(errors.len()) {
-            // They are asked again in the background.
-            return Err(self.members.failure(&errors, true));
-        }
-        // The others may have had it too.
-        let unknown = answers
-            .iter()
-            .filter(|answer| !matches!(answer, Some(Ok(_))));
-        if held.saturating_add(unknown.count()) >= self.members.majority {
-            return Ok(Ownership::Held);
-        }
-        Ok(self.absent_or_taken(key, said().any(is_taken)).await)
+        self.release_all(key, owner).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
-        Ok(self.holder(key).await?.map(|(_, holder)| holder))
+        self.status(key).await
     }
 
     /// Only what the stores can do together. Each of them has its own fencing tokens and its own
     /// wait queue. An entry that is set again would need the limit of a shared lock.
     fn capabilities(&self) -> Capabilities {
-        let of_members = || {
-            self.members
-                .iter()
-                .map(|member| member.backend.capabilities())
-        };
+        let of_members = || self.members.iter().map(|member| member.capabilities);
         let with_wakeups = of_members().filter(|store| store.wakeups).count();
         Capabilities::new()
             // A release reaches a majority, and must meet a subscription there.
-            .with_wakeups(with_wakeups >= self.members.majority)
+            .with_wakeups(with_wakeups >= self.members.majority())
             .with_any_ttl(of_members().all(|store| store.any_ttl))
             .with_survives_restart(of_members().all(|store| store.survives_restart))
             .with_resends(of_members().any(|store| store.resends))
             .with_any_runtime(of_members().all(|store| store.any_runtime))
+            .with_background(true)
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
@@ -225,6 +203,17 @@ impl LockBackend for Quorum {
             return None;
         }
         Some(Arc::new(QuorumWakeups(self.members.clone())))
+    }
+
+    async fn idle(&self) {
+        // First, because a repair can leave requests to the members.
+        self.repairs.idle().await;
+        for member in self.members.iter() {
+            member.background.idle().await;
+            if member.capabilities.background {
+                member.backend.idle().await;
+            }
+        }
     }
 }
 

@@ -1,317 +1,215 @@
-//! Asking the members until a majority has decided.
+//! One attempt: asking the members until a majority has decided.
+//!
+//! An attempt keeps its entries until it ends. Once it has given them back, it never asks again: a
+//! late copy of that release would delete a new entry of the same owner. A caller that waits makes
+//! its next attempt with a new owner.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Quorum;
-use super::attempt::MemberPlace;
-use super::calls::Calls;
-use super::claims::Claim;
-use super::members::PATIENCE;
-use crate::backend::{AcquireRequest, Attempt, Busy, Grant, LockBackend as _, Place};
+use super::gate::{Gate, busy_at};
+use super::member::Waiter;
+use super::members::{MIN_PATIENCE, with_causes};
+use super::owners::ActiveOwner;
+use super::requests::Requests;
+use crate::backend::{AcquireRequest, Attempt, Busy, Grant};
 use crate::clock::Moment;
 use crate::duration::divide;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::holder::Holder;
+use crate::owner::Owner;
 use crate::timer;
 
-/// The pauses between requests to members that belong to others for the moment. They double.
-pub(super) const PAUSES: (Duration, Duration) =
-    (Duration::from_millis(1), Duration::from_millis(20));
+/// The first and the longest pause before members that have refused are asked again.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
-/// How long an attempt tries to get a majority that others do not have either. By default, the
-/// caller waits for a fifth of the ttl.
-pub(super) fn split_limit(ttl: Duration) -> Duration {
-    Duration::from_secs(1).min(divide(ttl, 10))
-}
+/// The longest time for which members that have refused are asked again.
+const RETRY_LIMIT: Duration = Duration::from_secs(1);
 
-/// When an attempt looks for the holder after it has left the members to another one.
-const LOOKS: [Duration; 6] = [
-    Duration::ZERO,
-    Duration::from_millis(1),
-    Duration::from_millis(2),
-    Duration::from_millis(4),
-    Duration::from_millis(8),
-    Duration::from_millis(16),
-];
-
-/// The answer of one member.
-enum Vote {
-    Granted,
-    Busy(Holder),
-    Failed(BackendError),
-}
+/// The pauses before each search for the attempt that has won a split vote, in milliseconds.
+const WINNER_PAUSES: [u64; 6] = [0, 1, 2, 4, 8, 16];
 
 /// An attempt in progress.
 pub(super) struct Round<'a> {
     quorum: &'a Quorum,
-    claim: Arc<Claim>,
-    ttl: Duration,
-    calls: Calls<'static, Result<Attempt, BackendError>>,
-    /// By member.
-    votes: Vec<Option<Vote>>,
-    /// The member that was asked alone.
-    first: Option<usize>,
-}
-
-/// The end of a round.
-enum Outcome {
-    Granted,
-    /// A majority names this holder, and this member is the first of them.
-    Busy(usize, Holder),
+    request: &'a AcquireRequest<'a>,
+    owner: Arc<ActiveOwner>,
+    votes: Requests<Result<Attempt, BackendError>>,
 }
 
 impl<'a> Round<'a> {
-    pub(super) fn new(quorum: &'a Quorum, request: &AcquireRequest<'_>) -> Self {
+    pub(super) fn new(quorum: &'a Quorum, request: &'a AcquireRequest<'a>) -> Self {
         Self {
             quorum,
-            claim: quorum.claims.open(request.key, request.owner),
-            ttl: request.ttl,
-            calls: Calls::new(),
-            votes: quorum.members.iter().map(|_| None).collect(),
-            first: None,
+            request,
+            owner: quorum.owners.activate(request.key, request.owner),
+            votes: Requests::new(&quorum.members),
         }
     }
 
-    /// Only a request that `waits` may get a place in the member's queue.
-    fn ask(&mut self, member: usize, waits: bool, place: Option<Place>) {
-        if let Some(asked) = self.quorum.members.get(member) {
-            let claim = Arc::clone(&self.claim);
-            let call = Arc::clone(asked).take(claim, self.ttl, waits, place);
-            self.calls.push(member, call);
-        }
-    }
-
-    /// Asks one member, and returns its answer if it refuses.
-    pub(super) async fn ask_alone(&mut self, first: &MemberPlace, waits: bool) -> Option<Busy> {
-        self.first = Some(first.member);
-        self.ask(first.member, waits, first.place.clone());
-        let (member, answer) = self.quorum.members.next_soon(&mut self.calls).await?;
-        let busy = match &answer {
+    /// Asks the gate, and returns its answer if it refuses. Only there a waiter gets a place.
+    pub(super) async fn ask_alone(&mut self, gate: &Gate) -> Option<Busy> {
+        let waiter = self.request.waits.then(|| Waiter {
+            place: gate.place.clone(),
+            max_silence: self.request.max_silence,
+        });
+        self.ask([gate.member], waiter.as_ref());
+        let patience = self.quorum.members.patience();
+        self.votes.next_within(patience).await;
+        match self.votes.answer_of(gate.member)? {
             Ok(Attempt::Busy(busy)) => Some(busy.clone()),
             _ => None,
-        };
-        self.record(member, answer);
-        busy
+        }
     }
 
-    /// Asks all members that have not granted the lock and have no request in flight.
-    fn ask_others(&mut self) {
-        let in_flight: Vec<_> = self.calls.members().collect();
-        for member in 0..self.votes.len() {
-            let is_missing = match self.votes.get_mut(member) {
-                Some(Some(Vote::Granted)) | None => false,
-                // Its request may still arrive.
-                Some(Some(Vote::Failed(error))) if error.may_have_been_applied() => false,
-                Some(vote) => {
-                    *vote = None;
-                    !in_flight.contains(&member)
+    /// Asks the members that were not asked yet or have refused.
+    fn ask_missing(&mut self) {
+        let is_missing = |member: &usize| match self.votes.answer_of(*member) {
+            Some(vote) => matches!(vote, Ok(Attempt::Busy(_))),
+            None => !self.votes.is_pending(*member),
+        };
+        let missing: Vec<_> = (0..self.quorum.members.len()).filter(is_missing).collect();
+        self.ask(missing, None);
+    }
+
+    fn ask(&mut self, members: impl IntoIterator<Item = usize>, waiter: Option<&Waiter>) {
+        self.votes.send(members, |member| {
+            let (owner, contention) = (Arc::clone(&self.owner), self.quorum.contention.clone());
+            let (ttl, waiter) = (self.request.ttl, waiter.cloned());
+            async move {
+                let vote = member.acquire(Arc::clone(&owner), ttl, waiter).await;
+                // Here, because a refusal after the end of the attempt shows contention too.
+                if let Ok(Attempt::Busy(_)) = vote {
+                    contention.record_refusal(owner.key());
                 }
-            };
-            if is_missing {
-                self.ask(member, false, None);
+                vote
             }
-        }
-    }
-
-    fn record(&mut self, member: usize, answer: Result<Attempt, BackendError>) {
-        let vote = match answer {
-            Ok(Attempt::Granted(_)) => Vote::Granted,
-            Ok(Attempt::Busy(busy)) => Vote::Busy(busy.holder),
-            Err(error) => Vote::Failed(error),
-        };
-        if let Some(slot) = self.votes.get_mut(member) {
-            *slot = Some(vote);
-        }
-    }
-
-    fn count(&self, is_counted: impl Fn(&Vote) -> bool) -> usize {
-        let votes = self.votes.iter().flatten();
-        votes.filter(|vote| is_counted(vote)).count()
-    }
-
-    /// How many members have granted the lock.
-    pub(super) fn granted(&self) -> usize {
-        self.count(|vote| matches!(vote, Vote::Granted))
-    }
-
-    fn errors(&self) -> Vec<BackendError> {
-        let errors = self.votes.iter().flatten().filter_map(|vote| match vote {
-            Vote::Failed(error) => Some(error.clone()),
-            _ => None,
         });
-        errors.collect()
     }
 
-    fn outcome(&self) -> Option<Outcome> {
-        if self.granted() >= self.quorum.members.majority {
-            return Some(Outcome::Granted);
-        }
-        let votes = self.votes.iter().enumerate();
-        let named = votes.filter_map(|(member, vote)| match vote {
-            Some(Vote::Busy(holder)) => Some((member, holder)),
-            _ => None,
-        });
-        let (member, holder) = self.quorum.members.holder(named)?;
-        Some(Outcome::Busy(member, holder))
-    }
-
-    /// Whether this attempt may go on if others have a part of the members too.
-    fn may_go_on(&self, elapsed: Duration) -> bool {
-        // Other attempts wait for this member. The last holder may still be releasing the others.
-        let first = self.first.and_then(|first| self.votes.get(first)?.as_ref());
-        if matches!(first, Some(Vote::Granted)) && elapsed < PATIENCE {
-            return true;
-        }
-        let mut votes = self.votes.iter().flatten();
-        let first = votes.find(|vote| !matches!(vote, Vote::Failed(_)));
-        matches!(first, Some(Vote::Granted) | None)
-    }
-
-    /// Asks the members until the attempt is decided. `None` if it has left the members to others,
-    /// and none of these got the lock. Then nothing is left of it, and it may begin again.
-    pub(super) async fn run(
-        &mut self,
-        request: &AcquireRequest<'_>,
-    ) -> Result<Option<Attempt>, BackendError> {
-        let quorum = self.quorum;
-        let (start, members) = (Moment::now(), &quorum.members);
-        let (mut pause, longest) = PAUSES;
+    /// Asks the members until the attempt is decided.
+    pub(super) async fn run(mut self) -> Result<Attempt, BackendError> {
+        let (start, members) = (Moment::now(), &self.quorum.members);
+        let (mut pause, longest_pause) = RETRY_PAUSES;
+        self.ask_missing();
         loop {
-            self.ask_others();
-            loop {
-                let answered = self.count(|vote| !matches!(vote, Vote::Failed(_)));
-                let next = members.next(&mut self.calls, answered).await;
-                let Some((member, answer)) = next else { break };
-                self.record(member, answer);
-                if let Some(outcome) = self.outcome() {
-                    return Ok(self.finish(outcome, request).await);
-                }
+            if self.grants().filter(|is_grant| *is_grant).count() >= members.majority() {
+                // Each request is sent before a release can be.
+                while self.votes.next_within(Duration::ZERO).await.is_some() {}
+                self.quorum.contention.record_grant(self.request.key);
+                return Ok(Attempt::Granted(Grant::default()));
             }
-            let errors = self.errors();
+            if let Some((member, holder)) = self.holder() {
+                // The others have most likely refused too. Then there is nothing to give back.
+                self.votes.gather().await;
+                // Rare futures are boxed, so that the future of a lock that is free stays small.
+                Box::pin(self.give_back()).await;
+                return Ok(busy_at(member, holder, self.request));
+            }
+            if self.votes.next().await.is_some() {
+                continue;
+            }
+            let errors = self.votes.errors();
             if members.are_too_many(errors.len()) {
-                let may_be_applied = Box::pin(self.give_back()).await >= members.majority;
+                let may_be_applied = Box::pin(self.give_back()).await;
                 return Err(members.failure(&errors, may_be_applied));
             }
-            // The slow members may still answer.
-            let possible = self.granted().saturating_add(self.calls.len());
-            let is_stuck = possible < members.majority && start.elapsed() > split_limit(self.ttl);
-            if is_stuck || !self.may_go_on(start.elapsed()) {
-                return Box::pin(self.give_up(request)).await;
+            // The vote is split. Slow members may decide it, or other attempts may give way.
+            let may_retry = start.elapsed() < self.retry_limit();
+            if !may_retry && self.votes.time_for_slow_members().is_zero() {
+                return Box::pin(self.give_way()).await;
             }
-            if let Some((member, answer)) = self.calls.next_within(pause).await {
-                self.record(member, answer);
-                if let Some(outcome) = self.outcome() {
-                    return Ok(self.finish(outcome, request).await);
-                }
+            if self.votes.next_within(pause).await.is_none() && may_retry {
+                self.ask_missing();
             }
-            pause = pause.saturating_mul(2).min(longest);
+            pause = pause.saturating_mul(2).min(longest_pause);
         }
     }
 
-    async fn finish(&mut self, outcome: Outcome, request: &AcquireRequest<'_>) -> Option<Attempt> {
-        let quorum = self.quorum;
-        let Quorum {
-            members,
-            contention,
-            ..
-        } = quorum;
-        match outcome {
-            Outcome::Granted => {
-                while let Some((member, answer)) = self.calls.next_now().await {
-                    self.record(member, answer);
-                }
-                let refusal = self.votes.iter().flatten().find_map(|vote| match vote {
-                    Vote::Busy(holder) => Some(holder),
-                    _ => None,
-                });
-                contention.granted(request.key, refusal, || {
-                    let may_grant =
-                        |vote: &Option<Vote>| matches!(vote, Some(Vote::Granted) | None);
-                    self.votes.iter().position(may_grant)
-                });
-                self.finish_later();
-                Some(Attempt::Granted(Grant::default()))
-            }
-            Outcome::Busy(member, holder) => {
-                contention.refused(request.key, &holder);
-                // The other members have most likely refused too. Then there is nothing to release.
-                let majority = members.majority;
-                while let Some((member, answer)) = members.next(&mut self.calls, majority).await {
-                    self.record(member, answer);
-                }
-                Box::pin(self.give_back()).await;
-                Some(quorum.busy(request, member, holder))
-            }
-        }
+    /// For each member that has granted or refused, in their order: whether it has granted.
+    fn grants(&self) -> impl DoubleEndedIterator<Item = bool> {
+        let votes = self.votes.answers().iter().flatten().flatten();
+        votes.map(|vote| matches!(vote, Attempt::Granted(_)))
     }
 
-    /// Lets the other members answer after a grant. More members than a majority keep the lock when
-    /// one of them loses its data, and a late refusal shows contention too.
-    fn finish_later(&mut self) {
-        let (quorum, claim, mut calls) = (self.quorum, Arc::clone(&self.claim), self.calls.take());
-        if calls.is_empty() {
-            return;
-        }
-        let contention = quorum.contention.clone();
-        quorum.members.background.run(async move {
-            while !calls.is_empty() {
-                if let (_, Ok(Attempt::Busy(busy))) = calls.next().await {
-                    contention.refused(claim.key(), &busy.holder);
-                }
-            }
+    /// The holder that a majority names, and the first member that names it.
+    fn holder(&self) -> Option<(usize, Holder)> {
+        let votes = self.votes.answers().iter().enumerate();
+        let named = votes.filter_map(|(member, vote)| match vote {
+            Some(Ok(Attempt::Busy(busy))) => Some((member, &busy.holder)),
+            _ => None,
         });
+        self.quorum.members.holder(named)
     }
 
-    /// Leaves the members to another attempt, and names the holder that got the lock.
-    async fn give_up(
-        &mut self,
-        request: &AcquireRequest<'_>,
-    ) -> Result<Option<Attempt>, BackendError> {
-        let quorum = self.quorum;
-        let left = self.give_back().await;
-        let busy = quorum.look_for_holder(request, &LOOKS).await;
-        match busy {
-            Ok(Some(busy)) => Ok(Some(busy)),
-            // A copy that arrives late could release the lock again.
-            _ if left == 0 && !quorum.capabilities().resends => {
-                // A look that fails has not paused, and the next round may fail at once too.
-                if busy.is_err() {
-                    timer::sleep(PAUSES.1).await;
-                }
-                Ok(None)
-            }
-            _ if left >= quorum.members.majority => Err(is_split(BackendErrorKind::Unknown)),
-            _ => Err(is_split(BackendErrorKind::Transient)),
+    /// How long the attempt keeps its part of a split vote, and asks for the rest.
+    ///
+    /// The attempt with the first member has priority. That member's entry may be left over, so
+    /// another attempt goes on briefly if members after its own are enough. Two of those never wait
+    /// for each other.
+    fn retry_limit(&self) -> Duration {
+        // By default, the caller waits for a fifth of the ttl.
+        let limit = RETRY_LIMIT.min(divide(self.request.ttl, 10));
+        let own = self.grants().filter(|is_grant| *is_grant).count();
+        let later = self.grants().rev().position(|is_grant| is_grant);
+        if self.grants().next() == Some(true) {
+            limit
+        } else if later.is_some_and(|it| own.saturating_add(it) >= self.quorum.members.majority()) {
+            limit.min(MIN_PATIENCE)
+        } else {
+            Duration::ZERO
         }
     }
 
-    /// Releases what the members have granted or may still grant. Returns how many may grant the
-    /// lock all the same, or are released later.
-    async fn give_back(&mut self) -> usize {
-        let in_flight: Vec<_> = self.calls.members().collect();
-        let votes = self.votes.iter().enumerate();
-        let asked = votes.filter(|(member, vote)| match vote {
-            Some(Vote::Granted) => true,
-            Some(Vote::Failed(error)) => self.quorum.members.may_apply(*member, error),
-            _ => in_flight.contains(member),
-        });
-        let asked: Vec<_> = asked.map(|(member, _)| member).collect();
-        let (key, owner) = (self.claim.key(), self.claim.owner());
-        let answers = self.quorum.release_at(&asked, key, owner).await;
-        // If they are granted after that, they are released again.
-        self.quorum.members.finish_later(self.calls.take());
-        let votes = self.votes.iter().zip(&answers).enumerate();
-        let left = votes.filter(|(member, (vote, answer))| match vote {
-            Some(Vote::Granted) => !matches!(answer, Some(Ok(_))),
-            Some(Vote::Failed(error)) => error.may_have_been_applied(),
-            _ => in_flight.contains(member),
-        });
-        left.count()
+    /// Leaves the members to another attempt, and names it if it gets the lock.
+    async fn give_way(mut self) -> Result<Attempt, BackendError> {
+        let may_be_applied = self.give_back().await;
+        let own = Some(Owner::id_of(self.request.owner.expose()));
+        for pause in WINNER_PAUSES.map(Duration::from_millis) {
+            if !pause.is_zero() {
+                timer::sleep(pause).await;
+            }
+            match self.quorum.find_holder(self.request.key).await {
+                Ok(Some((member, holder))) if holder.id != own => {
+                    return Ok(busy_at(member, holder, self.request));
+                }
+                Ok(_) => {}
+                Err(_) => break,
+            }
+        }
+        let kind = if may_be_applied {
+            BackendErrorKind::Unknown
+        } else {
+            BackendErrorKind::Transient
+        };
+        let message = "several clients have a part of the stores each, and none has a majority";
+        Err(with_causes(kind, message.to_owned(), &self.votes.errors()))
     }
-}
 
-pub(super) fn is_split(kind: BackendErrorKind) -> BackendError {
-    let message = "several clients have a part of the stores each, and none has a majority";
-    BackendError::new(kind, message)
+    /// Releases what the members have granted or may still grant. Returns whether a majority may
+    /// have the owner's entry all the same.
+    async fn give_back(&mut self) -> bool {
+        let members = &self.quorum.members;
+        let may_have_entry = |index: &usize| match self.votes.answer_of(*index) {
+            Some(vote) => members
+                .get(*index)
+                .is_some_and(|it| it.may_have_entry(vote)),
+            None => self.votes.is_pending(*index),
+        };
+        let asked: Vec<_> = (0..members.len()).filter(may_have_entry).collect();
+        if asked.is_empty() {
+            return false;
+        }
+        self.votes.detach();
+        let (key, owner) = (self.request.key, self.request.owner);
+        let releases = self.quorum.release_at(&asked, key, owner).await;
+        let may_remain = |index: &&usize| match self.votes.answer_of(**index) {
+            Some(Ok(_)) => !matches!(releases.answer_of(**index), Some(Ok(_))),
+            // The attempt may arrive after the release.
+            Some(Err(error)) => error.may_have_been_applied(),
+            None => true,
+        };
+        asked.iter().filter(may_remain).count() >= members.majority()
+    }
 }

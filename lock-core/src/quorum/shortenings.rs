@@ -8,7 +8,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::backend::{LockBackend, Ownership, Renew, RenewRequest};
+use crate::backend::{Ownership, Renew, RenewRequest};
 use crate::clock::{Deadline, Moment};
 use crate::error::BackendError;
 use crate::key::LockKey;
@@ -27,14 +27,15 @@ struct Unanswered {
 }
 
 impl Shortenings {
-    /// Sends a batch to the member. A confirmation that may be undone becomes an unknown outcome.
-    pub(super) async fn renew(
+    /// Runs `send`, which sends `batch` to the member. A confirmation that may be undone becomes an
+    /// unknown outcome.
+    pub(super) async fn track(
         &self,
-        member: &dyn LockBackend,
         batch: &[RenewRequest<'_>],
+        send: impl Future<Output = Vec<Result<Ownership, BackendError>>>,
     ) -> Vec<Result<Ownership, BackendError>> {
         let may_be_undone: Vec<_> = batch.iter().map(|renewal| self.begin(renewal)).collect();
-        let mut answers = member.renew(batch).await;
+        let mut answers = send.await;
         for ((renewal, answer), may_be_undone) in batch.iter().zip(&mut answers).zip(may_be_undone)
         {
             let is_unknown = answer

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::attempt::MemberPlace;
 use super::calls::Calls;
+use super::gate::Gate;
 use super::members::Members;
 use crate::backend::{Place, Wakeup, Wakeups};
 use crate::clock::{Deadline, Moment};
@@ -40,14 +40,14 @@ struct QuorumWakeup {
 type Subscription = (usize, Box<dyn Wakeup>);
 
 impl Members {
-    /// The wake-ups of the members that have them, fast members first.
+    /// The wake-ups of the members that have them, healthy members first.
     fn wakeups(&self) -> Vec<(usize, Arc<dyn Wakeups>)> {
         let wakeups = self.iter().map(|member| member.backend.wakeups());
         let wakeups = wakeups.enumerate();
         let mut wakeups: Vec<_> = wakeups
             .filter_map(|(member, wakeups)| Some((member, wakeups?)))
             .collect();
-        wakeups.sort_by_key(|(member, _)| !self.is_fast(*member));
+        wakeups.sort_by_key(|(member, _)| !self.is_healthy(*member));
         wakeups
     }
 }
@@ -68,7 +68,7 @@ impl Wakeups for QuorumWakeups {
         loop {
             let answer = if let Some((member, wakeups)) = others.next() {
                 calls.push(*member, wakeups.subscribe(key, None));
-                self.0.next_soon(&mut calls).await
+                calls.next_within(self.0.patience()).await
             } else if calls.is_empty() {
                 return Err(self.0.failure(&errors, false));
             } else {
@@ -101,7 +101,7 @@ impl Wakeups for QuorumWakeups {
 impl QuorumWakeups {
     /// The member with this place in its queue, and the place there.
     fn queue_of(&self, place: Option<&Place>) -> Option<(Arc<dyn Wakeups>, Place)> {
-        let MemberPlace { member, place } = MemberPlace::parse(place?)?;
+        let Gate { member, place } = Gate::parse(place?)?;
         let wakeups = self.0.get(member)?.backend.wakeups()?;
         Some((wakeups, place?))
     }
@@ -118,7 +118,7 @@ impl QuorumWakeup {
             }
         }
         while !calls.is_empty()
-            && let Some((member, answer)) = self.members.next_soon(&mut calls).await
+            && let Some((member, answer)) = calls.next_within(self.members.patience()).await
         {
             let subscription = answer.ok().map(|wakeup| (member, wakeup));
             self.subscriptions.extend(subscription);

@@ -9,6 +9,25 @@ use crate::support::*;
 
 mod deployments;
 mod faults;
+mod late_copies;
+mod replicas;
+
+/// Makes a client for a URL.
+type Client = fn(&str) -> Arc<dyn LockBackend>;
+
+/// redis-rs and fred, with time limits that are long enough for a busy machine.
+const CLIENTS: [Client; 2] = [
+    |url| Arc::new(lazy(url)),
+    |url| {
+        let builder = FredBackend::builder(url).with_connect_timeout(20 * SECOND);
+        Arc::new(
+            builder
+                .with_response_timeout(20 * SECOND)
+                .connect_lazy()
+                .unwrap(),
+        )
+    },
+];
 
 /// A client that connects at its first call, for a test that is not about timeouts.
 fn lazy(url: &str) -> Backend {

@@ -266,7 +266,7 @@ async fn a_store_that_grants_a_little_later_gets_one_release() {
 
 /// One store has the entry of another owner, one is down, and none answers an inspection.
 #[tokio::test(start_paused = true)]
-async fn an_attempt_without_a_majority_pauses_before_it_begins_again() {
+async fn an_attempt_that_has_given_its_entries_back_does_not_ask_again() {
     let stores = stores(3);
     stores[0].steal("k", TTL);
     stores[1]
@@ -277,7 +277,6 @@ async fn an_attempt_without_a_majority_pauses_before_it_begins_again() {
     }
     let error = lock_over(&stores).try_acquire().await.unwrap_err();
     assert!(!error.is_busy() && error.is_retryable(), "{error}");
-    let rounds = count(&stores[2], Op::Acquire);
-    assert!((2..100).contains(&rounds), "{rounds} rounds");
+    assert_eq!(count(&stores[2], Op::Acquire), 1);
     assert!(is_free(&stores[2]));
 }

@@ -1,5 +1,4 @@
-//! A lock over several stores. `model` checks the protocol in all its states, and `simulation` the
-//! implementation with random faults.
+//! A lock over several stores. `simulation` runs several clients with random faults.
 
 use std::sync::Arc;
 
@@ -11,7 +10,8 @@ use lock_core::{
 use lock_testkit::Scripted;
 
 mod attempts;
-mod model;
+mod late_copies;
+mod members;
 mod renewals;
 mod simulation;
 mod waiting;
@@ -68,7 +68,8 @@ fn it_declares_what_its_stores_can_do_together() {
         let stores = of_stores.map(|one| Scripted::honest().with_capabilities(one));
         let quorum = quorum(&stores);
         assert_eq!(quorum.wakeups().is_some(), quorum.capabilities().wakeups);
-        quorum.capabilities()
+        assert!(quorum.capabilities().background);
+        quorum.capabilities().with_background(false)
     };
     let none = Capabilities::new();
     let usable = none

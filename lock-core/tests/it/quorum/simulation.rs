@@ -90,6 +90,7 @@ impl World {
         let start = Moment::now();
         while start.elapsed() < RUN {
             sleep(rng.u32(1..1000) * MS).await;
+            self.deliver_late_copies(|| rng.bool()).await;
             let store = rng.usize(..self.stores.len());
             match rng.u8(..10) {
                 0..2 => self.lose_data(store),
@@ -97,15 +98,26 @@ impl World {
                 2 => self.disturb(store, &Effect::FailBefore(refused())),
                 3..6 => self.heal(),
                 _ => {
-                    let effect = effect(&mut rng, self.resends);
                     let client = rng.usize(..self.clients.len());
                     let op = Op::ALL[rng.usize(..Op::ALL.len())];
+                    let effect = effect(&mut rng, op, self.resends);
                     self.clients[client][store].on(op).always(effect);
                 }
             }
         }
         self.heal();
         self.is_over.set(true);
+    }
+
+    /// Applies the requests that were kept, for each connection until `goes_on` returns false.
+    async fn deliver_late_copies(&self, mut goes_on: impl FnMut() -> bool) {
+        for connection in self.clients.iter().flatten() {
+            while goes_on()
+                && let Some(call) = connection.try_next_call()
+            {
+                call.apply().await;
+            }
+        }
     }
 
     fn disturb(&self, store: usize, effect: &Effect) {
@@ -130,9 +142,9 @@ impl World {
     }
 }
 
-fn effect(rng: &mut Rng, resends: bool) -> Effect {
+fn effect(rng: &mut Rng, op: Op, resends: bool) -> Effect {
     let delay = rng.u32(1..1500) * MS;
-    match rng.u8(..8) {
+    match rng.u8(..11) {
         0 => Effect::FailBefore(refused()),
         1 => Effect::LoseReply(cut()),
         2 => Effect::HangBefore,
@@ -140,6 +152,9 @@ fn effect(rng: &mut Rng, resends: bool) -> Effect {
         4 => Effect::DelayBoth(delay),
         5 => Effect::DelayAfter(delay),
         6 if resends => Effect::Resend,
+        // Any client may repeat a request of which a late copy is harmless.
+        7 | 8 if resends || op != Op::Renew => Effect::Copy,
+        9 => Effect::Ask,
         _ => Effect::DelayBeforeDetached(delay),
     }
 }
@@ -162,6 +177,7 @@ fn run(seed: u64) -> usize {
             task.await.unwrap();
         }
         world.history.assert_sound();
+        world.deliver_late_copies(|| true).await;
 
         // Without faults, the lock is soon free, and nothing is left behind.
         sleep(5 * SHORT_TTL).await;

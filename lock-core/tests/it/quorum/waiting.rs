@@ -1,7 +1,10 @@
 //! Waiting for the lock.
 
+use std::sync::Mutex;
+use std::time::Duration;
+
 use super::*;
-use lock_core::{Attempt, Moment};
+use lock_core::{Attempt, BackendError, Holder, Moment, Ownership, RenewRequest, Wakeups};
 use lock_testkit::{Effect, History, HonestStore, Op};
 use tokio::time::{sleep, timeout};
 
@@ -70,9 +73,9 @@ async fn an_attempt_that_is_dropped_after_a_refusal_leaves_the_queue() {
     assert_eq!(count(&stores[0], Op::Leave), 1);
 }
 
-/// The store has removed it from the queue.
+/// The waiters behind it would wait for it in vain.
 #[tokio::test(start_paused = true)]
-async fn an_attempt_that_is_granted_after_a_refusal_does_not_leave_the_queue() {
+async fn an_attempt_that_the_other_stores_grant_leaves_the_queue() {
     let in_order = Scripted::honest().capabilities().with_order(true);
     let stores = [0, 1, 2].map(|_| Scripted::honest().with_capabilities(in_order));
     let guard = lock_over(&stores).acquire().await.unwrap();
@@ -83,15 +86,10 @@ async fn an_attempt_that_is_granted_after_a_refusal_does_not_leave_the_queue() {
     assert!(matches!(refused, Ok(Attempt::Busy(_))), "{refused:?}");
     guard.release().await.unwrap();
     stores[0].steal("k", 5 * MS);
-    let before = count(&stores[0], Op::Acquire);
     let granted = quorum.try_acquire(request).await;
     assert!(matches!(granted, Ok(Attempt::Granted(_))), "{granted:?}");
-    assert!(
-        count(&stores[0], Op::Acquire) > before + 1,
-        "it was refused"
-    );
     sleep(MS).await;
-    assert_eq!(count(&stores[0], Op::Leave), 0);
+    assert_eq!(count(&stores[0], Op::Leave), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,4 +143,58 @@ async fn many_clients_take_turns() {
         let requests = calls.sum::<usize>() / grants;
         assert!(requests < 200, "{requests} requests for each grant");
     }
+}
+
+/// A store that records the `max_silence` of the attempts that may get a place.
+#[derive(Debug)]
+struct Recorder(Scripted, Mutex<Vec<Duration>>);
+
+#[async_trait::async_trait]
+impl LockBackend for Recorder {
+    async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
+        if request.waits {
+            self.1.lock().unwrap().push(request.max_silence);
+        }
+        self.0.try_acquire(request).await
+    }
+
+    async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        self.0.renew(renewals).await
+    }
+
+    async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+        self.0.release(key, owner).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        self.0.inspect(key).await
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        self.0.wakeups()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_store_with_the_queue_learns_how_long_a_waiter_may_be_silent() {
+    let stores = stores(3);
+    let _guard = lock_over(&stores).acquire().await.unwrap();
+    let members = [0, 1, 2].map(|it: usize| Arc::new(Recorder(stores[it].clone(), vec![].into())));
+    let quorum = Quorum::new(members.clone().map(|it| it as Arc<dyn LockBackend>)).unwrap();
+    let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
+    let mut request = AcquireRequest::new(&key, &owner, TTL);
+    request.max_silence = 17 * SECOND;
+    // The first refusal makes the next attempt begin with one store.
+    for _ in 0..2 {
+        let refused = quorum.try_acquire(request).await;
+        assert!(matches!(refused, Ok(Attempt::Busy(_))), "{refused:?}");
+    }
+    assert_eq!(*members[0].1.lock().unwrap(), [17 * SECOND]);
 }

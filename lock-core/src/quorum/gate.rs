@@ -1,0 +1,144 @@
+//! Asking one member first if a lock is contended.
+//!
+//! If 32 clients ask all members at once, each gets a part of them, and none a majority. So they
+//! first ask the *gate*, which is the first healthy member, and wait in its queue if it has one.
+//! The gate only saves requests: a [`Round`] alone decides who has the lock.
+
+use super::Quorum;
+use super::round::Round;
+use crate::backend::{AcquireRequest, Attempt, Busy, Place};
+use crate::error::BackendError;
+use crate::holder::Holder;
+use crate::key::LockKey;
+
+/// The gate of a waiter, and its place there if that member has queues.
+pub(super) struct Gate {
+    pub(super) member: usize,
+    pub(super) place: Option<Place>,
+}
+
+impl Gate {
+    const fn at(member: usize) -> Self {
+        let place = None;
+        Self { member, place }
+    }
+
+    pub(super) fn parse(place: &Place) -> Option<Self> {
+        let text = place.as_str();
+        let (member, place) = text
+            .split_once(' ')
+            .map_or((text, None), |(member, place)| (member, Some(place)));
+        Some(Self {
+            member: member.parse().ok()?,
+            place: place.map(Place::new),
+        })
+    }
+
+    /// The waiter's place at the quorum.
+    fn to_place(&self) -> Place {
+        let member = self.member;
+        Place::new(match &self.place {
+            Some(place) => format!("{member} {}", place.as_str()),
+            None => member.to_string(),
+        })
+    }
+}
+
+/// A waiter that the gate has refused. If the caller does not know its place, it leaves the gate's
+/// queue when this is dropped. Otherwise the waiters behind it would wait for it in vain.
+struct QueuedWaiter<'a> {
+    quorum: &'a Quorum,
+    key: &'a LockKey,
+    gate: Gate,
+    stays: bool,
+}
+
+impl QueuedWaiter<'_> {
+    /// The answer that tells the caller its place.
+    fn stay(mut self, busy: Busy) -> Attempt {
+        self.stays = true;
+        Attempt::Busy(Busy {
+            holder: busy.holder.with_fencing(None),
+            place: Some(self.gate.to_place()),
+            ..busy
+        })
+    }
+
+    fn leave(mut self) {
+        self.stays = false;
+    }
+}
+
+impl Drop for QueuedWaiter<'_> {
+    fn drop(&mut self) {
+        let place = self.gate.place.take().filter(|_| !self.stays);
+        let member = self.quorum.members.get(self.gate.member);
+        if let (Some(place), Some(member)) = (place, member)
+            && let Some(wakeups) = member.backend.wakeups()
+        {
+            let key = self.key.clone();
+            member.finish_later(async move { wakeups.leave(&key, &place).await });
+        }
+    }
+}
+
+impl Quorum {
+    /// The member that attempts ask first, if the lock is contended.
+    pub(super) fn gate_of(&self, key: &LockKey) -> Option<usize> {
+        if !self.contention.is_contended(key) {
+            return None;
+        }
+        (0..self.members.len()).find(|member| self.members.is_healthy(*member))
+    }
+
+    /// The gate of this attempt. A waiter keeps its gate while that is healthy.
+    pub(super) fn gate_for(&self, request: &AcquireRequest<'_>) -> Option<Gate> {
+        let own = request.place.and_then(Gate::parse);
+        own.filter(|gate| self.members.is_healthy(gate.member))
+            .or_else(|| self.gate_of(request.key).map(Gate::at))
+    }
+
+    /// Asks the gate. Returns the answer if the lock is busy, and `None` if the round must go on.
+    pub(super) async fn ask_gate(
+        &self,
+        gate: Gate,
+        round: &mut Round<'_>,
+        request: &AcquireRequest<'_>,
+    ) -> Result<Option<Attempt>, BackendError> {
+        let Some(busy) = round.ask_alone(&gate).await else {
+            return Ok(None);
+        };
+        let has_waited = request.place.is_some();
+        let place = busy.place.clone();
+        let waiter = QueuedWaiter {
+            quorum: self,
+            key: request.key,
+            gate: Gate { place, ..gate },
+            stays: has_waited,
+        };
+        let has_changed_hands = self.contention.record_holder(request.key, &busy.holder);
+        let is_others_turn = busy.holder.id.is_none() && busy.place.is_some();
+        if is_others_turn || has_waited && has_changed_hands {
+            return Ok(Some(waiter.stay(busy)));
+        }
+        // The entry at the gate may be left over. An inspection tells, and wakes no waiters.
+        Ok(match self.find_holder(request.key).await? {
+            Some((_, holder)) if holder.is_same(&busy.holder) => {
+                Some(waiter.stay(Busy { holder, ..busy }))
+            }
+            found => {
+                waiter.leave();
+                found.map(|(member, holder)| busy_at(member, holder, request))
+            }
+        })
+    }
+}
+
+/// The answer that `holder` has the lock. `member` has its entry, and becomes a waiter's gate.
+pub(super) fn busy_at(member: usize, holder: Holder, request: &AcquireRequest<'_>) -> Attempt {
+    let place = request.waits.then(|| Gate::at(member).to_place());
+    Attempt::Busy(Busy {
+        place,
+        ..Busy::new(holder)
+    })
+}

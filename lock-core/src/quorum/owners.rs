@@ -1,0 +1,119 @@
+//! Owners with requests in flight that may still create an entry. A release can overtake such a
+//! request, which then must release its entry itself.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use tokio::sync::oneshot;
+
+use crate::key::LockKey;
+use crate::owner::Owner;
+
+#[derive(Default)]
+pub(super) struct ActiveOwners(Mutex<HashMap<Id, Weak<ActiveOwner>>>);
+
+type Id = (LockKey, Owner);
+
+/// One owner of a lock. All requests that can create its entries share this.
+pub(super) struct ActiveOwner {
+    id: Id,
+    is_released: AtomicBool,
+    /// Its drop wakes a release that waits.
+    answered: OnceLock<oneshot::Sender<()>>,
+    owners: Arc<ActiveOwners>,
+}
+
+impl ActiveOwners {
+    /// Makes `owner` known until the result and its clones are dropped, or it is released.
+    pub(super) fn activate(self: &Arc<Self>, key: &LockKey, owner: &Owner) -> Arc<ActiveOwner> {
+        let id = (key.clone(), owner.clone());
+        let mut owners = self.lock();
+        let known = owners.entry(id.clone()).or_default();
+        if let Some(active) = known.upgrade() {
+            return active;
+        }
+        let active = Arc::new(ActiveOwner {
+            id,
+            answered: OnceLock::new(),
+            is_released: AtomicBool::new(false),
+            owners: Arc::clone(self),
+        });
+        *known = Arc::downgrade(&active);
+        active
+    }
+
+    /// Resolves when the requests of `owner` have ended. `None` if there are none, or another
+    /// caller has waited for them.
+    pub(super) fn answered(&self, key: &LockKey, owner: &Owner) -> Option<oneshot::Receiver<()>> {
+        let active = self.lock().get(&(key.clone(), owner.clone()))?.upgrade()?;
+        let (sender, ended) = oneshot::channel();
+        active.answered.set(sender).ok().map(|()| ended)
+    }
+
+    /// Records that the release of `owner` has begun.
+    pub(super) fn release(&self, key: &LockKey, owner: &Owner) {
+        let active = self.lock().remove(&(key.clone(), owner.clone()));
+        // The mutex is unlocked again, because the drop of an owner locks it.
+        if let Some(active) = active.and_then(|active| active.upgrade()) {
+            active.is_released.store(true, Ordering::SeqCst);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Id, Weak<ActiveOwner>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ActiveOwner {
+    pub(super) const fn key(&self) -> &LockKey {
+        &self.id.0
+    }
+
+    pub(super) const fn owner(&self) -> &Owner {
+        &self.id.1
+    }
+
+    pub(super) fn is_released(&self) -> bool {
+        self.is_released.load(Ordering::SeqCst)
+    }
+}
+
+impl Drop for ActiveOwner {
+    fn drop(&mut self) {
+        let mut owners = self.owners.lock();
+        // The same owner may be active again by now.
+        if owners
+            .get(&self.id)
+            .is_some_and(|active| active.strong_count() == 0)
+        {
+            owners.remove(&self.id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_of_one_owner_share_their_state_until_it_is_released() {
+        let owners = Arc::new(ActiveOwners::default());
+        let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
+        let attempt = owners.activate(&key, &owner);
+        let renewal = owners.activate(&key, &owner);
+        owners.release(&key, &owner);
+        assert!(attempt.is_released() && renewal.is_released());
+
+        let next = owners.activate(&key, &owner);
+        drop((attempt, renewal));
+        assert!(!next.is_released());
+        owners.release(&key, &owner);
+        assert!(
+            next.is_released(),
+            "the drop of the old state left it alone"
+        );
+        drop((next, owners.activate(&key, &owner)));
+        assert!(owners.lock().is_empty());
+    }
+}
