@@ -300,6 +300,10 @@ pub(crate) struct Release {
     /// Confirms that the lock is taken from its holder
     #[arg(long, required = true)]
     force: bool,
+
+    /// Also delete a string that looks like data: a JSON object or array, or more than 512 bytes
+    #[arg(long)]
+    pub(crate) delete_data: bool,
 }
 
 #[cfg(unix)]

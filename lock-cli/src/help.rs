@@ -108,5 +108,12 @@ pub(crate) const RELEASE: &str = "\
 Deletes the lock's entry, whichever client owns it. Also reserves a fencing token above the holder's
 and prints it. A resource that has seen this token refuses later writes of the old holder.
 
+On Redis, a key can also hold your application's data, for example if --prefix is missing. A string
+with a JSON object or array, or with more than 512 bytes, is only deleted with --delete-data. Values
+of other types are never deleted. The exit code is 64 then.
+
+For a lock over several servers, name all of them, because the holder sets a single missing entry
+again. Most of them must answer. There is no fencing token.
+
 Warning: The old holder notices the loss at its next renewal. Until then it continues to work, even
 if another client takes the lock. Use this only if the holder is known to be dead or stuck.";

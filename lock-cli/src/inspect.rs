@@ -1,4 +1,4 @@
-//! The subcommands `status`, `watch`, `list` and `release`.
+//! The subcommands `status`, `watch` and `list`.
 
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use fencelock::{FencingToken, Holder, LockKey, Moment};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::args::{List, Release, Status, Watch};
+use crate::args::{List, Status, Watch};
 use crate::failure::Failure;
 use crate::print_error;
 use crate::store::{Connecting, Store, connect_to_one};
@@ -123,28 +123,8 @@ pub(crate) async fn list(list: &List) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// Takes the lock from its holder.
-pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
-    let store = connect_to_one(&release.lock.store, Connecting::Now).await?;
-    let key = LockKey::with_prefix(&release.lock.store.prefix, &release.lock.key)?;
-    match store.force_release(&key).await? {
-        None => print_line("it was free")?,
-        Some(forced) => {
-            let fenced = match forced.fencing {
-                Some(token) => format!("; fencing tokens below {token} are stale"),
-                None => "; the store has no fencing tokens".into(),
-            };
-            print_line(&format!(
-                "released; it was {}{fenced}",
-                describe(Some(&forced.holder))
-            ))?;
-        }
-    }
-    Ok(0)
-}
-
 /// The state of a lock in one line. Scripts may rely on its first word: `free` or `held`.
-fn describe(holder: Option<&Holder>) -> String {
+pub(crate) fn describe(holder: Option<&Holder>) -> String {
     let Some(holder) = holder else {
         return "free".into();
     };
@@ -178,7 +158,7 @@ fn as_json(key: &LockKey, holder: Option<&Holder>) -> serde_json::Value {
     json
 }
 
-fn print_line(line: &str) -> Result<(), Failure> {
+pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
     print(&format!("{line}\n")).map_err(|error| cannot_print(&error))
 }
 

@@ -8,7 +8,8 @@
 //! | `command`, `terminal` | the two child processes of `run`, and the terminal that the command needs |
 //! | `starter` | the child process that becomes the command |
 //! | `enforcer` | the child process that ends the command in time |
-//! | `inspect` | `fencelock status`, `watch`, `list` and `release` |
+//! | `inspect` | `fencelock status`, `watch` and `list` |
+//! | `release` | `fencelock release --force` |
 //! | `store` | connects to the store |
 //! | `exit`, `failure` | exit codes and errors |
 #![cfg_attr(
@@ -29,6 +30,7 @@ mod help;
 mod inspect;
 #[cfg(unix)]
 mod label;
+mod release;
 #[cfg(unix)]
 mod run;
 #[cfg(unix)]
@@ -101,7 +103,7 @@ fn start(task: Task) -> Result<u8, Failure> {
             Task::Status(status) => inspect::status(&status).await,
             Task::Watch(watch) => inspect::watch(&watch).await,
             Task::List(list) => inspect::list(&list).await,
-            Task::Release(release) => inspect::release(&release).await,
+            Task::Release(release) => release::release(&release).await,
             #[cfg(unix)]
             Task::Enforce(_) | Task::Start(_) => Ok(exit::USAGE),
         }

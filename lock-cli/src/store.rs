@@ -40,21 +40,29 @@ impl Store {
 
     /// Connects to a store, or to a quorum of several, of which some may be down.
     pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<Self, Failure> {
-        let urls = args.urls();
-        let backend: Arc<dyn LockBackend> = if urls.len() > 1 {
-            let password = PasswordFile::of(args).await?;
-            let mut members: Vec<Arc<dyn LockBackend>> = Vec::new();
-            for url in urls {
-                let member = backend(&url, password.clone(), args, Connecting::Later);
-                members.push(member.await?);
-            }
-            Arc::new(Quorum::new(members)?)
+        let backend: Arc<dyn LockBackend> = if args.urls().len() > 1 {
+            Arc::new(quorum_of(&members(args).await?)?)
         } else {
             connect_to_one(args, when).await?
         };
         let locks = Locks::from_arc(Arc::clone(&backend)).with_prefix(&args.prefix);
         Ok(Self { backend, locks })
     }
+}
+
+/// A client for each URL. They connect at their first call, because some servers may be down.
+pub(crate) async fn members(args: &StoreArgs) -> Result<Vec<Arc<dyn ForceRelease>>, Failure> {
+    let password = PasswordFile::of(args).await?;
+    let mut members = Vec::new();
+    for url in args.urls() {
+        members.push(backend(&url, password.clone(), args, Connecting::Later).await?);
+    }
+    Ok(members)
+}
+
+pub(crate) fn quorum_of(members: &[Arc<dyn ForceRelease>]) -> Result<Quorum, Failure> {
+    let members = members.iter().cloned();
+    Ok(Quorum::new(members.map(|it| it as Arc<dyn LockBackend>))?)
 }
 
 /// Connects to the only store of a command.

@@ -183,3 +183,45 @@ fn a_forced_release_fences_the_old_holder_and_frees_the_lock() {
     assert_eq!(tool.code(), 79, "the old holder notices the loss");
     eventually("it is free", || !stage.is_held());
 }
+
+#[test]
+fn a_forced_release_deletes_data_only_on_request() {
+    let stage = Stage::new();
+    let force = ["release", "--force", "--key", "k"];
+    let refusal = |arguments: &[&str]| {
+        let output = crate::common::output(stage.tool(arguments.iter().copied()));
+        assert_eq!(output.status.code(), Some(64), "{output:?}");
+        assert!(stage.is_held());
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let insisting = [&force[..], &["--delete-data"]].concat();
+    for data in [r#"{"card": 4711}"#, " [4711]\n", &"4711".repeat(129)] {
+        stage.server.cli(&["SET", "k", data, "EX", "1000"]);
+        let said = refusal(&force);
+        assert!(
+            said.contains("--prefix") && said.contains("--delete-data"),
+            "{said}"
+        );
+        assert!(said.contains("\"k\"") && !said.contains("4711"), "{said}");
+        assert!(output(&stage, &insisting).starts_with("released"));
+        assert!(!stage.is_held());
+    }
+    // Locks of other libraries, of which some have no expiry.
+    for lock in [
+        "1",
+        "{0b5c6e2a-1c1d-4f6e-9d3a-7e1f2a3b4c5d}",
+        &"x".repeat(512),
+    ] {
+        stage.server.cli(&["SET", "k", lock]);
+        assert!(output(&stage, &force).starts_with("released"), "{lock}");
+    }
+    stage.server.cli(&["HSET", "k", "a", "b"]);
+    for arguments in [&force[..], &insisting] {
+        let said = refusal(arguments);
+        assert!(said.contains("\"k\" holds a hash"), "{said}");
+        assert!(
+            said.contains("--prefix") && !said.contains("--delete-data"),
+            "{said}"
+        );
+    }
+}

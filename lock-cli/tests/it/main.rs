@@ -15,6 +15,7 @@ mod inspect;
 mod lead;
 mod loss;
 mod periods;
+mod quorum;
 mod run;
 mod shared;
 #[cfg(target_os = "linux")]
