@@ -10,9 +10,9 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 
 use super::{
-    ANSWER, BOUND, HOLD, MILLISECOND, assert_lasts, attempt, beside, eager, hold, is_enough,
-    is_paused, key, labelled, locks, owner, refused, release, renew, resolution, scaled, take,
-    unrenewed, watched_locks,
+    ANSWER, BOUND, HOLD, MILLISECOND, assert_lasts, attempt, beside, eager, hold, inspect,
+    is_enough, is_paused, key, labelled, locks, owner, refused, release, renew, resolution, scaled,
+    take, unrenewed, watched_locks,
 };
 use crate::fixture::Fixture;
 use crate::history::History;
@@ -299,9 +299,6 @@ async fn ask<F: Fixture>(
             Answer::Found(renew(fixture, client, key, owner, HOLD, Renew::AtLeast).await)
         }
         Operation::Release => Answer::Found(release(client, key, owner).await),
-        Operation::Inspect => {
-            let found = client.inspect(key).await.expect("the call is answered");
-            Answer::Held(found.map(number))
-        }
+        Operation::Inspect => Answer::Held(inspect(client, key).await.map(number)),
     }
 }

@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 use super::{
     BOUND, BRIEF, EARLY, HOLD, MILLISECOND, SHORT, assert_lasts, assert_outlives, attempt, brief,
-    eventually, hold, is_free, is_paused, key, locks, loss, owner, refused, release, renew,
-    resolution, scaled, sweep, take, unrenewed, watched_locks,
+    eventually, hold, inspect, is_free, is_paused, key, locks, loss, owner, refused, release,
+    renew, resolution, scaled, sweep, take, unrenewed, watched_locks,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -288,8 +288,7 @@ pub async fn the_shortest_ttls_end_and_leave_nothing<F: Fixture>(fixture: F) {
             for _ in (0..scaled(5, 170)).take_while(|_| start.elapsed() < BOUND) {
                 match lock.try_acquire().await {
                     Ok(guard) if renewal == RenewalPolicy::never() => {
-                        let found = oracle.inspect(&key).await;
-                        let found = found.expect("an inspection is answered");
+                        let found = inspect(&oracle, &key).await;
                         // On a busy machine, the entry may have ended by now.
                         let left = found.and_then(|holder| holder.remaining);
                         let left = left.unwrap_or_default();

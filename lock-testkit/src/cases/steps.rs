@@ -6,7 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use lock_core::{
-    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, DistributedLock, Grant,
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, DistributedLock, Grant, Holder,
     LockBackend, LockError, LockGuard, LockKey, Locks, LossReason, MAX_TTL, Moment, Owner,
     Ownership, Released, Renew, RenewRequest, RenewalPolicy, RetryPolicy,
 };
@@ -206,8 +206,7 @@ pub(crate) async fn assert_outlives<F: Fixture>(
     guard: &LockGuard,
 ) {
     let (asked, believed) = (Moment::now(), guard.remaining());
-    let found = backend.inspect(guard.key()).await;
-    let found = found.expect("an inspection is answered");
+    let found = inspect(backend, guard.key()).await;
     let left = found.and_then(|holder| holder.remaining);
     assert!(
         left.unwrap_or_default() + asked.elapsed() + resolution(fixture) >= believed,
@@ -286,8 +285,7 @@ async fn assert_ends<F: Fixture>(
     key: &LockKey,
     ttl: Duration,
 ) {
-    let holder = backend.inspect(key).await;
-    let Some(holder) = holder.expect("an inspection is answered") else {
+    let Some(holder) = inspect(backend, key).await else {
         // The entry has already ended.
         return;
     };
@@ -346,12 +344,21 @@ pub(crate) async fn release(backend: &impl LockBackend, key: &LockKey, owner: &O
         .expect("a release is answered")
 }
 
+/// Makes an inspection that must be answered. After a transient failure it is repeated: a quorum
+/// with a member that is down cannot tell the state while only one other member has the entry.
+pub(crate) async fn inspect(backend: &impl LockBackend, key: &LockKey) -> Option<Holder> {
+    let start = Moment::now();
+    loop {
+        match backend.inspect(key).await {
+            Ok(holder) => return holder,
+            Err(error) => assert_passes("an inspection", &error, start),
+        }
+        sleep(MILLISECOND).await;
+    }
+}
+
 pub(crate) async fn is_free(backend: &impl LockBackend, key: &LockKey) -> bool {
-    backend
-        .inspect(key)
-        .await
-        .expect("an inspection is answered")
-        .is_none()
+    inspect(backend, key).await.is_none()
 }
 
 /// The remaining time of the entry of `key`, which must exist and have an end.
