@@ -49,7 +49,8 @@ if ARGV[11] then
         must('run it', command)
       end
     end
-    if publish == 'PUBLISH' and not redis.acl_check_cmd then call(publish, wake, '') end
+    -- A message that wakes no waiter: a waiter sends it with each attempt.
+    if publish == 'PUBLISH' and not redis.acl_check_cmd then call(publish, wake, '0 ping') end
   end
 
   -- Runs the commands of renewals, releases and inspections on the free lock, where they do

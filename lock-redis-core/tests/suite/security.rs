@@ -53,7 +53,10 @@ async fn names_and_passwords_may_have_any_characters() {
         round_trip(&backend).await;
         subscribe(&backend, &key("k")).await;
         let clients = server.cli(&["CLIENT", "LIST"]).text();
-        assert!(clients.contains(&format!("resp={expected}")), "{clients}");
+        // Older servers do not show the protocol.
+        if !server.is_before_redis_7() {
+            assert!(clients.contains(&format!("resp={expected}")), "{clients}");
+        }
     }
 }
 
@@ -221,14 +224,17 @@ async fn a_refused_channel_does_not_affect_other_subscriptions() {
 #[tokio::test]
 async fn the_documented_rights_are_sufficient() {
     let server = RedisServer::start();
-    // With the optional rights too, the server refuses nothing.
+    // An older server tells only by a refusal that the user may not use the queue.
+    let expected = Vec::from_iter(server.is_before_redis_7().then_some("zadd"));
+    // With the optional rights too, the server refuses nothing else.
     server.add_user("quiet", "pw", &format!("{LEAST_RIGHTS} {RIGHTS_TO_ASK}"));
     use_everything(&server.url_for("quiet", "pw")).await;
-    assert_eq!(all_refusals(&server), Vec::<String>::new());
+    assert_eq!(all_refusals(&server), expected);
 
+    server.cli(&["ACL", "LOG", "RESET"]);
     server.add_user("locks", "pw", LEAST_RIGHTS);
     use_everything(&server.url_for("locks", "pw")).await;
-    assert_eq!(refusals(&server), Vec::<String>::new());
+    assert_eq!(refusals(&server), expected);
 }
 
 async fn use_everything(url: &str) {
@@ -252,7 +258,12 @@ async fn use_everything(url: &str) {
 #[tokio::test]
 async fn the_first_error_names_the_missing_right() {
     let server = RedisServer::start();
+    let is_old = server.is_before_redis_7();
     for (missing, rights) in each_missing(LEAST_RIGHTS) {
+        // A script cannot ask an old server about the rights for subscriptions.
+        if is_old && ["subscribe", "unsubscribe", "ping"].contains(&missing) {
+            continue;
+        }
         // EVAL is needed where the script is not known.
         server.cli(&["SCRIPT", "FLUSH"]);
         server.add_user("locks", "pw", &rights);
@@ -270,14 +281,16 @@ async fn the_first_error_names_the_missing_right() {
         let (key, wakeups) = (prefixed("x"), backend.wakeups().unwrap());
         let attempted = attempt(&backend, &key, &owner()).await;
         let subscribed = soon("a refusal", wakeups.subscribe(&key, None)).await;
-        [attempted.unwrap_err(), subscribed.unwrap_err()]
+        (attempted.err(), subscribed.unwrap_err())
     };
-    for error in errors(LEAST_RIGHTS.replace(" &lock:*", "")).await {
-        let channel = "\"lock:{lock:x}:fencelock:wake\"";
-        assert_error(&error, BackendErrorKind::Permanent, channel);
-    }
+    let (attempted, subscribed) = errors(LEAST_RIGHTS.replace(" &lock:*", "")).await;
+    let channel = "\"lock:{lock:x}:fencelock:wake\"";
+    assert_error(&subscribed, BackendErrorKind::Permanent, channel);
+    let named = if is_old { "to the channel" } else { channel };
+    assert_error(&attempted.unwrap(), BackendErrorKind::Permanent, named);
     assert_eq!(server.cli(&["DBSIZE"]).integer(), 0);
-    errors(LEAST_RIGHTS.replace("+subscribe ", "")).await;
+    let (attempted, _) = errors(LEAST_RIGHTS.replace("+subscribe ", "")).await;
+    assert_eq!(attempted.is_none(), is_old);
 }
 
 /// A user that cannot release a lock must not resume its ticket either.
@@ -288,6 +301,10 @@ async fn a_missing_right_is_named_if_the_lock_is_busy_or_resumed_from_a_ticket()
     let (key, mine, heir) = (prefixed("x"), owner(), owner());
     take(&holder, &key, &mine).await;
     for missing in ["del", "pexpire", "publish", "subscribe"] {
+        // An old server tells only if the command runs, and the others would change the entry.
+        if server.is_before_redis_7() && missing != "publish" {
+            continue;
+        }
         let rights = LEAST_RIGHTS.replace(&format!("+{missing} "), "");
         server.add_user("locks", "pw", &rights);
         for from in [None, Some(&mine)] {

@@ -33,6 +33,16 @@ async fn a_release_wakes_the_waiters_of_its_key_only() {
     assert!(is_quiet(&mut first).await && is_quiet(&mut other).await);
 }
 
+/// Before Redis 7, a client checks its rights with a message, until it has had a lock.
+#[tokio::test]
+async fn the_first_attempts_of_a_client_wake_no_waiter() {
+    let (server, backend, wakeups) = start().await;
+    take(&connected(server.url()).await, &key("a"), &owner()).await;
+    let mut wakeup = wakeups.subscribe(&key("a"), None).await.unwrap();
+    busy(attempt(&backend, &key("a"), &owner()).await);
+    assert!(is_quiet(&mut wakeup).await);
+}
+
 #[tokio::test]
 async fn a_subscription_is_shared_and_ends_with_the_last_waiter() {
     let (server, _backend, wakeups) = start().await;

@@ -71,19 +71,17 @@ impl RedisCluster {
 
     fn form(&self, masters: usize) {
         for (index, master) in self.nodes[..masters].iter().enumerate() {
-            let first = (index * SLOTS / masters).to_string();
-            let last = ((index + 1) * SLOTS / masters - 1).to_string();
-            ok(&master.cli(&["CLUSTER", "ADDSLOTSRANGE", &first, &last]));
+            // `ADDSLOTSRANGE` needs Redis 7.
+            let slots = index * SLOTS / masters..(index + 1) * SLOTS / masters;
+            let slots: Vec<_> = slots.map(|slot| slot.to_string()).collect();
+            let mut command = vec!["CLUSTER", "ADDSLOTS"];
+            command.extend(slots.iter().map(String::as_str));
+            ok(&master.cli(&command));
             ok(&master.cli(&["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()]));
         }
-        let met: Vec<_> = self
-            .nodes
-            .iter()
-            .map(|node| (node.port(), bus(node)))
-            .collect();
         for (index, node) in self.nodes.iter().enumerate() {
-            for (port, bus) in &met[index + 1..] {
-                ok(&node.cli(&["CLUSTER", "MEET", "127.0.0.1", &port.to_string(), bus]));
+            for other in &self.nodes[index + 1..] {
+                ok(&node.cli(&["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string()]));
             }
         }
         super::eventually("all nodes know all others", || {
@@ -279,11 +277,6 @@ fn ok(reply: &Reply) {
 
 fn id(node: &RedisServer) -> String {
     node.cli(&["CLUSTER", "MYID"]).text()
-}
-
-/// The port on which a node talks to the other nodes.
-fn bus(node: &RedisServer) -> String {
-    node.cli(&["CONFIG", "GET", "cluster-port"]).array()[1].text()
 }
 
 /// One line of `CLUSTER NODES`: a node as another node, or the node itself, sees it.

@@ -97,9 +97,8 @@ impl RedisOptions {
         false
     }
 
-    /// The command that starts the server in `directory`. The ports are the one for clients and the
-    /// one for the other nodes of the cluster.
-    pub(super) fn command(&self, directory: &Path, [port, bus]: [u16; 2]) -> Command {
+    /// The command that starts the server in `directory`.
+    pub(super) fn command(&self, directory: &Path, port: u16) -> Command {
         let program = self.program.find();
         let mut command =
             Command::new(program.unwrap_or_else(|| panic!("{}", self.program.advice())));
@@ -131,7 +130,6 @@ impl RedisOptions {
         }
         if matches!(self.role, Role::ClusterNode) {
             command.args(["--cluster-enabled", "yes"]);
-            command.args(["--cluster-port", &bus.to_string()]);
         }
         command.args(&self.args);
         command

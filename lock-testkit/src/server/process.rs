@@ -168,6 +168,27 @@ impl Port {
         }
     }
 
+    /// A port for the clients of Redis, and the port for the other nodes of its cluster. Before
+    /// Redis 7 that is always 10,000 higher.
+    pub(super) fn free_pair() -> [Self; 2] {
+        let pair = (0..20_000).map(|_| Self::free()).find_map(|port| {
+            let bus = Self::exactly(port.number.checked_add(10_000)?).ok()?;
+            Some([port, bus])
+        });
+        pair.expect("two free ports on 127.0.0.1")
+    }
+
+    fn exactly(number: u16) -> io::Result<Self> {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, number)))?;
+        // Only now, because with it the port that another test has reserved could be bound too.
+        socket.set_reuseaddr(true)?;
+        Ok(Self {
+            number,
+            _kept: cfg!(target_os = "linux").then_some(socket),
+        })
+    }
+
     /// A port that another server uses.
     #[cfg(test)]
     pub(super) const fn of_another(number: u16) -> Self {

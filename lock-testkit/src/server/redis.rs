@@ -38,7 +38,7 @@ impl RedisServer {
     pub(super) fn with(options: RedisOptions) -> Self {
         let mut server = Self {
             process: None,
-            ports: [Port::free(), Port::free()],
+            ports: Port::free_pair(),
             options,
             directory: Directory::new(),
         };
@@ -46,7 +46,7 @@ impl RedisServer {
             if server.launch() {
                 return server;
             }
-            server.ports = [Port::free(), Port::free()];
+            server.ports = Port::free_pair();
         }
         let read = |file| std::fs::read_to_string(server.directory.path().join(file));
         let (output, log) = (
@@ -174,6 +174,17 @@ impl RedisServer {
         pid
     }
 
+    /// Whether the server is older than Redis 7, whose scripts can ask for the user's rights.
+    ///
+    /// # Panics
+    ///
+    /// If the server does not answer.
+    #[must_use]
+    pub fn is_before_redis_7(&self) -> bool {
+        let info = self.cli(&["INFO", "server"]).text();
+        info.contains("redis_version:6.")
+    }
+
     /// Creates a user with these rules and no others, for example `"~lock:* +set"`.
     ///
     /// # Panics
@@ -254,8 +265,7 @@ impl RedisServer {
     /// Starts the process. Returns whether the server comes up. It exits if its port is taken, for
     /// example.
     fn launch(&mut self) -> bool {
-        let ports = [self.ports[0].number(), self.ports[1].number()];
-        let command = self.options.command(self.directory.path(), ports);
+        let command = self.options.command(self.directory.path(), self.port());
         let mut process = Process::start(&command, self.directory.path(), "KILL")
             .unwrap_or_else(|error| panic!("cannot start sh: {error}"));
         let endpoint = self.endpoint();

@@ -341,7 +341,10 @@ pub async fn round_trip(backend: &impl LockBackend) {
 /// What the server refused for lack of a right, without what the client can do without.
 pub fn refusals(server: &RedisServer) -> Vec<String> {
     let mut refused = all_refusals(server);
-    refused.retain(|object| !ASKED_WHEN_CONNECTING.contains(&object.as_str()));
+    for asked in ASKED_WHEN_CONNECTING {
+        // Before Redis 7 the log has the command without its subcommand.
+        refused.retain(|object| object != asked && !asked.starts_with(&format!("{object}|")));
+    }
     refused
 }
 
