@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::io::Write as _;
-use std::path::Path;
 
 /// A server program on which tests run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -11,25 +10,19 @@ pub enum Program {
     /// `redis-server`, or the program in `FENCELOCK_REDIS_SERVER`.
     #[default]
     Redis,
-    /// The program in `FENCELOCK_VALKEY_SERVER`, or the one that `scripts/valkey` has downloaded.
+    /// The program in `FENCELOCK_VALKEY_SERVER`, which `scripts/test --all` installs and sets.
     Valkey,
 }
 
 impl Program {
-    /// The program to start. `None` if it was not downloaded yet.
+    /// The program to start. `None` for Valkey if the variable is not set.
     #[must_use]
     pub fn find(self) -> Option<OsString> {
         match self {
             Self::Redis => {
                 Some(std::env::var_os("FENCELOCK_REDIS_SERVER").unwrap_or("redis-server".into()))
             }
-            Self::Valkey => std::env::var_os("FENCELOCK_VALKEY_SERVER").or_else(|| {
-                let fetched = concat!(
-                    env!("CARGO_MANIFEST_DIR"),
-                    "/../target/valkey/valkey-server"
-                );
-                Path::new(fetched).exists().then(|| fetched.into())
-            }),
+            Self::Valkey => std::env::var_os("FENCELOCK_VALKEY_SERVER"),
         }
     }
 
@@ -55,7 +48,7 @@ impl Program {
                 "install redis-server (apt-get install redis-server), or set FENCELOCK_REDIS_SERVER to its path"
             }
             Self::Valkey => {
-                "no valkey-server: run scripts/valkey, or set FENCELOCK_VALKEY_SERVER to its path"
+                "no valkey-server: run scripts/test --all, or set FENCELOCK_VALKEY_SERVER to its path"
             }
         }
     }
