@@ -143,13 +143,13 @@ mod tests {
     }
 
     /// All texts of up to `length` characters that matter for a helper's name.
-    fn texts(length: u32) -> impl Iterator<Item = String> + Clone {
-        (0..=length).flat_map(|length| {
-            (0..4_usize.pow(length)).map(move |number| {
-                let letter = |place| ['a', 'b', '{', '}'][number / 4_usize.pow(place) % 4];
-                (0..length).map(letter).collect()
-            })
-        })
+    fn texts(length: u32) -> impl Iterator<Item = String> {
+        let mut all = vec![String::new()];
+        for _ in 0..length {
+            let longer = |text: &String| ['a', 'b', '{', '}'].map(|it| format!("{text}{it}"));
+            all = all.iter().flat_map(longer).chain([String::new()]).collect();
+        }
+        all.into_iter()
     }
 
     /// The helpers' names of all short keys, each with its key.
