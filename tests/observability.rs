@@ -328,6 +328,86 @@ async fn many_failed_releases_cause_one_warning() {
 }
 
 #[test]
+fn a_shutdown_is_no_loss() {
+    let _alone = ONE_AT_A_TIME.blocking_lock();
+    let (log, recorder) = (Log::default(), DebuggingRecorder::new());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    metrics::with_local_recorder(&recorder, || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap();
+        runtime.block_on(async {
+            let locks = Locks::new(Scripted::honest()).with_key_in_logs(true);
+            let guard = locks.lock("k").acquire().await.unwrap();
+            assert!(locks.shutdown().await);
+            assert_eq!(guard.lost().await, LossReason::ShutDown);
+        });
+    });
+    assert_eq!(log.text(), "");
+    let metrics = recorder.snapshotter().snapshot().into_vec();
+    let names: Vec<_> = metrics.iter().map(|(key, ..)| key.key().name()).collect();
+    assert!(names.contains(&"fencelock_releases_total"), "{names:?}");
+    assert!(!names.contains(&"fencelock_losses_total"), "{names:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_period_without_its_effect_causes_one_warning() {
+    #[fencelock::locked("k", every = "1h", locks = locks)]
+    async fn hourly(locks: &Locks) -> Result<(), LockError> {
+        Ok(())
+    }
+
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (unused, readers) = (Some("guard.keep_for("), Some("at_most("));
+    let advice = [
+        unused, unused, unused, unused, readers, readers, None, None, None, None,
+    ];
+    for (case, advice) in advice.into_iter().enumerate() {
+        let log = Log::default();
+        let tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+        let locks = Locks::new(MemoryBackend::new());
+        for _ in 0..2 {
+            let (lock, set) = (locks.lock("k"), locks.all(["a", "b"]));
+            let (lock, set) = (lock.keep_for(TTL), set.keep_for(TTL));
+            match case {
+                0 => lock.try_acquire().await.map(drop),
+                1 => lock.acquire().await.map(drop),
+                2 => set.try_acquire().await.map(drop),
+                3 => set.acquire().await.map(drop),
+                4 => lock.shared().run(async |_| ()).await,
+                5 => set.shared().run(async |_| ()).await,
+                6 => lock.try_with(async |_| Ok(())).await,
+                7 => lock.at_most(2).run(async |_| ()).await,
+                8 => set.with(async |_| Ok(())).await,
+                _ => hourly(&locks).await,
+            }
+            .unwrap();
+            sleep(200 * TTL).await;
+        }
+        drop(tracing);
+        let text = log.text();
+        let warnings = text.matches("WARN").count();
+        assert_eq!(warnings, usize::from(advice.is_some()), "{case}: {text}");
+        assert!(text.contains(advice.unwrap_or_default()), "{case}: {text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_call_that_fails_to_keep_its_lock_causes_a_warning() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, backend) = (Log::default(), Scripted::honest());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let guard = Locks::new(backend.clone()).lock("k").acquire().await;
+    let denied = Effect::FailBefore(BackendError::permanent("no permission"));
+    backend.on(Op::Renew).always(denied);
+    drop(guard.unwrap().keep_for(10 * TTL));
+    sleep(TTL).await;
+    assert_eq!(log.text().matches("not kept for its period").count(), 1);
+}
+
+#[test]
 fn a_panic_in_a_subscriber_does_not_reach_a_drop() {
     let _alone = ONE_AT_A_TIME.blocking_lock();
     let runtime = tokio::runtime::Builder::new_current_thread()

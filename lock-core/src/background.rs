@@ -2,8 +2,12 @@
 //! application runs there, so nothing blocks them.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -11,7 +15,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::timer;
 
-/// The thread on which locks are renewed while the application's own threads may be blocked.
+/// The thread on which locks are renewed while the application's own threads may be blocked. It
+/// also releases the locks of runtimes that have ended.
 pub(crate) static RENEWALS: SharedThread = SharedThread::new(Duration::from_secs(10));
 
 /// The thread that has the connections of stores. Not that of the renewals, which an observer can
@@ -54,6 +59,18 @@ impl Drop for BackgroundRuntime {
 /// Whether the caller runs on such a thread.
 pub(crate) fn is_here() -> bool {
     IS_BACKGROUND.get()
+}
+
+/// The output of `future`, or its panic.
+pub(crate) async fn caught<F: Future>(future: F) -> thread::Result<F::Output> {
+    let mut future = pin!(future);
+    poll_fn(
+        |context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
+            Ok(polled) => polled.map(Ok),
+            Err(panic) => Poll::Ready(Err(panic)),
+        },
+    )
+    .await
 }
 
 /// A thread that runs while it has users, and for one or two idle intervals longer.

@@ -1,4 +1,4 @@
-//! The code that runs under locks, and is dropped when one of them is lost.
+//! The code that runs under a lock, and is dropped when the lock is lost.
 
 use std::future::poll_fn;
 use std::pin::pin;

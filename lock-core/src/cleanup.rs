@@ -14,6 +14,7 @@ use crate::observe;
 use crate::owner::Owner;
 use crate::release_limiter::ReleaseLimiter;
 use crate::released::Released;
+use crate::spawner::{EndDelay, Job};
 use crate::timer;
 
 /// With more requests in flight than this, a release is not retried after two failures. The entry
@@ -22,7 +23,7 @@ const MAX_CALLS: usize = 1024;
 
 /// Releases an owner's entry in the background when it is dropped, unless it was cancelled. The
 /// runtime is that of the limiter.
-pub(crate) struct CleanupGuard<'a, K: Send + 'static = ()> {
+pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
     client: &'a Arc<Client>,
     releases: &'a Arc<ReleaseLimiter>,
     key: &'a LockKey,
@@ -36,7 +37,7 @@ pub(crate) struct CleanupGuard<'a, K: Send + 'static = ()> {
 }
 
 /// The task of a [`CleanupGuard`].
-struct BackgroundRelease {
+struct BackgroundRelease<T> {
     client: Arc<Client>,
     releases: Arc<ReleaseLimiter>,
     key: LockKey,
@@ -46,6 +47,9 @@ struct BackgroundRelease {
     latest_expiry: Deadline,
     /// The request that creates the entry may still be on its way, so one release is not enough.
     may_appear_later: bool,
+    /// Dropped when the first release was answered or has timed out.
+    until_answered: Option<T>,
+    _call: InFlightCall,
 }
 
 impl<'a> CleanupGuard<'a> {
@@ -72,7 +76,7 @@ impl<'a> CleanupGuard<'a> {
     }
 }
 
-impl<'a, K: Send + 'static> CleanupGuard<'a, K> {
+impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// For an entry that exists and may last until `latest_expiry`. `keep` is dropped after the
     /// first answer.
     pub(crate) fn for_entry(
@@ -128,25 +132,25 @@ impl<'a, K: Send + 'static> CleanupGuard<'a, K> {
             op_timeout: self.op_timeout,
             latest_expiry: self.latest_expiry,
             may_appear_later: self.may_appear_later,
+            until_answered: Some((first_done, self.keep.take())),
+            _call: self.client.shared_call(),
         };
-        let (call, until_answered) = (self.client.shared_call(), (first_done, self.keep.take()));
-        self.releases
-            .runtime()
-            .spawn(release.run(call, until_answered));
+        self.releases.spawner().spawn(release);
     }
 }
 
-impl<K: Send + 'static> Drop for CleanupGuard<'_, K> {
+impl<K: Send + Sync + 'static> Drop for CleanupGuard<'_, K> {
     fn drop(&mut self) {
         self.spawn(None);
     }
 }
 
-impl BackgroundRelease {
-    /// Drops `until_answered` when the first release was answered or has timed out.
-    async fn run<T: Send>(self, _call: InFlightCall, until_answered: T) {
+impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
+    type Output = ();
+
+    async fn run(&mut self, delay: Option<EndDelay>) {
         let answered = self.release().await;
-        drop(until_answered);
+        drop((self.until_answered.take(), delay));
         if answered && !self.may_appear_later {
             return;
         }
@@ -165,7 +169,9 @@ impl BackgroundRelease {
             pause = pause.saturating_mul(2).min(left);
         }
     }
+}
 
+impl<T> BackgroundRelease<T> {
     /// How long there may be an entry: until its latest expiry, and for another operation timeout,
     /// within which a request without an answer may have been applied.
     fn time_left(&self) -> Duration {

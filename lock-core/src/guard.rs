@@ -32,10 +32,19 @@ use crate::ticket::Ticket;
 /// unless the [`GuardPolicy`] says otherwise. A drop never blocks and never panics. To know that
 /// the lock is free, await [`release`](Self::release).
 ///
-/// If that runtime ends first, as when `main` returns, the lock is free when its ttl ends. So call
-/// [`Locks::shutdown`](crate::Locks::shutdown) at the end of `main`.
-///
 /// A guard may move to other tasks, threads and runtimes.
+///
+/// # The end of the runtime
+///
+/// If the store works on [any runtime](crate::backend::Capabilities::any_runtime), a thread of the
+/// library takes over when the runtime of a guard ends:
+///
+/// - The lock of a guard that is dropped, as when `main` returns, is released there. The end of the
+///   runtime waits for the store's answer, at most 2 s.
+/// - The lock of a guard that lives on is renewed there until the guard is dropped.
+///
+/// On other stores the lock ends with its ttl. So call [`Locks::shutdown`](crate::Locks::shutdown)
+/// at the end of `main`.
 #[must_use = "dropping the guard releases the lock: keep it, as in `let guard = ..`. \
               `let _ = ..` drops it at once"]
 #[clippy::has_significant_drop]
@@ -69,11 +78,11 @@ impl LockGuard {
     }
 
     /// Renews a lock that was taken some time ago, so that it lasts as long as a new one.
-    pub(crate) async fn refresh(&self) {
-        if !self.lease.has_usual_validity(&Moment::now()) {
-            // What counts is the validity afterwards.
-            let _ = self.lease.renew_fully().await;
+    pub(crate) async fn refresh(&self) -> Result<(), LockError> {
+        if self.lease.has_usual_validity(&Moment::now()) {
+            return Ok(());
         }
+        self.lease.renew_fully().await
     }
 
     /// Fails if the lock is lost, or has less than the minimum validity of a new guard left.
@@ -285,20 +294,21 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// After [`LockError::Unknown`], the lock may have been kept all the same. After another error
-    /// it ends with its ttl, or was lost:
+    /// After [`LockError::Unknown`] and [`LockError::NoRuntime`], the lock may be kept all the
+    /// same. After another error it ends with its ttl, or was lost:
     ///
     /// - [`LockError::Lost`] if the lock is lost.
     /// - [`LockError::Unsupported`] if the backend cannot do it
     ///   ([`Capabilities::any_ttl`](crate::backend::Capabilities::any_ttl)).
-    /// - [`LockError::NoRuntime`] outside a tokio runtime.
+    /// - [`LockError::NoRuntime`] outside a tokio runtime. The call then continues in the
+    ///   background.
     /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed.
     /// - [`LockError::Unknown`] if an earlier request to shorten the lock may still arrive, or if
     ///   the period ended before the store answered. Then a loss looks like the end of the period.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the call continues in the background.
+    /// If the future is dropped, even before its first poll, the call continues in the background.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -321,12 +331,8 @@ impl LockGuard {
         mut self,
         period: Duration,
     ) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
-        // Applies if the future is dropped before its first poll.
-        self.policy = Some(GuardPolicy::LeaveToExpire);
-        async move {
-            self.policy = None;
-            self.lease.keep_for(period).await
-        }
+        self.policy = None;
+        self.lease.keep_for(period)
     }
 
     /// Runs `future` while the lock is held. The deadline is checked before each poll and at the
@@ -376,33 +382,22 @@ impl LockGuard {
             return Ok(());
         }
         self.check()?;
-        let key = self.key().clone();
         let ended = match period {
-            Some(period) => self.keep_for(period).await.map(|()| None),
-            None => self.release_by_policy().await.map(Released::loss),
+            Some(period) => self.keep_for(period).await,
+            None => self.release_by_policy().await.and_then(|held| held),
         };
-        match ended {
-            Ok(None) => Ok(()),
-            Ok(Some(reason)) => Err(LockError::Lost { key, reason }),
-            Err(error @ LockError::Lost { .. }) => Err(error),
-            Err(error) => {
-                if period.is_some() {
-                    observe::not_kept(&error);
-                }
-                Ok(())
-            }
-        }
+        after_work(ended, period)
     }
 
-    /// Releases the lock as the policy says. A lock that is left to expire counts as released.
-    async fn release_by_policy(self) -> Result<Released, LockError> {
-        match self.policy {
-            Some(GuardPolicy::Release) | None => self.release().await,
-            Some(GuardPolicy::LeaveToExpire) => {
-                self.leave_to_expire();
-                Ok(Released::Released)
-            }
+    /// Releases the lock as the policy says. The inner result is an error if the store reports that
+    /// the lock was lost before. A lock that is left to expire counts as released.
+    pub(crate) async fn release_by_policy(self) -> Result<Result<(), LockError>, LockError> {
+        if self.policy == Some(GuardPolicy::LeaveToExpire) {
+            return Ok(Ok(()));
         }
+        let key = self.key().clone();
+        let loss = self.release().await?.loss();
+        Ok(loss.map_or(Ok(()), |reason| Err(LockError::Lost { key, reason })))
     }
 
     /// Turns the lock into a ticket, with which another process can
@@ -457,11 +452,24 @@ impl LockGuard {
         ))
     }
 
-    /// For the blocking guard, which makes its calls on another thread.
-    #[cfg(feature = "blocking")]
+    /// For futures that must not borrow the guard.
     pub(crate) fn lease(&self) -> Arc<Lease> {
         Arc::clone(&self.lease)
     }
+}
+
+/// The result for a caller whose work is done, after its lock was released or kept for `period`.
+/// Only a loss is an error then.
+pub(crate) fn after_work(
+    ended: Result<(), LockError>,
+    period: Option<Duration>,
+) -> Result<(), LockError> {
+    match ended {
+        Err(error @ LockError::Lost { .. }) => return Err(error),
+        Err(error) if period.is_some() => observe::not_kept(&error),
+        _ => {}
+    }
+    Ok(())
 }
 
 impl Drop for LockGuard {

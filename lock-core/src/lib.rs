@@ -40,8 +40,9 @@
 //! | Question | Answer |
 //! |---|---|
 //! | Where is a lock renewed? | `lease/renewal.rs` decides when, and applies the answers. `lease/renewal_batch.rs` sends the requests. `schedule.rs` runs both on the thread of `background.rs`, if the store supports that. |
-//! | How does a holder learn that its lock is lost? | `lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits for the end. `lease/renewal.rs` ends the lease if the store answers that the entry is gone or has another owner. `body.rs` then drops the work: `with` and `run` in `lock/with.rs` and `lock_set/`, `#[locked]` (`locked.rs`) and `election.rs` use it through their guards. |
+//! | How does a holder learn that its lock is lost? | `lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits for the end. `lease/renewal.rs` ends the lease if the store answers that the entry is gone or has another owner. `body.rs` then drops the work: `with` and `run` in `lock/with.rs`, `#[locked]` (`locked.rs`) and `election.rs` use it through their guards. For a set, `lock_set/watch.rs` does that. |
 //! | What happens when a guard is dropped? | `guard.rs` calls `Lease::release_in_background` in `lease/release.rs`. It hands the lease off to a waiter of this process (`lease/handoff.rs`), or `cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry ends with its ttl. |
+//! | What happens when a runtime ends? | If the store works on any runtime, `schedule.rs` goes on renewing the locks whose guards live on, and `spawner.rs` moves unfinished releases to the thread of the library. |
 //! | What does a shutdown do to held locks? | `Locks::shutdown` in `locks.rs` calls `Lease::shut_down` in `lease/release.rs` for each lease, which releases its entry in the background. `client.rs` rejects new requests, and knows when those in flight are answered. |
 //! | Where are readers and semaphores handled? | In the store: each attempt says how many holders it accepts ([`AcquireRequest::at_most`]). Their waiters do not use the wait queue of this process (`Acquirer::is_shared` in `acquire/mod.rs`). The names `Shared` and `shared_call` have nothing to do with them. |
 //! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `error.rs` decides. `acquire/wait.rs` gives up if it is false. For Redis, see `server_error.rs` in `lock-redis-core`. |
@@ -49,7 +50,7 @@
 //! | How is one attempt sent? | `acquire/attempt.rs` |
 //! | What do all locks on one backend share? | `shared.rs`: the client, the wait queues, and a schedule per runtime |
 //! | How does a lock over several stores work? | `quorum/` is a backend made of backends. |
-//! | Where are traces and metrics? | `observe.rs`; `loss_log.rs` decides when to warn of lost locks |
+//! | Where are traces and metrics? | `observe.rs`; `loss_log.rs` decides when to warn of lost locks, and `misuse.rs` of wrong calls |
 //!
 //! A module imports only modules of the same line or of lines further down:
 //!
@@ -62,10 +63,10 @@
 //! shared
 //! queue  schedule  cleanup  subscription        wait queues, timers, background releases
 //! client                                        backend, requests in flight, shutdown
-//! loss_log  pending_releases  quorum
+//! loss_log  misuse  pending_releases  quorum
 //! backend  force  observed  policy  observe  released  threaded  ticket
 //! body  error  key  owner  holder  name  fencing
-//! background  clock  duration  timer  shield  release_limiter  plaintext_password
+//! background  clock  duration  timer  shield  spawner  release_limiter  plaintext_password
 //! ```
 //!
 //! # Features
@@ -113,6 +114,7 @@ mod lock;
 mod lock_set;
 mod locks;
 mod loss_log;
+mod misuse;
 #[cfg(feature = "mock")]
 pub mod mock;
 pub mod name;
@@ -128,6 +130,7 @@ mod released;
 mod schedule;
 mod shared;
 mod shield;
+mod spawner;
 mod subscription;
 pub mod threaded;
 mod ticket;

@@ -12,6 +12,7 @@ use tokio::task::coop::consume_budget;
 
 use crate::acquire::Acquirer;
 use crate::backend::UNLIMITED;
+use crate::client::Client;
 use crate::error::{BackendError, LockError};
 use crate::guard::LockGuard;
 use crate::holder::Holder;
@@ -162,6 +163,7 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn try_acquire(&self) -> Result<LockGuard, LockError> {
+        self.warn_of_period();
         self.acquirer()?.try_acquire().await
     }
 
@@ -193,6 +195,7 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn acquire(&self) -> Result<LockGuard, LockError> {
+        self.warn_of_period();
         self.acquirer()?.acquire().await
     }
 
@@ -251,9 +254,21 @@ impl DistributedLock {
         self.key_error.clone().map_or(Ok(()), Err)
     }
 
-    fn acquirer(&self) -> Result<Acquirer<'_>, LockError> {
+    pub(crate) fn acquirer(&self) -> Result<Acquirer<'_>, LockError> {
+        self.acquirer_with(&self.options)
+    }
+
+    /// With other options than those of the lock.
+    pub(crate) fn acquirer_with<'a>(
+        &'a self,
+        options: &'a LockOptions,
+    ) -> Result<Acquirer<'a>, LockError> {
         self.check()?;
-        Acquirer::new(&self.shared, &self.key, &self.options, self.at_most)
+        Acquirer::new(&self.shared, &self.key, options, self.at_most)
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.shared.client
     }
 }
 

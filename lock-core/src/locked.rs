@@ -54,14 +54,14 @@ pub fn lock_all(
 pub async fn acquire(lock: Result<DistributedLock, LockError>) -> Result<LockGuard, LockError> {
     let lock = lock?;
     lock.check_period()?;
-    lock.acquire().await
+    lock.acquirer()?.acquire().await
 }
 
 /// Acquires the locks of a function with several keys.
 pub async fn acquire_all(locks: Result<LockSet, LockError>) -> Result<LockSetGuard, LockError> {
     let locks = locks?;
     locks.check_period()?;
-    locks.acquire().await
+    locks.take(true).await
 }
 
 /// Runs the body until it is done or the lock is lost.

@@ -219,7 +219,8 @@ impl Locks {
     ///
     /// 1. New calls and current waiters get [`LockError::Closed`].
     /// 2. Every guard loses its lock, with the reason
-    ///    [`ShutDown`](crate::LossReason::ShutDown), and all locks are released.
+    ///    [`ShutDown`](crate::LossReason::ShutDown), and all locks are released. The log and the
+    ///    metrics count them as released, not as lost.
     /// 3. The call waits for all requests in flight, at most 5 s. It returns whether all were
     ///    answered.
     ///

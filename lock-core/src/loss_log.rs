@@ -51,14 +51,15 @@ impl LossLog {
         granted: Moment,
         reason: LossReason,
     ) {
-        let is_lost = reason != LossReason::Released;
+        let is_lost = !matches!(reason, LossReason::Released | LossReason::ShutDown);
         if is_lost || cfg!(feature = "metrics") {
             // The clock panics where the runtime is gone.
             catch_panic(|| {
                 let now = Moment::now();
                 let held = granted.until(&now);
-                observe::ended(key, names_key, held, reason);
+                observe::ended(held);
                 if is_lost {
+                    observe::lost_lock(key, names_key, held, reason);
                     self.add(reason, held, now);
                 }
             });

@@ -125,25 +125,28 @@ pub(crate) fn granted() {
     catch_panic(|| metrics::gauge!("fencelock_held_locks").increment(1.0));
 }
 
-/// A lease ended after `held`. `names_key` allows the key at level info.
-pub(crate) fn ended(key: &LockKey, names_key: bool, held: Duration, reason: LossReason) {
+/// A lease ended after `held`.
+pub(crate) fn ended(held: Duration) {
     catch_panic(|| {
         #[cfg(feature = "metrics")]
         {
             metrics::histogram!("fencelock_hold_seconds").record(held);
             metrics::gauge!("fencelock_held_locks").decrement(1.0);
         }
+    });
+}
+
+/// A lock was lost after `held`. `names_key` allows the key at level info.
+pub(crate) fn lost_lock(key: &LockKey, names_key: bool, held: Duration, reason: LossReason) {
+    catch_panic(|| {
         #[cfg(feature = "tracing")]
-        match reason {
-            LossReason::Released => {}
-            _ if names_key => tracing::info!(target: "fencelock", %key, %reason, ?held, "lost"),
-            _ => tracing::debug!(target: "fencelock", %key, %reason, ?held, "lost"),
+        if names_key {
+            tracing::info!(target: "fencelock", %key, %reason, ?held, "lost");
+        } else {
+            tracing::debug!(target: "fencelock", %key, %reason, ?held, "lost");
         }
         #[cfg(feature = "metrics")]
-        if reason != LossReason::Released {
-            metrics::counter!("fencelock_losses_total", "reason" => reason_name(reason))
-                .increment(1);
-        }
+        metrics::counter!("fencelock_losses_total", "reason" => reason_name(reason)).increment(1);
     });
 }
 
@@ -196,6 +199,14 @@ pub(crate) fn not_kept(error: &LockError) {
             outcome = outcome_of(error),
             "a lock was not kept for its period, so its work may run again too early"
         );
+    });
+}
+
+/// The application uses the library in a way that does not do what it seems to.
+pub(crate) fn misuse(advice: &str) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", "{advice}");
     });
 }
 
@@ -263,7 +274,6 @@ fn reason_name(reason: LossReason) -> &'static str {
         LossReason::Unconfirmed => "unconfirmed",
         LossReason::HeldTooLong => "held_too_long",
         LossReason::NoProgress => "no_progress",
-        LossReason::ShutDown => "shut_down",
-        LossReason::Released => "released",
+        LossReason::ShutDown | LossReason::Released => "released",
     }
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::clock::Moment;
 use crate::duration::divide;
+use crate::spawner::Spawner;
 use crate::timer;
 
 /// Maximum number of background releases in flight per runtime. Without a limit, dropping 100,000
@@ -24,7 +24,7 @@ const CHECKS: u32 = 16;
 /// first. So a part of the store that does not answer, such as one node of a cluster, delays the
 /// releases of other parts only briefly.
 pub(crate) struct ReleaseLimiter {
-    runtime: Handle,
+    spawner: Arc<Spawner>,
     permits: Semaphore,
     /// The number of releases that were started.
     started: AtomicU64,
@@ -42,17 +42,17 @@ pub(crate) struct ReleasePermit<'a> {
 }
 
 impl ReleaseLimiter {
-    pub(crate) fn new(runtime: Handle) -> Arc<Self> {
+    pub(crate) fn new(spawner: Arc<Spawner>) -> Arc<Self> {
         Arc::new(Self {
-            runtime,
+            spawner,
             permits: Semaphore::new(MAX_IN_FLIGHT),
             started: AtomicU64::new(0),
             last_answered: AtomicU64::new(0),
         })
     }
 
-    pub(crate) fn runtime(&self) -> &Handle {
-        &self.runtime
+    pub(crate) fn spawner(&self) -> &Arc<Spawner> {
+        &self.spawner
     }
 
     pub(crate) async fn permit(&self) -> ReleasePermit<'_> {

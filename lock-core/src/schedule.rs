@@ -2,8 +2,8 @@
 //! backend.
 //!
 //! If the backend works on any runtime, that task runs on a thread of the library
-//! ([`background`](crate::background)), because the application may block its own threads. A
-//! [`StandBy`] task on the application's runtime then ends it together with that runtime.
+//! ([`background`](crate::background)), because the application may block its own threads. It
+//! then serves the items even after the application's runtime has ended.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -20,6 +20,7 @@ use crate::client::{Client, InFlightCall};
 use crate::clock::{self, Moment, Reading};
 use crate::owner::OwnerSource;
 use crate::release_limiter::ReleaseLimiter;
+use crate::spawner::Spawner;
 use crate::timer;
 
 /// The maximum number of items in one request to the backend, which may send it as one command.
@@ -52,8 +53,8 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
 /// The items of one runtime, ordered by the time when they are due. The task runs while there are
 /// any, and a little longer ([`IDLE_INTERVAL`]).
 pub(crate) struct Schedule<T: Scheduled> {
-    /// The application's.
-    runtime: Handle,
+    /// For the runtime of the application.
+    spawner: Arc<Spawner>,
     releases: Arc<ReleaseLimiter>,
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
@@ -162,10 +163,11 @@ impl<T> Entries<T> {
 impl<T: Scheduled> Schedule<T> {
     /// With `may_use_library_thread`, the items may be handled on the thread of the library.
     pub(crate) fn new(runtime: Handle, may_use_library_thread: bool) -> Arc<Self> {
+        let spawner = Spawner::new(runtime, may_use_library_thread);
         Arc::new(Self {
-            releases: ReleaseLimiter::new(runtime.clone()),
+            releases: ReleaseLimiter::new(Arc::clone(&spawner)),
             owners: OwnerSource::default(),
-            runtime,
+            spawner,
             entries: Mutex::new(Entries {
                 items: BTreeMap::new(),
                 next_number: NonZeroU32::MIN,
@@ -179,12 +181,17 @@ impl<T: Scheduled> Schedule<T> {
     }
 
     pub(crate) fn runtime(&self) -> &Handle {
-        &self.runtime
+        self.spawner.runtime()
     }
 
-    /// Whether the caller runs on the runtime of this schedule.
-    pub(crate) fn is_here(&self) -> bool {
-        Handle::try_current().is_ok_and(|here| here.id() == self.runtime.id())
+    pub(crate) fn spawner(&self) -> &Arc<Spawner> {
+        &self.spawner
+    }
+
+    /// Whether there are items, but their task has ended with its runtime.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        let entries = self.entries();
+        entries.task.is_none() && !entries.items.is_empty()
     }
 
     /// The thread of the library, if the items are handled there and the caller has the same clock.
@@ -265,16 +272,17 @@ impl<T: Scheduled> Schedule<T> {
         let task = self.new_task(&mut entries, thread.clone());
         drop(entries);
         let Some(thread) = thread else {
-            self.runtime.spawn(task.run());
+            self.runtime().spawn(task.run());
             return;
         };
         // Not started by the stand-by, because the application's runtime may be blocked from now
         // on.
-        let stand_by = StandBy {
-            schedule: Arc::clone(self),
-            task: thread.runtime.spawn(task.run()),
-        };
-        self.runtime.spawn(stand_by.run());
+        let task = thread.runtime.spawn(task.run());
+        // The clock of other runtimes cannot be paused.
+        if self.runtime().runtime_flavor() == RuntimeFlavor::CurrentThread {
+            let schedule = Arc::clone(self);
+            self.runtime().spawn(StandBy { schedule, task }.run());
+        }
     }
 
     /// Replaces the task, which ends when it wakes up.
@@ -356,27 +364,19 @@ impl<T: Scheduled> Drop for TaskGuard<T> {
 }
 
 /// Runs on the application's runtime while the thread of the library serves the schedule.
-///
-/// - It is dropped together with that runtime, and ends the task. Otherwise the thread would renew
-///   the locks of a runtime that has ended for ever.
-/// - It takes the task over if a test pauses the clock, because the thread has the real one.
+/// It takes the task over if a test pauses the clock, because the thread has the real one.
 struct StandBy<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
     task: JoinHandle<()>,
 }
 
 impl<T: Scheduled> StandBy<T> {
-    async fn run(mut self) {
-        if self.schedule.runtime.runtime_flavor() != RuntimeFlavor::CurrentThread {
-            // Its clock cannot be paused.
-            let _ = (&mut self.task).await;
-            return;
-        }
+    async fn run(self) {
         let mut earlier = self.schedule.earlier.subscribe();
         while !self.task.is_finished() {
             if clock::is_virtual() {
                 let task = self.take_over();
-                drop(self);
+                self.task.abort();
                 if let Some(task) = task {
                     task.run().await;
                 }
@@ -396,12 +396,6 @@ impl<T: Scheduled> StandBy<T> {
         entries.may_use_library_thread = false;
         entries.task.as_ref()?.thread.as_ref()?;
         Some(self.schedule.new_task(&mut entries, None))
-    }
-}
-
-impl<T: Scheduled> Drop for StandBy<T> {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

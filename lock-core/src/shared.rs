@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::clock;
 use crate::error::LockError;
 use crate::key::LockKey;
+use crate::misuse::{Misuse, MisuseLog};
 use crate::queue::{Holding, WaitQueues};
 use crate::schedule::{Schedule, Scheduled};
 use crate::timer;
@@ -20,6 +21,9 @@ use crate::timer;
 pub(crate) struct Shared<L: Holding + Scheduled> {
     pub(crate) client: Arc<Client>,
     pub(crate) queues: Arc<WaitQueues<L>>,
+    pub(crate) misuse: MisuseLog,
+    /// The process that created these locks.
+    process: u32,
     /// One for each runtime, which are few.
     schedules: RwLock<Vec<(Id, Arc<Schedule<L>>)>>,
 }
@@ -30,6 +34,8 @@ impl<L: Holding + Scheduled> Shared<L> {
         Arc::new(Self {
             queues: WaitQueues::new(client.yields_to_other_processes()),
             client: Arc::new(client),
+            misuse: MisuseLog::default(),
+            process: std::process::id(),
             schedules: RwLock::default(),
         })
     }
@@ -49,6 +55,10 @@ impl<L: Holding + Scheduled> Shared<L> {
         }
         if !has_timers(&runtime) {
             return Err(no_runtime());
+        }
+        // A forked child comes here with its first call, because it has a new runtime.
+        if self.process != std::process::id() {
+            self.misuse.warn(Misuse::Forked);
         }
         let schedules = self.schedules.write();
         let mut schedules = schedules.unwrap_or_else(PoisonError::into_inner);

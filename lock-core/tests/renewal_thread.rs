@@ -100,6 +100,10 @@ fn a_forked_child_renews_its_own_locks_and_not_those_of_its_parent() {
         Fork::Child => {
             let passed = catch_unwind(AssertUnwindSafe(|| {
                 keep_a_lock_in_the_child(&backend, &locks);
+                drop((guard, runtime));
+                let releases = backend.calls_of(Op::Release);
+                assert!(releases.iter().all(|release| release.key != "parent"));
+                take_the_parents_lock_after_its_end(&backend);
             }));
             std::process::exit(i32::from(passed.is_err()));
         }
@@ -120,4 +124,14 @@ fn keep_a_lock_in_the_child(backend: &Scripted, locks: &Locks) {
     let guard = runtime.block_on(locks.lock("child").acquire()).unwrap();
     until_renewed(&guard);
     assert_eq!(of_parent(), before);
+}
+
+/// With a `Locks` of its own, the child sees what the store has.
+fn take_the_parents_lock_after_its_end(backend: &Scripted) {
+    let lock = Locks::new(backend.clone()).lock("parent");
+    runtime().block_on(async {
+        assert!(lock.try_acquire().await.unwrap_err().is_busy());
+        assert!(backend.evict("parent"));
+        assert!(lock.try_acquire().await.is_ok());
+    });
 }

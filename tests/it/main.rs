@@ -31,6 +31,8 @@ mod readme;
 mod recipes;
 #[cfg(all(feature = "redis", unix))]
 mod shop;
+#[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
+mod stores;
 #[cfg(all(feature = "redis", unix))]
 #[allow(
     dead_code,

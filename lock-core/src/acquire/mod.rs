@@ -20,7 +20,7 @@ use crate::lease::{QueueHead, QueuedWaiter, Schedule, Shared};
 use crate::loss_log::LossLog;
 use crate::observe::{self, WaitingCaller};
 use crate::owner::Owner;
-use crate::policy::{LocalHandoff, LockOptions, ResolvedOptions};
+use crate::policy::{LocalHandoff, LockOptions, ResolvedOptions, RetryCounter};
 use crate::queue::{AttemptFailure, EnterError, HandoffRequirements};
 use crate::timer;
 
@@ -42,6 +42,8 @@ pub(crate) struct Acquirer<'a> {
     resolved: ResolvedOptions,
     /// How many may hold the lock at the same time.
     at_most: u32,
+    /// Counts the retries of a caller that waits for several locks in turn.
+    counter: Option<&'a RetryCounter>,
 }
 
 /// The result of entering the wait queue.
@@ -74,7 +76,14 @@ impl<'a> Acquirer<'a> {
             options,
             resolved,
             at_most,
+            counter: None,
         })
+    }
+
+    /// Reports each delay of the retry policy to `counter`.
+    pub(crate) fn counting(mut self, counter: &'a RetryCounter) -> Self {
+        self.counter = Some(counter);
+        self
     }
 
     /// Tries once.

@@ -258,10 +258,11 @@ impl<'a> RetryLoop<'a> {
     /// When the policy allows the next attempt, counted from the start; `None` when it gives up.
     fn next_retry(&mut self) -> Option<Duration> {
         if self.next_retry.is_none() {
-            self.next_retry = self
-                .delays
-                .next()
-                .map(|delay| self.start.elapsed().saturating_add(delay));
+            let delay = self.delays.next()?;
+            if let Some(counter) = self.acquirer.counter {
+                counter.begin_delay(delay);
+            }
+            self.next_retry = Some(self.start.elapsed().saturating_add(delay));
         }
         self.next_retry
     }

@@ -26,7 +26,8 @@ pub struct Capabilities {
     /// The client library may send a request again on its own, so an old copy may arrive late.
     pub resends: bool,
     /// All calls work on any tokio runtime, also while other runtimes are blocked. Locks are then
-    /// renewed on a thread of lock-core, and stay held while the application computes.
+    /// renewed on a thread of lock-core, and stay held while the application computes. That thread
+    /// also renews and releases the locks of a runtime that has ended.
     /// `renewal::a_lock_stays_held_while_its_holder_computes`
     pub any_runtime: bool,
     /// Any number of readers can have a lock together: [`AcquireRequest::at_most`] can be

@@ -2,17 +2,15 @@
 //! of the store's client. The caller's own code runs on the caller's thread.
 
 use std::convert::Infallible;
-use std::future::{Future, poll_fn};
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::pin::pin;
+use std::future::Future;
+use std::panic::resume_unwind;
 use std::sync::mpsc;
-use std::task::Poll;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::background;
+use crate::background::{self, caught};
 use crate::error::{BackendError, LockError};
 
 pub(super) struct Driver {
@@ -81,16 +79,4 @@ impl Drop for Driver {
             let _ = thread.join();
         }
     }
-}
-
-/// The output of `future`, or its panic.
-async fn caught<F: Future>(future: F) -> thread::Result<F::Output> {
-    let mut future = pin!(future);
-    poll_fn(
-        |context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
-            Ok(polled) => polled.map(Ok),
-            Err(panic) => Poll::Ready(Err(panic)),
-        },
-    )
-    .await
 }

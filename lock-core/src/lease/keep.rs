@@ -4,57 +4,89 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Lease;
-use super::release::ReleasePlan;
+use super::release::{ReleasePlan, Successor};
 use super::update::outcome_of;
 use crate::backend::{Ownership, Renew};
-use crate::clock::Moment;
+use crate::client::InFlightCall;
+use crate::clock::{Deadline, Moment};
 use crate::duration::divide;
 use crate::error::{BackendError, BackendErrorKind, LockError, LossReason};
 use crate::observe;
 use crate::policy::MIN_TTL;
 use crate::shield::Shield;
+use crate::spawner::{EndDelay, Job};
 use crate::timer;
 
+/// A call that keeps a lock for a period. If it is dropped before it runs, it runs in the
+/// background. Until then the lease is renewed.
+struct KeepCall {
+    lease: Arc<Lease>,
+    period: Duration,
+    has_begun: bool,
+}
+
+/// Sets the end of the entry of a lease that is closed.
+struct KeepEntry {
+    /// The next waiter gets the position in the queue after the answer.
+    _successor: Successor,
+    call: InFlightCall<Arc<Lease>>,
+    /// The end of the period.
+    end: Deadline,
+    /// Requests are retried until the lock would have ended.
+    last_try: Deadline,
+}
+
 impl Lease {
-    /// Ends the lease, and lets its entry end `period` after the grant.
-    pub(crate) async fn keep_for(self: &Arc<Self>, period: Duration) -> Result<(), LockError> {
-        let lease = Arc::clone(self);
-        let call = async move {
-            let kept = lease.try_keep_for(period).await;
-            if kept.is_err() {
-                // It may still be open. After a success it may belong to the next waiter.
-                lease.leave_to_expire();
-            }
-            kept
+    /// Ends the lease, and lets its entry end `period` after the grant. After an error, the entry
+    /// ends with its ttl.
+    pub(crate) fn keep_for(
+        self: &Arc<Self>,
+        period: Duration,
+    ) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        let call = KeepCall {
+            lease: Arc::clone(self),
+            period,
+            has_begun: false,
         };
-        Shield::new(self.schedule.runtime(), call).await
+        call.run()
     }
 
-    async fn try_keep_for(self: &Arc<Self>, period: Duration) -> Result<(), LockError> {
-        self.shared.schedule(&self.key)?;
+    /// Closes the lease for the rest of `period`. Returns `None` and leaves it open if the period
+    /// is over.
+    fn close_for(self: &Arc<Self>, period: Duration) -> Result<Option<KeepEntry>, LockError> {
         // Before the lease leaves the schedule: a shutdown finds either it or this call.
-        let _call = self.shared.client.call();
+        let call = InFlightCall::new(Arc::clone(self));
+        let time_left = self.check_held()?;
+        let now = Moment::now();
+        let end = self.state().granted.after(period);
+        if end.left(&now).is_zero() {
+            return Ok(None);
+        }
+        self.shared.client.check_any_ttl(&self.key, "keep_for")?;
+        match self.close(LossReason::Released) {
+            ReleasePlan::Send { successor, .. } => Ok(Some(KeepEntry {
+                _successor: successor,
+                call,
+                end,
+                last_try: now.after(time_left),
+            })),
+            _ => self.check_held().map(|_| None),
+        }
+    }
+
+    /// Lets the entry end at `end`.
+    async fn end_entry_at(
+        self: &Arc<Self>,
+        end: Deadline,
+        last_try: Deadline,
+    ) -> Result<(), LockError> {
         // A renewal in flight might change the entry afterwards. After an operation timeout the
         // call goes on without its answer.
-        let permit = self.begin_update().await;
-        let time_left = self.check_held()?;
-        let start = Moment::now();
-        let end = self.state().granted.after(period);
-        if end.left(&start).is_zero() {
-            drop(permit);
-            let loss = self.release().await?.loss();
-            return loss.map_or(Ok(()), |reason| Err(self.lost(reason)));
-        }
-        let client = &self.shared.client;
-        client.check_any_ttl(&self.key, "keep_for")?;
-        // The next waiter gets the position in the queue after the answer.
-        let ReleasePlan::Send { successor, .. } = self.close(LossReason::Released) else {
-            return self.check_held().map(drop);
-        };
+        let _permit = self.begin_update().await;
         let timeout = self.options.op_timeout();
         let pause = divide(timeout, 4);
         let mut unknown = None;
-        let kept = loop {
+        loop {
             let ttl = end.left(&Moment::now()).max(MIN_TTL);
             let requests = [self.renew_request(ttl, Renew::Exactly, timeout)];
             let renew = self.shared.client.backend.renew(&requests);
@@ -84,8 +116,7 @@ impl Lease {
                 None => BackendError::no_answer("renew", timeout),
             };
             let error = LockError::from_backend(&self.key, error);
-            let is_last =
-                !error.is_retryable() || start.elapsed().saturating_add(pause) >= time_left;
+            let is_last = !error.is_retryable() || last_try.left(&Moment::now()) <= pause;
             if matches!(error, LockError::Unknown { .. }) {
                 unknown = Some(error.clone());
             }
@@ -94,8 +125,62 @@ impl Lease {
                 break Err(unknown.unwrap_or(error));
             }
             timer::sleep(pause).await;
-        };
-        drop(successor);
-        kept
+        }
+    }
+}
+
+impl KeepCall {
+    async fn run(mut self) -> Result<(), LockError> {
+        let lease = Arc::clone(&self.lease);
+        lease.shared.schedule(&lease.key)?;
+        let spawner = lease.schedule.spawner();
+        if let Some(entry) = self.begin()? {
+            return Shield::new(spawner.runtime(), spawner.task(entry)).await;
+        }
+        let loss = lease.release().await?.loss();
+        loss.map_or(Ok(()), |reason| Err(lease.lost(reason)))
+    }
+
+    /// Returns `None` if the period is over. The caller must release the lease then.
+    fn begin(&mut self) -> Result<Option<KeepEntry>, LockError> {
+        let entry = self.lease.close_for(self.period);
+        self.has_begun = true;
+        entry.inspect_err(|_| self.lease.leave_to_expire())
+    }
+
+    fn run_in_background(&mut self) {
+        match self.begin() {
+            Ok(Some(entry)) => {
+                let spawner = self.lease.schedule.spawner();
+                let kept = spawner.task(entry);
+                spawner.runtime().spawn(async move {
+                    if let Err(error) = kept.await {
+                        observe::not_kept(&error);
+                    }
+                });
+            }
+            Ok(None) => self.lease.release_in_background(),
+            Err(error) => observe::not_kept(&error),
+        }
+    }
+}
+
+impl Drop for KeepCall {
+    fn drop(&mut self) {
+        if !self.has_begun {
+            observe::catch_panic(|| self.run_in_background());
+        }
+        // The clock panics while a runtime or thread is being destroyed.
+        if !self.has_begun {
+            self.lease.leave_to_expire();
+        }
+    }
+}
+
+impl Job for KeepEntry {
+    type Output = Result<(), LockError>;
+
+    async fn run(&mut self, _delay: Option<EndDelay>) -> Self::Output {
+        self.call.get().end_entry_at(self.end, self.last_try).await
     }
 }

@@ -138,7 +138,7 @@ impl Lease {
             ReleasePlan::Gone(released) => return Ok(released),
             ReleasePlan::AlreadyClosed(reason) => return Err(self.lost(reason)),
         };
-        if !self.schedule.is_here()
+        if !self.schedule.spawner().is_here()
             && let Err(error) = self.shared.schedule(&self.key)
         {
             drop(self.cleanup(&self.schedule, latest_expiry, Some(successor)));
@@ -203,7 +203,11 @@ impl Lease {
         // Before the lease leaves the schedule, as in `release`.
         let _call = self.shared.client.call();
         let is_open = self.state().entry != EntryState::Closed;
-        self.release_on(&self.schedule, LossReason::ShutDown);
+        // If the runtime of the lease has ended, the store may still work on that of the caller.
+        let is_abandoned = self.schedule.is_abandoned();
+        let here = is_abandoned.then(|| self.shared.schedule(&self.key).ok());
+        let schedule = here.flatten().unwrap_or_else(|| Arc::clone(&self.schedule));
+        self.release_on(&schedule, LossReason::ShutDown);
         is_open
     }
 

@@ -4,8 +4,10 @@ use std::ops::AsyncFnOnce;
 use std::time::Duration;
 
 use super::DistributedLock;
+use crate::backend::UNLIMITED;
 use crate::error::LockError;
 use crate::guard::LockGuard;
+use crate::misuse::Misuse;
 
 impl DistributedLock {
     /// Takes the lock, runs `body` with its guard, and then releases the lock or leaves it to
@@ -35,7 +37,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
         self.check_period()?;
-        let guard = self.acquire().await?;
+        let guard = self.acquirer()?.acquire().await?;
         let result = guard.run_until_lost(body(&guard)).await?;
         guard.finish(result.is_err(), self.period).await?;
         result
@@ -69,7 +71,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
         self.check_period()?;
-        let guard = self.try_acquire().await?;
+        let guard = self.acquirer()?.try_acquire().await?;
         let result = guard.run_until_lost(body(&guard)).await?;
         guard.finish(result.is_err(), self.period).await?;
         result
@@ -99,7 +101,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> T,
     {
         self.check_period()?;
-        let guard = self.acquire().await?;
+        let guard = self.acquirer()?.acquire().await?;
         let output = guard.run_until_lost(body(&guard)).await?;
         guard.finish(false, self.period).await?;
         Ok(output)
@@ -110,7 +112,14 @@ impl DistributedLock {
     /// all machines. If the body returns an error, the lock is released.
     ///
     /// If the store fails after the work, the result of the body counts, and the lock ends with its
-    /// ttl. For a lock that you [`acquire`](Self::acquire), there is [`LockGuard::keep_for`].
+    /// ttl.
+    ///
+    /// **Warning:** two uses do not make work run once per period, and the log warns of them:
+    ///
+    /// - [`acquire`](Self::acquire) and [`try_acquire`](Self::try_acquire) ignore the period,
+    ///   because they cannot know whether the work succeeds. Call [`LockGuard::keep_for`] after it.
+    /// - A [`shared`](Self::shared) lock that is kept excludes only writers. To let work run
+    ///   several times per period, use [`at_most`](Self::at_most).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -138,9 +147,19 @@ impl DistributedLock {
 
     /// Fails if the lock is to be kept after the work, and the backend does not support that.
     pub(crate) fn check_period(&self) -> Result<(), LockError> {
-        match self.period {
-            Some(_) => self.shared.client.check_any_ttl(&self.key, "keep_for"),
-            None => Ok(()),
+        if self.period.is_none() {
+            return Ok(());
+        }
+        if self.at_most == UNLIMITED {
+            self.shared.misuse.warn(Misuse::PeriodOfReader);
+        }
+        self.shared.client.check_any_ttl(&self.key, "keep_for")
+    }
+
+    /// Warns if the lock has a period, for a call that returns the guard and cannot apply it.
+    pub(crate) fn warn_of_period(&self) {
+        if self.period.is_some() {
+            self.shared.misuse.warn(Misuse::PeriodWithoutBody);
         }
     }
 }

@@ -1,17 +1,14 @@
 //! The guard of several locks.
 
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
-use crate::body::run_while_held;
-use crate::duration::divide;
+use super::concurrent::join_in_batches;
+use super::watch::LossWatch;
 use crate::error::{LockError, LossReason};
-use crate::guard::LockGuard;
-use crate::policy::MIN_DELAY;
+use crate::guard::{LockGuard, after_work};
 use crate::released::Released;
-use crate::timer;
 
 /// Several held locks, which end together: when one of them is lost, all of them count as lost.
 ///
@@ -25,42 +22,12 @@ pub struct LockSetGuard {
 }
 
 impl LockSetGuard {
-    pub(super) fn new() -> Self {
-        Self { guards: Vec::new() }
-    }
-
-    /// Adds a lock. Until the caller has [received](Self::received) all of them, dropping this
-    /// releases them, whatever the policy is.
-    pub(super) fn add(&mut self, guard: LockGuard) {
-        self.guards.push(guard.withheld());
-    }
-
-    /// Like [`run_until_lost`](Self::run_until_lost), for a `future` that waits for another lock. A
-    /// caller that waits does not hang, so progress is reported twice per `period`.
-    pub(super) async fn wait_for<F: Future + Unpin>(
-        &self,
-        mut future: F,
-        period: Option<Duration>,
-    ) -> Result<F::Output, LockError> {
-        let pause = period.map_or(Duration::MAX, |period| divide(period, 2));
-        let mut reports = pin!(async {
-            loop {
-                self.checkpoint();
-                timer::sleep(pause.max(MIN_DELAY)).await;
-            }
-        });
-        let both = poll_fn(|context| {
-            let _ = reports.as_mut().poll(context);
-            Pin::new(&mut future).poll(context)
-        });
-        self.run_until_lost(both).await
-    }
-
     /// Makes sure that each lock has the minimum validity, and applies the policy of a drop.
-    pub(super) async fn received(self) -> Result<Self, LockError> {
-        join_all(self.guards.iter().map(LockGuard::refresh).collect()).await;
-        self.guards.iter().try_for_each(LockGuard::check_validity)?;
-        let guards = self.guards.into_iter().map(LockGuard::received).collect();
+    pub(super) async fn new(guards: Vec<LockGuard>) -> Result<Self, LockError> {
+        // Only the validity afterwards counts, so errors are ignored.
+        join_in_batches(guards.iter().map(LockGuard::refresh).collect()).await;
+        guards.iter().try_for_each(LockGuard::check_validity)?;
+        let guards = guards.into_iter().map(LockGuard::received).collect();
         Ok(Self { guards })
     }
 
@@ -98,13 +65,9 @@ impl LockSetGuard {
     ///
     /// Dropping the future has no effect.
     pub async fn lost(&self) -> LossReason {
-        let losses = self.guards.iter().map(|guard| Box::pin(guard.lost()));
-        let mut losses: Vec<_> = losses.collect();
-        poll_fn(|context| {
-            let mut polled = losses.iter_mut().map(|loss| loss.as_mut().poll(context));
-            polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
-        })
-        .await
+        let mut watch = LossWatch::new(&self.guards);
+        let Err(loss) = watch.run(pending::<Infallible>()).await;
+        loss.reason
     }
 
     /// Reports progress for all locks: see [`LockGuard::checkpoint`].
@@ -127,16 +90,16 @@ impl LockSetGuard {
         self.check().map(|()| output)
     }
 
-    pub(crate) fn run_until_lost<F: Future>(
+    pub(crate) async fn run_until_lost<F: Future>(
         &self,
         future: F,
-    ) -> impl Future<Output = Result<F::Output, LockError>> {
-        run_while_held(future, self.lost(), move || self.check())
+    ) -> Result<F::Output, LockError> {
+        Ok(LossWatch::new(&self.guards).run(future).await?)
     }
 
-    /// Releases all locks at the same time, and waits for the answers. The result is
+    /// Releases the locks in batches of 100, and waits for the answers. The result is
     /// [`Released::Released`] if all of them were held until now. Takes at most one operation
-    /// timeout.
+    /// timeout for each batch. After an error, the other locks are released in the background.
     ///
     /// # Errors
     ///
@@ -147,7 +110,7 @@ impl LockSetGuard {
     /// If the future is dropped, the release continues in the background.
     pub fn release(self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
         let released = self.guards.into_iter().map(LockGuard::release);
-        let released = join_all(released.collect());
+        let released = join_in_batches(released.collect());
         async move {
             let mut outcomes = released.await.into_iter();
             let failed = outcomes.find(|outcome| !matches!(outcome, Ok(Released::Released)));
@@ -156,7 +119,8 @@ impl LockSetGuard {
     }
 
     /// Keeps all locks until `period` after they were granted: see [`LockGuard::keep_for`]. If one
-    /// of them is known to be lost, none is kept.
+    /// of them is known to be lost, none is kept. After an error, the call continues in the
+    /// background for the locks of later batches.
     ///
     /// # Errors
     ///
@@ -169,11 +133,17 @@ impl LockSetGuard {
         self,
         period: Duration,
     ) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
-        let kept = self.check().map(|()| {
-            let kept = self.guards.into_iter().map(|guard| guard.keep_for(period));
-            join_all(kept.collect())
-        });
+        let kept = self.check().map(|()| self.keep_each(period));
         async move { kept?.await.into_iter().collect() }
+    }
+
+    /// Makes all calls at once, so that they continue if the future is dropped.
+    fn keep_each(
+        self,
+        period: Duration,
+    ) -> impl Future<Output = Vec<Result<(), LockError>>> + Send + use<> {
+        let kept = self.guards.into_iter().map(|guard| guard.keep_for(period));
+        join_in_batches(kept.collect())
     }
 
     /// See [`LockGuard::finish`]. If a lock is lost, the others are not kept.
@@ -183,35 +153,21 @@ impl LockSetGuard {
         period: Option<Duration>,
     ) -> Result<(), LockError> {
         let held = if failed { Ok(()) } else { self.check() };
-        let failed = failed || held.is_err();
-        let finished = self.guards.into_iter();
-        let finished = finished.map(|guard| guard.finish(failed, period));
-        let finished = join_all(finished.collect()).await;
-        held.and(finished.into_iter().collect())
+        if failed || held.is_err() {
+            self.release_by_policy().await;
+            return held;
+        }
+        let ended = match period {
+            Some(period) => self.keep_each(period).await,
+            None => self.release_by_policy().await,
+        };
+        let mut ended = ended.into_iter();
+        ended.try_for_each(|ended| after_work(ended, period))
     }
-}
 
-/// Runs all futures at the same time, and returns their outputs in the same order.
-async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let futures = futures.into_iter().map(|future| (Box::pin(future), None));
-    let mut futures: Vec<_> = futures.collect();
-    poll_fn(|context| {
-        let mut is_pending = false;
-        for (future, output) in &mut futures {
-            if output.is_none() {
-                match future.as_mut().poll(context) {
-                    Poll::Ready(ready) => *output = Some(ready),
-                    Poll::Pending => is_pending = true,
-                }
-            }
-        }
-        if is_pending {
-            Poll::Pending
-        } else {
-            Poll::Ready(())
-        }
-    })
-    .await;
-    let outputs = futures.into_iter().filter_map(|(_, output)| output);
-    outputs.collect()
+    async fn release_by_policy(self) -> Vec<Result<(), LockError>> {
+        let released = self.guards.into_iter().map(LockGuard::release_by_policy);
+        let released = join_in_batches(released.collect()).await;
+        released.into_iter().map(|held| held?).collect()
+    }
 }

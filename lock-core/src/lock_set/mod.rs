@@ -1,28 +1,34 @@
 //! Several locks at once: [`LockSet`] takes all of them or none.
 
+mod acquire;
+mod concurrent;
 mod guard;
+mod watch;
 
 use std::ops::AsyncFnOnce;
-use std::pin::pin;
 use std::time::Duration;
 
-use crate::clock::Moment;
 use crate::error::LockError;
 use crate::lock::DistributedLock;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
 };
+use acquire::SetAcquirer;
 pub use guard::LockSetGuard;
 
 /// Several locks that are taken together: all of them or none. Created by
 /// [`Locks::all`](crate::Locks::all), and cheap to clone.
 ///
-/// The locks are taken one after the other, in the order of their keys. A caller that waits for a
-/// lock keeps those that it has. Because all callers use the same order, they never wait for each
-/// other in a circle. A name that occurs twice counts once.
+/// The locks are taken in the order of their keys. A caller that waits for a lock holds all earlier
+/// ones and no later one. Because all callers use the same order, they never wait for each other in
+/// a circle. A name that occurs twice counts once.
 ///
 /// **Warning:** This holds only if a task takes all its locks in one call. Do not take a set while
 /// you hold another lock.
+///
+/// Free locks are asked for together: first one, then 10, then 100 at a time. So 1,000 locks take
+/// 12 batches, and the CPU time grows in proportion to the size. Sets are tested with 1,000
+/// locks on Redis, PostgreSQL and a quorum, and with 10,000 in memory.
 ///
 /// A limit of [`RenewalPolicy::hold_at_most`] counts from the grant of each lock, so it includes
 /// the wait for the others.
@@ -80,7 +86,11 @@ impl LockSet {
     }
 
     /// Tries once to take each lock. If one of them is busy, the others are released in the
-    /// background. Takes at most two operation timeouts for each lock, and one more at the end.
+    /// background. Takes at most two operation timeouts for each batch, and one more for each
+    /// batch whose locks must be renewed at the end.
+    ///
+    /// If two callers try the same set at the same time, one of them gets it. If their sets only
+    /// overlap, both may find a lock busy.
     ///
     /// # Errors
     ///
@@ -91,71 +101,33 @@ impl LockSet {
     ///
     /// If the future is dropped, locks that it has taken are released in the background.
     pub async fn try_acquire(&self) -> Result<LockSetGuard, LockError> {
-        self.take(Moment::now(), false).await?
+        self.warn_of_period();
+        self.take(false).await
     }
 
-    /// Takes all locks. The time limit of the [`RetryPolicy`] is for all of them together. After
-    /// that, each lock gets one more attempt, which takes at most two operation timeouts.
+    /// Takes all locks. The time limit and the retries of the [`RetryPolicy`] are for all of them
+    /// together. After that, the other locks get one attempt each, in batches, as in
+    /// [`try_acquire`](Self::try_acquire).
     ///
-    /// If a lock is lost while the call waits for another one, it starts again.
+    /// If a lock is lost while the call waits for another one, it starts again after a delay of the
+    /// policy. That counts as a retry.
     ///
     /// # Errors
     ///
     /// - Those of [`DistributedLock::acquire`], for the first lock that was not taken.
     /// - [`LockError::Lost`] or [`LockError::Late`] if a lock ended, or was about to end, before
-    ///   all others were taken, and no time was left to start again.
+    ///   all others were taken, and no time or retry was left to start again.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, locks that it has taken are released in the background.
     pub async fn acquire(&self) -> Result<LockSetGuard, LockError> {
-        let start = Moment::now();
-        loop {
-            match self.take(start, true).await {
-                Ok(answer) => return answer,
-                Err(lost) if self.time_left(start) == Some(Duration::ZERO) => return Err(lost),
-                Err(_) => {}
-            }
-        }
+        self.warn_of_period();
+        self.take(true).await
     }
 
-    /// Takes the locks one after the other. The wait for all of them began at `start`. The outer
-    /// result is an error if a lock was taken, but did not last until all others were taken too.
-    async fn take(
-        &self,
-        start: Moment,
-        waits: bool,
-    ) -> Result<Result<LockSetGuard, LockError>, LockError> {
-        if let Err(invalid) = self.locks.iter().try_for_each(DistributedLock::check) {
-            return Ok(Err(invalid));
-        }
-        let progress = self.options.renewal().progress_period();
-        let mut taken = LockSetGuard::new();
-        for lock in &self.locks {
-            let mut options = self.options.clone();
-            if let Some(left) = self.time_left(start) {
-                options = options.with_wait(left);
-            }
-            let lock = lock.clone().with_options(options);
-            let next = pin!(async {
-                if waits {
-                    lock.acquire().await
-                } else {
-                    lock.try_acquire().await
-                }
-            });
-            match taken.wait_for(next, progress).await? {
-                Ok(guard) => taken.add(guard),
-                Err(error) => return Ok(Err(error)),
-            }
-        }
-        taken.received().await.map(Ok)
-    }
-
-    /// The time left of a wait that began at `start`; `None` without a limit.
-    fn time_left(&self, start: Moment) -> Option<Duration> {
-        let limit = self.options.retry().wait_limit()?;
-        Some(limit.saturating_sub(start.elapsed()))
+    pub(crate) async fn take(&self, waits: bool) -> Result<LockSetGuard, LockError> {
+        SetAcquirer::new(self, waits).acquire().await
     }
 
     /// Takes all locks, runs `body` with their guard, and then releases them: see
@@ -178,7 +150,7 @@ impl LockSet {
         F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
     {
         self.check_period()?;
-        let guard = self.acquire().await?;
+        let guard = self.take(true).await?;
         let result = guard.run_until_lost(body(&guard)).await?;
         guard.finish(result.is_err(), self.period()).await?;
         result
@@ -200,7 +172,7 @@ impl LockSet {
         F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
     {
         self.check_period()?;
-        let guard = self.try_acquire().await?;
+        let guard = self.take(false).await?;
         let result = guard.run_until_lost(body(&guard)).await?;
         guard.finish(result.is_err(), self.period()).await?;
         result
@@ -221,7 +193,7 @@ impl LockSet {
         F: AsyncFnOnce(&LockSetGuard) -> T,
     {
         self.check_period()?;
-        let guard = self.acquire().await?;
+        let guard = self.take(true).await?;
         let output = guard.run_until_lost(body(&guard)).await?;
         guard.finish(false, self.period()).await?;
         Ok(output)
@@ -230,6 +202,12 @@ impl LockSet {
     pub(crate) fn check_period(&self) -> Result<(), LockError> {
         let mut locks = self.locks.iter();
         locks.try_for_each(DistributedLock::check_period)
+    }
+
+    fn warn_of_period(&self) {
+        if let Some(lock) = self.locks.first() {
+            lock.warn_of_period();
+        }
     }
 
     fn period(&self) -> Option<Duration> {

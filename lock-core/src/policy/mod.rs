@@ -6,6 +6,7 @@ mod options;
 mod renewal;
 mod resolved;
 mod retry;
+mod retry_counter;
 mod setters;
 
 pub use guard::GuardPolicy;
@@ -15,4 +16,5 @@ pub use renewal::RenewalPolicy;
 pub(crate) use resolved::{ResolvedOptions, check_ttl, validity};
 pub(crate) use retry::MIN_DELAY;
 pub use retry::{Delays, RetryPolicy};
+pub(crate) use retry_counter::RetryCounter;
 pub(crate) use setters::option_setters;

@@ -126,6 +126,15 @@ impl RetryPolicy {
         }
     }
 
+    /// The rest of this policy, after a caller has `waited` and used up `retries`.
+    pub(crate) fn after(mut self, waited: Duration, retries: u32) -> Self {
+        if let Some(limit) = self.wait_limit() {
+            self.wait = Wait::AtMost(limit.saturating_sub(waited));
+        }
+        self.at_most = self.at_most.map(|most| most.saturating_sub(retries));
+        self
+    }
+
     /// Whether the number of attempts is limited. Then the delays apply even if wake-ups arrive.
     pub(crate) const fn is_counted(&self) -> bool {
         self.at_most.is_some() || matches!(self.pace, Pace::Never)

@@ -19,30 +19,6 @@ fn backend() -> Scripted {
 }
 
 #[test]
-fn the_locks_of_a_runtime_that_has_ended_are_free_after_their_ttl() {
-    for make in [single, multi] {
-        let (backend, runtime) = (backend(), make());
-        let renewal = RenewalPolicy::per_ttl(20);
-        let lock = lock(&backend).with_ttl(2 * SECOND).with_renewal(renewal);
-        let take = || {
-            let guard = runtime.block_on(lock.acquire()).unwrap();
-            (guard, count(&backend, Op::Renew))
-        };
-        let (mut guard, mut before) = take();
-        eventually("the lock is renewed", || {
-            if !guard.is_held() {
-                // The machine has stalled for the whole ttl.
-                (guard, before) = take();
-            }
-            count(&backend, Op::Renew) > before + 2
-        });
-        drop(runtime);
-        eventually("the lock is free", || is_free(&backend));
-        assert!(!guard.is_held());
-    }
-}
-
-#[test]
 fn an_extension_in_flight_does_not_hold_up_renewals() {
     let backend = backend();
     single().block_on(async {

@@ -185,8 +185,9 @@ async fn a_release_of_several_locks_takes_one_operation_timeout() {
         let guard = both(&backend).acquire().await.unwrap();
         if keep {
             drop(guard.keep_for(HOUR));
+            sleep(HOUR - SECOND).await;
             assert_eq!(backend.entries().len(), 2);
-            sleep(TTL).await;
+            sleep(2 * SECOND).await;
         } else {
             let cut = timeout(MS, guard.release());
             backend.on(Op::Release).next(Effect::DelayBefore(SECOND));

@@ -27,6 +27,7 @@ mod endings;
 mod errors;
 mod granted;
 mod handed_off;
+mod large_sets;
 mod local_handoff;
 mod lock_set;
 mod names;
@@ -35,7 +36,10 @@ mod property;
 mod queue;
 mod queue_head;
 mod quorum;
+mod runtime_end;
 mod runtimes;
+#[cfg(target_os = "linux")]
+mod set_cost;
 mod shared;
 mod shutdown;
 mod waiting;

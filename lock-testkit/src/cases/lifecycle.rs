@@ -367,8 +367,9 @@ pub async fn losses_leave_no_task_behind<F: Fixture>(fixture: F) {
     leaks.assert_none(BOUND).await;
 }
 
-/// After a runtime with fifty held locks and fifty waiters is shut down in the background, the
-/// guards report the loss, nothing panics or hangs, and each lock comes free with its ttl.
+/// After a runtime with fifty held locks and fifty waiters is shut down in the background,
+/// nothing panics or hangs, and each lock comes free after its guard is gone, at the latest with
+/// its ttl. If the locks are renewed on that runtime, the guards report the loss.
 pub async fn a_runtime_that_is_shut_down_leaves_no_lock_behind<F: Fixture>(fixture: F) {
     let (fixture, ttl) = (Arc::new(fixture), TERM);
     let keys: Vec<_> = (0..50).map(|_| key(&*fixture, "k")).collect();
@@ -401,16 +402,22 @@ pub async fn a_runtime_that_is_shut_down_leaves_no_lock_behind<F: Fixture>(fixtu
         held
     });
     let (locks, guards) = thread.await.expect("the task did not panic");
-    for guard in &guards {
-        loss(guard).await;
-        assert!(!guard.is_held());
+    let oracle = fixture.client().await;
+    if paused || !oracle.capabilities().any_runtime {
+        for guard in &guards {
+            loss(guard).await;
+            assert!(!guard.is_held());
+        }
     }
     // Drop the guards one by one, and the locks before the last guard.
     let mut guards = guards.into_iter();
     let last = guards.next_back();
+    // These entries end with their ttl, even if the library's thread releases the others.
+    for guard in guards.by_ref().take(25) {
+        guard.leave_to_expire();
+    }
     guards.for_each(drop);
     drop((locks, last));
-    let oracle = fixture.client().await;
     with_all(&keys, async |key| {
         comes_free(&oracle, key).await;
         take(&*fixture, &oracle, key, &owner(), HOLD).await;

@@ -124,12 +124,38 @@ async fn a_dropped_call_keeps_the_lock_in_the_background() {
     drop(keeping);
     sleep(SECOND).await;
     assert!(entry_left(&backend, "k") > DAY - 2 * SECOND);
+}
 
-    // Nothing was sent yet, so the lock ends with its ttl.
-    let guard = hold(&backend, "other", options(10 * SECOND)).await;
-    drop(guard.keep_for(DAY));
-    sleep(SECOND).await;
-    assert!((8 * SECOND..9 * SECOND + SLACK).contains(&entry_left(&backend, "other")));
+#[tokio::test(start_paused = true)]
+async fn a_call_that_is_never_polled_keeps_the_lock_in_the_background() {
+    let backend = Scripted::honest().with_latency(50 * MS);
+    for period in [Duration::ZERO, DAY] {
+        let guard = hold(&backend, "k", options(10 * SECOND)).await;
+        let loss = guard.loss();
+        drop(guard.keep_for(period));
+        assert!(!loss.is_held());
+        sleep(SECOND).await;
+        let left = entry_left(&backend, "k");
+        assert!(left.abs_diff(period) < 2 * SECOND, "{left:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_a_dropped_call_and_keeps_its_lock() {
+    for is_polled in [false, true] {
+        let backend = Scripted::honest().with_latency(50 * MS);
+        let locks = Locks::new(backend.clone());
+        let guard = super::take(&backend, &locks.lock("k")).await;
+        // The call must wait for this update.
+        poll_once(&mut Box::pin(guard.extend(SECOND))).await;
+        let mut keeping = Box::pin(guard.keep_for(DAY));
+        if is_polled {
+            poll_once(&mut keeping).await;
+        }
+        drop(keeping);
+        assert!(locks.shutdown().await);
+        assert!(entry_left(&backend, "k") > DAY - 2 * SECOND);
+    }
 }
 
 #[tokio::test(start_paused = true)]

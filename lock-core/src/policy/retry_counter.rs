@@ -1,0 +1,54 @@
+//! Counts the retries of several waits that share one limit.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::clock::{Deadline, Moment};
+
+/// The retries of waits that follow each other. A retry is used up when its delay has passed.
+#[derive(Default)]
+pub(crate) struct RetryCounter(Mutex<Count>);
+
+#[derive(Default)]
+struct Count {
+    used: u32,
+    /// The end of the delay that the current wait has begun last.
+    delay_end: Option<Deadline>,
+}
+
+impl RetryCounter {
+    /// A wait begins a delay, so its previous one has passed.
+    pub(crate) fn begin_delay(&self, delay: Duration) {
+        let mut count = self.count();
+        if count
+            .delay_end
+            .replace(Moment::now().after(delay))
+            .is_some()
+        {
+            count.used = count.used.saturating_add(1);
+        }
+    }
+
+    /// The current wait has ended, perhaps in the middle of a delay.
+    pub(crate) fn end_wait(&self) {
+        let mut count = self.count();
+        let end = count.delay_end.take();
+        if end.is_some_and(|end| end.left(&Moment::now()).is_zero()) {
+            count.used = count.used.saturating_add(1);
+        }
+    }
+
+    /// The caller gives up the current wait and starts again, which is a retry.
+    pub(crate) fn count_restart(&self) {
+        let mut count = self.count();
+        (count.used, count.delay_end) = (count.used.saturating_add(1), None);
+    }
+
+    pub(crate) fn used(&self) -> u32 {
+        self.count().used
+    }
+
+    fn count(&self) -> MutexGuard<'_, Count> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
