@@ -23,7 +23,9 @@ pub struct Capabilities {
     pub any_ttl: bool,
     /// Entries outlive a restart of the store.
     pub survives_restart: bool,
-    /// The client library may send a request again on its own, so an old copy may arrive late.
+    /// The client library may repeat any request in silence, so an old copy may arrive late.
+    /// Without this, a backend repeats only requests whose late copy cannot end a holder's entry,
+    /// and never reports a request as not applied if a copy may have been.
     pub resends: bool,
     /// All calls work on any tokio runtime, also while other runtimes are blocked. Locks are then
     /// renewed on a thread of lock-core, and stay held while the application computes. That thread
