@@ -11,8 +11,8 @@ use std::{env, io, thread};
 /// The first argument of the process.
 pub(crate) const COMMAND: &str = "network";
 
-/// The delay in each direction. With the 50 us by which Linux wakes threads late, a round trip
-/// takes 0.5 ms.
+/// The usual delay in each direction. With the 50 us by which Linux wakes threads late, a round
+/// trip takes 0.5 ms.
 const EACH_WAY: Duration = Duration::from_micros(200);
 
 /// The process, which ends when this is dropped.
@@ -25,9 +25,18 @@ pub(crate) struct Network {
 impl Network {
     /// Puts a network in front of the server at `port` of 127.0.0.1.
     pub(crate) fn start(port: u16) -> Self {
+        Self::with_delay(port, EACH_WAY)
+    }
+
+    /// The same with another delay in each direction.
+    pub(crate) fn with_delay(port: u16, each_way: Duration) -> Self {
         let program = env::current_exe().expect("this program has a name");
         let mut process = Command::new(program)
-            .args([COMMAND, &port.to_string()])
+            .args([
+                COMMAND,
+                &port.to_string(),
+                &each_way.as_micros().to_string(),
+            ])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -52,10 +61,11 @@ impl Drop for Network {
 
 /// Runs the process, with the arguments from [`Network::start`] behind [`COMMAND`].
 pub(crate) fn run(arguments: &[String]) {
-    let [port] = arguments else {
+    let [port, each_way] = arguments else {
         panic!("the program itself starts the network");
     };
     let port: u16 = port.parse().expect("a port");
+    let each_way = Duration::from_micros(each_way.parse().expect("a number"));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     println!("{}", listener.local_addr().expect("a bound socket").port());
     thread::spawn(move || {
@@ -66,8 +76,8 @@ pub(crate) fn run(arguments: &[String]) {
                 stream.set_nodelay(true).expect("a TCP connection");
             }
             let copy = |stream: &TcpStream| stream.try_clone().expect("a free file descriptor");
-            carry(copy(&client), copy(&server));
-            carry(server, client);
+            carry(copy(&client), copy(&server), each_way);
+            carry(server, client, each_way);
         }
     });
     // Returns when the first process has ended, because that writes nothing.
@@ -75,12 +85,12 @@ pub(crate) fn run(arguments: &[String]) {
 }
 
 /// Passes on what comes over `from`.
-fn carry(mut from: TcpStream, mut to: TcpStream) {
+fn carry(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
     let (sender, parts) = mpsc::channel::<(Instant, Vec<u8>)>();
     thread::spawn(move || {
         let mut buffer = vec![0; 1 << 16];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
-            let arrives = Instant::now() + EACH_WAY;
+            let arrives = Instant::now() + delay;
             if sender.send((arrives, buffer[..count].to_vec())).is_err() {
                 return;
             }

@@ -13,6 +13,7 @@ use crate::rotation::{Environment, Outcome, rotate, rotate_cold, runtime};
 use crate::server::{PostgresServer, RedisServer};
 use crate::waiters::Crowd;
 use crate::workloads::contended::Contended;
+use crate::workloads::flow::{self, IN_USE, ONE_CLIENT, OWN_CLIENTS, RECOVERY};
 use crate::workloads::held::Held;
 use crate::workloads::memory::{Allocations, BytesHeld};
 use crate::workloads::pairs::{Keys, PAIRS, Pairs, TIME};
@@ -193,6 +194,28 @@ pub(crate) const SUITE: &[Entry] = &[
             rotate_cold("W3: one writer among 24 readers", shared.runs, 1)
         },
         goals: &[Goal::of(OURS, WRITER_WAITS, AtMost(250.0))],
+    },
+    Entry {
+        name: "flow-readers",
+        figure: RECOVERY,
+        note: "A round trip takes 5 ms. Readers hold the lock for 20 ms, and the writer once for \
+               100 ms. The second rate is measured from one second after the writer has left.",
+        run: flow::readers,
+        goals: &[
+            Goal::of(ONE_CLIENT, RECOVERY, AtLeast(0.8)),
+            Goal::of(OWN_CLIENTS, RECOVERY, AtLeast(0.8)),
+        ],
+    },
+    Entry {
+        name: "flow-semaphore",
+        figure: IN_USE,
+        note: "A round trip takes 5 ms. Users hold a place for 200 ms. A place is in use from the \
+               grant to the call that releases it, and is idle for two round trips after that.",
+        run: flow::semaphore,
+        goals: &[
+            Goal::of(ONE_CLIENT, IN_USE, AtLeast(45.0)),
+            Goal::of(OWN_CLIENTS, IN_USE, AtLeast(45.0)),
+        ],
     },
     Entry {
         name: "w4",
