@@ -10,6 +10,7 @@ use crate::backend::{AcquireRequest, Attempt, Busy, Place};
 use crate::error::BackendError;
 use crate::holder::Holder;
 use crate::key::LockKey;
+use crate::owner::Owner;
 
 /// The gate of a waiter, and its place there if that member has queues.
 pub(super) struct Gate {
@@ -128,7 +129,10 @@ impl Quorum {
             }
             found => {
                 waiter.leave();
-                found.map(|(member, holder)| busy_at(member, holder, request))
+                // A repeated attempt finds its own owner, and the round grants it again.
+                let own = Some(Owner::id_of(request.owner.expose()));
+                let other = found.filter(|(_, holder)| holder.id != own);
+                other.map(|(member, holder)| busy_at(member, holder, request))
             }
         })
     }

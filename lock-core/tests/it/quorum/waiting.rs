@@ -73,6 +73,26 @@ async fn an_attempt_that_is_dropped_after_a_refusal_leaves_the_queue() {
     assert_eq!(count(&stores[0], Op::Leave), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_repeated_attempt_of_the_holder_is_granted_although_the_gate_refuses() {
+    let stores = stores(3);
+    stores[0].steal("k", TTL);
+    let (quorum, key) = (quorum(&stores), LockKey::new("k").unwrap());
+    let owner = Owner::fresh(None).unwrap();
+    for _ in 0..3 {
+        let answer = quorum
+            .try_acquire(AcquireRequest::new(&key, &owner, TTL))
+            .await;
+        assert!(matches!(answer, Ok(Attempt::Granted(_))), "{answer:?}");
+        // Its refusal makes the lock count as contended.
+        let other = Owner::fresh(None).unwrap();
+        let refused = quorum
+            .try_acquire(AcquireRequest::new(&key, &other, TTL))
+            .await;
+        assert!(matches!(refused, Ok(Attempt::Busy(_))), "{refused:?}");
+    }
+}
+
 /// The waiters behind it would wait for it in vain.
 #[tokio::test(start_paused = true)]
 async fn an_attempt_that_the_other_stores_grant_leaves_the_queue() {
