@@ -49,8 +49,8 @@ impl<C: Client> Sentinels<C> {
         primary: Endpoint<C::Settings>,
     ) -> Self {
         Self {
+            watcher: Watcher::new(sentinels.len()),
             question: Arc::new(Question { sentinels, name }),
-            watcher: Watcher::new(),
             primary,
             has_warned: AtomicBool::new(false),
         }
@@ -111,19 +111,25 @@ impl<C: Client> Sentinels<C> {
     }
 
     /// Asks all sentinels at once, and returns the servers with the most votes. It waits only for
-    /// answers that can change the result.
+    /// answers that can change the result. A minority does not overrule a slow majority that the
+    /// watcher has heard.
     async fn leaders(&self) -> Result<Vec<Address>, Failure> {
         let sentinels = &self.question.sentinels;
         let answers = sentinels.iter().enumerate();
         let answers = answers.map(|(index, sentinel)| async move {
-            (index, self.question.ask(sentinel, &mut None).await)
+            let limit = sentinel.connect_timeout.mul_f64(0.3);
+            (index, self.question.ask(sentinel, &mut None, limit).await)
         });
         let mut answers: FuturesUnordered<_> = answers.collect();
         let (mut votes, mut last) = (Votes::new(sentinels.len()), no_answer());
         while let Some((index, answer)) = answers.next().await {
             votes.set(index, answer.map_err(|failure| last = failure).ok());
             if let Some(leaders) = votes.leaders() {
-                return Ok(leaders);
+                let majority = votes
+                    .majority()
+                    .cloned()
+                    .or_else(|| self.watcher.majority());
+                return Ok(majority.map_or(leaders, |primary| vec![primary]));
             }
         }
         Err(last)

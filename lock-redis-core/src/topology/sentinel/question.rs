@@ -1,10 +1,17 @@
 //! Asking one sentinel for the address of the primary.
 
+use std::time::Duration;
+
+use tokio::time::timeout;
+
 use crate::driver::{Client, Connection};
 use crate::endpoint::{Address, Endpoint};
 use crate::failure::{Failure, FailureKind};
 use crate::reply::Reply;
 use crate::topology::server::connect;
+
+/// The part of the connect timeout that a sentinel has for its reply, once it is connected.
+const REPLY_SHARE: f64 = 0.7;
 
 /// The sentinels to ask, and the name of the primary for them.
 pub(super) struct Question<C: Client> {
@@ -13,11 +20,13 @@ pub(super) struct Question<C: Client> {
 }
 
 impl<C: Client> Question<C> {
-    /// Asks `sentinel` over `connection`, or over a new one. A connection that works is left there.
+    /// Asks `sentinel` over `connection`, or over a new one, within `limit`. A connection that
+    /// works is left there.
     pub(super) async fn ask(
         &self,
         sentinel: &Endpoint<C::Settings>,
         connection: &mut Option<C::Connection>,
+        limit: Duration,
     ) -> Result<Address, Failure> {
         let ask = async {
             let open = match connection.take() {
@@ -25,25 +34,29 @@ impl<C: Client> Question<C> {
                 None => connect::<C>(sentinel).await?.0,
             };
             let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name];
-            let reply = open.send(&question).await?;
+            let patience = sentinel.connect_timeout.mul_f64(REPLY_SHARE);
+            let Ok(reply) = timeout(patience, open.send(&question)).await else {
+                return Ok(None);
+            };
+            let reply = reply?;
             *connection = Some(open);
-            Ok::<_, Failure>(reply)
+            Ok::<_, Failure>(Some(reply))
         };
-        let answer = tokio::time::timeout(sentinel.connect_timeout.mul_f64(0.3), ask).await;
+        let answer = timeout(limit, ask).await.unwrap_or(Ok(None));
         // Each failure names the sentinel. Otherwise it would read like one of the primary.
         let (is_lasting, what) = match answer {
-            Ok(Ok(Reply::Nil)) => (false, format!("knows no primary called {:?}", self.name)),
-            Ok(Ok(reply)) => match address(&reply) {
+            Ok(Some(Reply::Nil)) => (false, format!("knows no primary called {:?}", self.name)),
+            Ok(Some(reply)) => match address(&reply) {
                 Some(address) => return Ok(address),
                 None => (false, "sent an unexpected reply".to_owned()),
             },
-            Ok(Err(failure)) if failure.is_about_credentials() => {
+            Err(failure) if failure.is_about_credentials() => {
                 let advice = "sentinels have their own, in their URLs or in `sentinelUsername` \
                               and `sentinelPassword`";
                 (true, format!("refused the credentials: {advice}"))
             }
-            Ok(Err(failure)) => (failure.is_lasting(), format!("failed: {}", failure.text())),
-            Err(_) => (false, "does not answer".to_owned()),
+            Err(failure) => (failure.is_lasting(), format!("failed: {}", failure.text())),
+            Ok(None) => (false, "does not answer".to_owned()),
         };
         let kind = if is_lasting {
             FailureKind::Rejected

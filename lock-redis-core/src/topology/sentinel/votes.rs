@@ -23,6 +23,13 @@ impl Votes {
         self.answers.insert(sentinel, answer);
     }
 
+    /// The server that more than half of all sentinels name.
+    pub(super) fn majority(&self) -> Option<&Address> {
+        let named = || self.answers.values().flatten();
+        named()
+            .find(|address| named().filter(|other| other == address).count() > self.sentinels / 2)
+    }
+
     /// The servers with the most votes, in the order of their addresses. `None` if there is no
     /// vote, or if the first answers of the other sentinels can change the result.
     pub(super) fn leaders(&self) -> Option<Vec<Address>> {

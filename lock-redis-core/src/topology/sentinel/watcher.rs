@@ -32,19 +32,28 @@ pub(super) struct Watcher {
     _keeps_task: watch::Receiver<Vec<Address>>,
     /// The process that runs the task, or 0. A forked child needs a task of its own.
     process: AtomicU32,
+    votes: Arc<Mutex<Votes>>,
 }
 
 /// Signals that the sentinels have named other servers since a connection was opened.
 pub(crate) struct Switch(watch::Receiver<Vec<Address>>);
 
 impl Watcher {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(sentinels: usize) -> Self {
         let (leaders, _keeps_task) = watch::channel(Vec::new());
         Self {
             leaders,
             _keeps_task,
             process: AtomicU32::new(0),
+            votes: Arc::new(Mutex::new(Votes::new(sentinels))),
         }
+    }
+
+    /// The server that more than half of all sentinels have named in their last answers. The task
+    /// waits longer for them than a new connection can.
+    pub(super) fn majority(&self) -> Option<Address> {
+        let votes = self.votes.lock().unwrap_or_else(PoisonError::into_inner);
+        votes.majority().cloned()
     }
 
     /// Returns the signal for a connection to one of `leaders`, which the sentinels have just
@@ -58,7 +67,11 @@ impl Watcher {
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         let process = std::process::id();
         if self.process.swap(process, Ordering::Relaxed) != process {
-            let polling = poll(Arc::clone(question), self.leaders.clone());
+            let polling = poll(
+                Arc::clone(question),
+                Arc::clone(&self.votes),
+                self.leaders.clone(),
+            );
             runtime.handle().clone().spawn(async move {
                 polling.await;
                 // The thread runs while it has a user.
@@ -90,8 +103,7 @@ fn publish(leaders: &Leaders, new: &[Address]) {
 
 /// Asks each sentinel at its own pace, so that a silent one delays no other. While none answers,
 /// the leaders stay.
-async fn poll<C: Client>(question: Arc<Question<C>>, leaders: Leaders) {
-    let votes = Mutex::new(Votes::new(question.sentinels.len()));
+async fn poll<C: Client>(question: Arc<Question<C>>, votes: Arc<Mutex<Votes>>, leaders: Leaders) {
     let count = |index, answer| {
         let mut votes = votes.lock().unwrap_or_else(PoisonError::into_inner);
         votes.set(index, answer);
@@ -103,9 +115,12 @@ async fn poll<C: Client>(question: Arc<Question<C>>, leaders: Leaders) {
     let sentinels = question.sentinels.iter().enumerate();
     let loops = sentinels.map(|(index, sentinel)| async move {
         let (mut connection, mut pause) = (None, PAUSE);
+        let limit = sentinel
+            .connect_timeout
+            .saturating_add(sentinel.response_timeout);
         loop {
             tokio::time::sleep(pause).await;
-            let answer = question.ask(sentinel, &mut connection).await.ok();
+            let answer = question.ask(sentinel, &mut connection, limit).await.ok();
             pause = answer.as_ref().map_or(PAUSE_AFTER_FAILURE, |_| PAUSE);
             count(index, answer);
         }

@@ -87,7 +87,8 @@ async fn switch(delay: Duration, ports: [u16; 3]) -> Option<Vec<Address>> {
         name: "main".to_owned(),
     };
     let (leaders, mut switch) = watch::channel(vec![server(1)]);
-    Handle::current().spawn(poll(Arc::new(question), leaders));
+    let votes = Arc::new(Mutex::new(Votes::new(sentinels.len())));
+    Handle::current().spawn(poll(Arc::new(question), votes, leaders));
     sleep(delay).await;
     for (sentinel, port) in sentinels.iter().zip(ports) {
         sentinel.0.store(port, Ordering::Relaxed);

@@ -97,6 +97,23 @@ async fn two_sentinels_outvote_one_that_answers_first() {
     assert!(exists(&new, "k") && !exists(&old, "k"));
 }
 
+/// Opening a connection waits 600 ms for a sentinel, and their answers take 800 ms.
+#[tokio::test]
+async fn two_sentinels_that_are_too_far_for_a_new_connection_still_outvote_one() {
+    let (sentinel, old, new) = (start(), RedisServer::start(), RedisServer::start());
+    let [stale, second, third] = [0, 1, 2].map(|index| &sentinel.sentinels[index]);
+    for (one, server) in [(stale, &old), (second, &new), (third, &new)] {
+        name(one, server);
+    }
+    let (second, third) = (far(second), far(third));
+    for (proxy, _) in [&second, &third] {
+        proxy.set_delay(400 * MS);
+    }
+    let urls = [stale.url(), second.1.clone(), third.1.clone()];
+    let client = impatient(Backend::sentinel(urls, "other"), 2 * SECOND).await;
+    wait_until_at(&client, &new).await;
+}
+
 #[tokio::test]
 async fn all_clients_choose_the_same_primary_in_a_tie() {
     let sentinel = start();
