@@ -79,21 +79,22 @@ impl RedisCluster {
             ok(&master.cli(&command));
             ok(&master.cli(&["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()]));
         }
-        for (index, node) in self.nodes.iter().enumerate() {
-            for other in &self.nodes[index + 1..] {
-                ok(&node.cli(&["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string()]));
-            }
-        }
         super::eventually("all nodes know all others", || {
-            let known = |node: &RedisServer| {
-                lines(node)
-                    .iter()
-                    .filter(|line| !line.flag("handshake"))
-                    .count()
-            };
-            self.nodes
-                .iter()
-                .all(|node| known(node) == self.nodes.len())
+            let mut is_complete = true;
+            for node in &self.nodes {
+                let (shaking, known): (Vec<_>, Vec<_>) = lines(node)
+                    .into_iter()
+                    .partition(|line| line.flag("handshake"));
+                is_complete &= known.len() == self.nodes.len();
+                // A node gives a handshake up after the node timeout, as on a busy machine.
+                let others = self.nodes.iter().zip(&self.ids);
+                for (other, id) in others.filter(|_| shaking.is_empty()) {
+                    if known.iter().all(|line| line.id != *id) {
+                        ok(&node.cli(&["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string()]));
+                    }
+                }
+            }
+            is_complete
         });
         for (index, replica) in self.nodes.iter().enumerate().skip(masters) {
             let master = &self.ids[index % masters];
