@@ -195,7 +195,14 @@ fn a_forced_release_deletes_data_only_on_request() {
         String::from_utf8(output.stderr).unwrap()
     };
     let insisting = [&force[..], &["--delete-data"]].concat();
-    for data in [r#"{"card": 4711}"#, " [4711]\n", &"4711".repeat(129)] {
+    // Also with a byte order mark, and with half of an emoji, which parsers may refuse.
+    for data in [
+        r#"{"card": 4711}"#,
+        " [4711]\n",
+        &"4711".repeat(129),
+        "\u{feff}[4711]",
+        r#"["4711\ud83d"]"#,
+    ] {
         stage.server.cli(&["SET", "k", data, "EX", "1000"]);
         let said = refusal(&force);
         assert!(
