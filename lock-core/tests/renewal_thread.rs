@@ -18,6 +18,7 @@ use lock_core::{
 };
 use lock_testkit::{Op, Scripted};
 use tokio::runtime::{Builder, Runtime};
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -99,7 +100,8 @@ fn a_forked_child_renews_its_own_locks_and_not_those_of_its_parent() {
     match fork::fork().unwrap() {
         Fork::Child => {
             let passed = catch_unwind(AssertUnwindSafe(|| {
-                keep_a_lock_in_the_child(&backend, &locks);
+                let log = log_of(|| keep_a_lock_in_the_child(&backend, &locks));
+                assert_eq!(log.contains("before a fork"), cfg!(feature = "tracing"));
                 drop((guard, runtime));
                 let releases = backend.calls_of(Op::Release);
                 assert!(releases.iter().all(|release| release.key != "parent"));
@@ -112,6 +114,16 @@ fn a_forked_child_renews_its_own_locks_and_not_those_of_its_parent() {
             until_renewed(&guard);
         }
     }
+}
+
+/// What this thread logs during `work`.
+fn log_of(work: impl FnOnce()) -> String {
+    let (reader, writer) = std::io::pipe().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(Mutex::new(writer));
+    let installed = subscriber.finish().set_default();
+    work();
+    drop(installed);
+    std::io::read_to_string(reader).unwrap()
 }
 
 /// The child has a copy of the store. Nothing renews the parent's entry there.
