@@ -250,7 +250,7 @@ pub struct AcquireRequest<'a> {
     /// queue.
     pub waits: bool,
     /// How long the store keeps the waiter's place, and its turn, without a further attempt. It is
-    /// 3 s, or up to 30 s for a distant waiter. [`Busy::recheck`] must be at most a second for that.
+    /// 3 s, or up to 30 s for a distant waiter. For that, [`Busy::recheck`] is at most a second.
     pub max_silence: Duration,
 }
 
