@@ -31,7 +31,12 @@ local function release(i)
     local ok, next = pcall(leave_and_serve, lock, queue, wake, state == 'held')
     served = ok and next
   end
-  if state == 'held' and not served and publish ~= '' then redis.pcall(publish, wake, '') end
+  -- Subscriptions outlast their waiters. If each holder of a shared lock woke them all, a crowd of
+  -- readers would slow itself down. Where there is a queue, only the last one does.
+  if state == 'held' and not served and publish ~= ''
+    and not (ends and queue and call('TYPE', lock).ok ~= 'none') then
+    redis.pcall(publish, wake, '')
+  end
   return kind and {state, kind} or state
 end
 

@@ -60,6 +60,21 @@ async fn a_semaphore_keeps_a_place_for_each_waiter_that_was_woken() {
     busy(waiters[4].attempt(&owner()).await);
 }
 
+/// Each reader that has waited once stays subscribed for some seconds.
+#[tokio::test]
+async fn only_the_last_reader_publishes_its_release_to_all() {
+    let (server, backend) = server_and_client().await;
+    let (key, readers) = (key("k"), [owner(), owner(), owner()]);
+    for reader in &readers {
+        granted(share(&backend, &key, reader).await);
+    }
+    let before = calls(&server, "publish");
+    for (reader, messages) in readers.iter().zip([0, 0, 1]) {
+        still_held(backend.release(&key, reader).await);
+        assert_eq!(calls(&server, "publish") - before, messages);
+    }
+}
+
 /// No release wakes them if the entry of the holder ends.
 #[tokio::test]
 async fn the_first_reader_that_finds_the_lock_free_wakes_the_others() {
