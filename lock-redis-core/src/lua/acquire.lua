@@ -111,8 +111,8 @@ local function token_of_period()
   return {'granted', last, last}
 end
 
--- Whether the caller is a reader or a semaphore's waiter for which the queue keeps room. It need not
--- look at the waiters before it then, which would take long in a crowd.
+-- Whether the caller is a reader or a semaphore's waiter for which the queue keeps room. It need
+-- not look at the waiters before it then, which would take long in a crowd.
 local function is_woken()
   if limit == 1 or me == '' then return false end
   local ends = redis.pcall('ZSCORE', queue, '!' .. me)
