@@ -31,7 +31,12 @@ impl<C: Client> Question<C> {
         let ask = async {
             let open = match connection.take() {
                 Some(open) => open,
-                None => connect::<C>(sentinel).await?.0,
+                None => {
+                    // A client library may apply the connect timeout itself.
+                    let mut patient = sentinel.clone();
+                    patient.connect_timeout = limit.max(sentinel.connect_timeout);
+                    connect::<C>(&patient).await?.0
+                }
             };
             let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name];
             let patience = sentinel.connect_timeout.mul_f64(REPLY_SHARE);

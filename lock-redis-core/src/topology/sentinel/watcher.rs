@@ -23,6 +23,9 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// The same after a failure, when the next question may need a new connection.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(750);
 
+/// How much longer than a request's connection the task's may take. No caller waits for it.
+const EXTRA_TIME: Duration = Duration::from_secs(5);
+
 /// The servers that most sentinels have named last: see [`Votes::leaders`].
 type Leaders = watch::Sender<Vec<Address>>;
 
@@ -115,9 +118,7 @@ async fn poll<C: Client>(question: Arc<Question<C>>, votes: Arc<Mutex<Votes>>, l
     let sentinels = question.sentinels.iter().enumerate();
     let loops = sentinels.map(|(index, sentinel)| async move {
         let (mut connection, mut pause) = (None, PAUSE);
-        let limit = sentinel
-            .connect_timeout
-            .saturating_add(sentinel.response_timeout);
+        let limit = sentinel.connect_timeout.saturating_add(EXTRA_TIME);
         loop {
             tokio::time::sleep(pause).await;
             let answer = question.ask(sentinel, &mut connection, limit).await.ok();
