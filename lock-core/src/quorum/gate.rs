@@ -2,7 +2,7 @@
 //!
 //! If 32 clients ask all members at once, each gets a part of them, and none a majority. So they
 //! first ask the *gate*, which is the first healthy member, and wait in its queue if it has one.
-//! The gate only saves requests: a [`Round`] alone decides who has the lock.
+//! The gate only saves requests: a [`Round`] alone decides which owner has the lock.
 
 use super::Quorum;
 use super::round::Round;
