@@ -8,5 +8,5 @@
     reason = "this package must not have the feature `test-util`"
 )]
 
-#[path = "../src/clock.rs"]
+#[path = "../src/runtime/clock.rs"]
 mod clock;

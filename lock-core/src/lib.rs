@@ -82,73 +82,38 @@
 //! None is on by default, and each only adds to the API.
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
 
-#[doc(hidden)]
-#[path = "locked.rs"]
-pub mod __locked;
-#[doc(hidden)]
-#[path = "plaintext_password.rs"]
-pub mod __plaintext_password;
-mod acquire;
-#[cfg(all(test, feature = "mock"))]
-#[allow(clippy::unwrap_used, reason = "a test with a helper")]
-mod allocation_tests;
+mod api;
 pub mod backend;
-mod background;
-#[cfg(feature = "blocking")]
-pub mod blocking;
-mod body;
-mod cleanup;
-mod client;
-mod clock;
-mod duration;
-mod election;
-mod error;
-pub mod fencing;
-pub mod force;
-mod global;
-mod guard;
-mod holder;
-mod key;
-mod lease;
-mod lock;
-mod lock_set;
-mod locks;
-mod loss_log;
-mod misuse;
-#[cfg(feature = "mock")]
-pub mod mock;
-pub mod name;
-mod observe;
-pub mod observed;
-mod owner;
-mod pending_releases;
+mod engine;
 pub mod policy;
-mod queue;
 mod quorum;
-mod release_limiter;
-mod released;
-mod schedule;
-mod shared;
-mod shield;
-mod spawner;
-mod subscription;
-pub mod threaded;
-mod ticket;
-mod timer;
+mod runtime;
+mod telemetry;
+mod types;
 
-pub use election::{Election, Leader, LeaderWatch, Term};
-pub use error::{LockError, LossReason};
-pub use global::with_lock;
-pub use guard::{LockGuard, LossHandle};
-pub use holder::Holder;
-pub use lock::{DistributedLock, Lock};
-pub use lock_set::{LockSet, LockSetGuard};
-pub use locks::Locks;
+#[cfg(feature = "blocking")]
+pub use api::blocking;
+#[doc(hidden)]
+pub use api::locked as __locked;
+#[cfg(feature = "mock")]
+pub use api::mock;
+#[doc(hidden)]
+pub use backend::{force, observed, plaintext_password as __plaintext_password, threaded};
+pub use types::{fencing, name};
+
+pub use api::election::{Election, Leader, LeaderWatch, Term};
+pub use api::global::with_lock;
+pub use api::guard::{LockGuard, LossHandle};
+pub use api::lock::{DistributedLock, Lock};
+pub use api::lock_set::{LockSet, LockSetGuard};
+pub use api::locks::Locks;
+pub use api::ticket::Ticket;
 #[doc(inline)]
 pub use policy::{LockOptions, RenewalPolicy, RetryPolicy};
 pub use quorum::Quorum;
-pub use released::Released;
-pub use ticket::Ticket;
+pub use types::error::{LockError, LossReason};
+pub use types::holder::Holder;
+pub use types::released::Released;
 
 // These names have their documentation in a module, so that this page stays short.
 #[doc(hidden)]
@@ -175,4 +140,4 @@ pub use policy::{Delays, GuardPolicy, LocalHandoff, MAX_TTL, MIN_TTL, PassingOn}
 pub use threaded::{BlockingBackend, Threaded};
 
 #[cfg(feature = "test-util")]
-pub use clock::suspend;
+pub use runtime::clock::suspend;

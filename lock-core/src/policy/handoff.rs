@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::fencing::MAX_TOKENS;
+use crate::types::fencing::MAX_TOKENS;
 
 /// How often a released lock passes directly to the next waiter of the same process.
 ///

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::error::LockError;
+use crate::types::error::LockError;
 
 /// The default number of renewals per ttl.
 const DEFAULT_PER_TTL: u32 = 3;

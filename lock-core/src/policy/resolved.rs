@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{GuardPolicy, LocalHandoff, LockOptions, MAX_TTL, MIN_TTL};
-use crate::duration::divide;
-use crate::error::LockError;
-use crate::owner::check_label;
+use crate::runtime::duration::divide;
+use crate::types::error::LockError;
+use crate::types::owner::check_label;
 
 /// The longest default operation timeout.
 const MAX_OP_TIMEOUT: Duration = Duration::from_secs(2);

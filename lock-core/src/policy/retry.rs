@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::duration::scale;
+use crate::runtime::duration::scale;
 
 /// The default limit of a wait.
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::clock::{Deadline, Moment};
+use crate::runtime::clock::{Deadline, Moment};
 
 /// The retries of waits that follow each other. A retry is used up when its delay has passed.
 #[derive(Default)]

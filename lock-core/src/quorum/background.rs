@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::timer;
+use crate::runtime::timer;
 
 /// How long a task may take.
 pub(super) const TASK_LIMIT: Duration = Duration::from_secs(5);

@@ -4,8 +4,8 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::holder::Holder;
-use crate::key::LockKey;
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
 
 /// After a refusal, a lock counts as contended for so many grants.
 const GRANTS: u8 = 16;

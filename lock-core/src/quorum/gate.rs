@@ -7,10 +7,10 @@
 use super::Quorum;
 use super::round::Round;
 use crate::backend::{AcquireRequest, Attempt, Busy, Place};
-use crate::error::BackendError;
-use crate::holder::Holder;
-use crate::key::LockKey;
-use crate::owner::Owner;
+use crate::types::error::BackendError;
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
 
 /// The gate of a waiter, and its place there if that member has queues.
 pub(super) struct Gate {

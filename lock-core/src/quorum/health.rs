@@ -5,9 +5,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::clock::Moment;
-use crate::error::{BackendError, BackendErrorKind};
-use crate::observe;
+use crate::runtime::clock::Moment;
+use crate::telemetry;
+use crate::types::error::{BackendError, BackendErrorKind};
 
 /// A member is given up after this long without an answer, or after twice its usual time.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ impl Health {
             state.warned = Some(Moment::now());
         }
         drop(state);
-        observe::member_failed(&self.name, failure, warns);
+        telemetry::member_failed(&self.name, failure, warns);
     }
 
     /// Whether its last request has failed.

@@ -7,9 +7,9 @@ use super::Quorum;
 use super::members::{Members, with_causes};
 use super::requests::Requests;
 use crate::backend::Ownership;
-use crate::error::{BackendError, BackendErrorKind};
-use crate::holder::Holder;
-use crate::key::LockKey;
+use crate::types::error::{BackendError, BackendErrorKind};
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
 
 type Inspections = Requests<Result<Option<Holder>, BackendError>>;
 

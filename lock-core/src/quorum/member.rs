@@ -13,12 +13,12 @@ use super::shortenings::Shortenings;
 use crate::backend::{
     AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, Place, RenewRequest,
 };
-use crate::clock::Moment;
-use crate::error::BackendError;
-use crate::holder::Holder;
-use crate::key::LockKey;
-use crate::owner::Owner;
-use crate::timer;
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::types::error::BackendError;
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
 
 /// With so many requests in the background, a silent member gets no attempts and inspections.
 const MAX_BACKLOG: usize = 1000;

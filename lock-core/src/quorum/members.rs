@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::health::is_lasting;
 use super::member::Member;
 use crate::backend::LockBackend;
-use crate::error::{BackendError, BackendErrorKind};
+use crate::types::error::{BackendError, BackendErrorKind};
 
 /// A member is slow if it takes so many times as long as a majority does.
 const PATIENCE_FACTOR: u32 = 4;

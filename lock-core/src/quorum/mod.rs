@@ -30,10 +30,10 @@ use async_trait::async_trait;
 use crate::backend::{
     AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, RenewRequest, Wakeups,
 };
-use crate::error::{BackendError, BackendErrorKind, LockError};
-use crate::holder::Holder;
-use crate::key::LockKey;
-use crate::owner::Owner;
+use crate::types::error::{BackendError, BackendErrorKind, LockError};
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
 
 mod background;
 mod calls;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use tokio::sync::oneshot;
 
-use crate::key::LockKey;
-use crate::owner::Owner;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
 
 #[derive(Default)]
 pub(super) struct ActiveOwners(Mutex<HashMap<Id, Weak<ActiveOwner>>>);

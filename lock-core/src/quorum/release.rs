@@ -6,10 +6,10 @@ use super::Quorum;
 use super::requests::Requests;
 use super::tally::Tally;
 use crate::backend::Ownership;
-use crate::error::BackendError;
-use crate::key::LockKey;
-use crate::owner::Owner;
-use crate::timer;
+use crate::runtime::timer;
+use crate::types::error::BackendError;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
 
 /// How long a release waits for the last answers to the attempt. A member that answers later needs
 /// a second release.

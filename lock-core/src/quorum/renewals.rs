@@ -10,9 +10,9 @@ use super::repair::Repair;
 use super::requests::Requests;
 use super::tally::Tally;
 use crate::backend::{Ownership, Renew, RenewRequest};
-use crate::clock::Moment;
-use crate::duration::divide;
-use crate::error::BackendError;
+use crate::runtime::clock::Moment;
+use crate::runtime::duration::divide;
+use crate::types::error::BackendError;
 
 /// The answers of one member, or of the quorum, to a batch.
 type Answers = Vec<Result<Ownership, BackendError>>;

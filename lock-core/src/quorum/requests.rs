@@ -14,8 +14,8 @@ use std::time::Duration;
 use super::calls::Calls;
 use super::member::Member;
 use super::members::Members;
-use crate::clock::Moment;
-use crate::error::BackendError;
+use crate::runtime::clock::Moment;
+use crate::types::error::BackendError;
 
 /// What a member says to a request.
 pub(super) trait Answer: Send + 'static {

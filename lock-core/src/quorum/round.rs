@@ -14,12 +14,12 @@ use super::members::{MIN_PATIENCE, with_causes};
 use super::owners::ActiveOwner;
 use super::requests::Requests;
 use crate::backend::{AcquireRequest, Attempt, Busy, Grant};
-use crate::clock::Moment;
-use crate::duration::divide;
-use crate::error::{BackendError, BackendErrorKind};
-use crate::holder::Holder;
-use crate::owner::Owner;
-use crate::timer;
+use crate::runtime::clock::Moment;
+use crate::runtime::duration::divide;
+use crate::runtime::timer;
+use crate::types::error::{BackendError, BackendErrorKind};
+use crate::types::holder::Holder;
+use crate::types::owner::Owner;
 
 /// The first and the longest pause before members that have refused are asked again.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));

@@ -9,10 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::backend::{Ownership, Renew, RenewRequest};
-use crate::clock::{Deadline, Moment};
-use crate::error::BackendError;
-use crate::key::LockKey;
-use crate::owner::Owner;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::types::error::BackendError;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
 
 #[derive(Default)]
 pub(super) struct Shortenings(Mutex<ByOwner>);

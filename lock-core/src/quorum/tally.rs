@@ -1,7 +1,7 @@
 //! Counting what the members say about one owner's entry.
 
 use crate::backend::Ownership;
-use crate::error::BackendError;
+use crate::types::error::BackendError;
 
 /// The answers of all members to one renewal or release.
 #[derive(Default)]

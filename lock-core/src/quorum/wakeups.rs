@@ -10,9 +10,9 @@ use super::calls::Calls;
 use super::gate::Gate;
 use super::members::Members;
 use crate::backend::{Place, Wakeup, Wakeups};
-use crate::clock::{Deadline, Moment};
-use crate::error::BackendError;
-use crate::key::LockKey;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::types::error::BackendError;
+use crate::types::key::LockKey;
 
 /// How long a waiter listens to one member alone before it listens to the others too.
 const SILENCE: Duration = Duration::from_millis(100);

@@ -59,10 +59,14 @@ fn names(text: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn each_numbered_promise_names_cases_that_exist() {
     let cases: HashSet<_> = CASES.iter().map(ToString::to_string).collect();
-    let promises: Vec<_> = ["backend.rs", "backend/capabilities.rs", "force.rs"]
-        .into_iter()
-        .flat_map(promises_in)
-        .collect();
+    let promises: Vec<_> = [
+        "backend/mod.rs",
+        "backend/capabilities.rs",
+        "backend/force.rs",
+    ]
+    .into_iter()
+    .flat_map(promises_in)
+    .collect();
     let numbered = promises.iter().filter(|promise| promise.is_numbered);
     let silent: Vec<_> = numbered
         .clone()

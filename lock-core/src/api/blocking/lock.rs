@@ -1,0 +1,127 @@
+//! A blocking lock. The async [`DistributedLock`](crate::DistributedLock) documents its calls.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Shared;
+use super::guard::LockGuard;
+use crate::policy::{
+    GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
+};
+use crate::types::error::LockError;
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+
+/// One blocking lock. Created by [`Locks::lock`](super::Locks::lock), and cheap to clone.
+#[derive(Clone)]
+pub struct DistributedLock {
+    lock: crate::DistributedLock,
+    shared: Arc<Shared>,
+}
+
+impl DistributedLock {
+    pub(super) fn new(shared: &Arc<Shared>, lock: crate::DistributedLock) -> Self {
+        Self {
+            lock,
+            shared: Arc::clone(shared),
+        }
+    }
+
+    option_setters!();
+
+    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
+        self.lock = self.lock.map_options(change);
+        self
+    }
+
+    /// Takes the lock as a reader: see [`crate::DistributedLock::shared`].
+    #[must_use]
+    pub fn shared(mut self) -> Self {
+        self.lock = self.lock.shared();
+        self
+    }
+
+    /// Takes the lock as a semaphore: see [`crate::DistributedLock::at_most`].
+    #[must_use]
+    pub fn at_most(mut self, holders: u32) -> Self {
+        self.lock = self.lock.at_most(holders);
+        self
+    }
+
+    /// The key of the lock.
+    #[must_use]
+    pub fn key(&self) -> &LockKey {
+        self.lock.key()
+    }
+
+    /// Tries once to take the lock. Takes at most two operation timeouts.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::DistributedLock::try_acquire`].
+    pub fn try_acquire(&self) -> Result<LockGuard, LockError> {
+        let lock = self.lock.clone();
+        let guard = self
+            .shared
+            .driver
+            .wait(async move { lock.try_acquire().await })??;
+        Ok(LockGuard::new(&self.shared, guard))
+    }
+
+    /// Takes the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the wait
+    /// and two operation timeouts.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::DistributedLock::acquire`].
+    pub fn acquire(&self) -> Result<LockGuard, LockError> {
+        let lock = self.lock.clone();
+        let guard = self
+            .shared
+            .driver
+            .wait(async move { lock.acquire().await })??;
+        Ok(LockGuard::new(&self.shared, guard))
+    }
+
+    /// Returns the holder of the lock; `None` if it is free. Takes at most one operation timeout.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::DistributedLock::status`].
+    pub fn status(&self) -> Result<Option<Holder>, LockError> {
+        let lock = self.lock.clone();
+        self.shared
+            .driver
+            .wait(async move { lock.status().await })?
+    }
+
+    /// Takes the lock, runs `body` with its guard on this thread, and then releases the lock or
+    /// leaves it to expire, as the [`GuardPolicy`] says. A lost lock does not stop a thread, so a
+    /// long body calls [`LockGuard::check`] now and then.
+    ///
+    /// # Errors
+    ///
+    /// - The errors of [`acquire`](Self::acquire), and those of the body.
+    /// - [`LockError::Lost`] if the lock was lost before the body was done, even if the body
+    ///   returned `Ok`.
+    ///
+    /// A failed release is not an error: it is retried in the background, and the body's result
+    /// counts.
+    pub fn with<T, E, F>(&self, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: FnOnce(&LockGuard) -> Result<T, E>,
+    {
+        let guard = self.acquire()?;
+        let result = body(&guard);
+        guard.finish(result.is_err())?;
+        result
+    }
+}
+
+impl fmt::Debug for DistributedLock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.lock.fmt(f)
+    }
+}

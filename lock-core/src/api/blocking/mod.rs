@@ -1,0 +1,166 @@
+//! Blocking locks, for command-line tools and for code in `spawn_blocking`. A background thread
+//! renews them while the caller computes.
+//!
+//! ```
+//! use lock_core::{LockError, blocking};
+//!
+//! fn nightly(locks: &blocking::Locks) -> Result<u64, LockError> {
+//!     let guard = locks.lock("nightly").acquire()?;
+//!     let mut rows = 0;
+//!     for part in 0..100 {
+//!         guard.check()?; // A lost lock cannot stop a thread, so check now and then.
+//!         rows += part;
+//!     }
+//!     guard.release()?;
+//!     Ok(rows)
+//! }
+//! ```
+//!
+//! All locks are released when `main` returns. `std::process::exit` drops nothing, so release them
+//! before.
+//!
+//! A call blocks its thread until it is answered, within the same time limits as the async call.
+//!
+//! **Warning:** do not call it on a thread that runs async code. It would block all tasks there,
+//! including the store's client if that was connected on the same runtime. Use the async
+//! [`Locks`](crate::Locks), or `spawn_blocking`.
+
+mod driver;
+mod guard;
+mod lock;
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+
+use crate::api::locks::SHUTDOWN_LIMIT;
+use crate::api::ticket::Ticket;
+use crate::types::error::{BackendError, LockError};
+use crate::types::name::LockName;
+use driver::Driver;
+pub use guard::LockGuard;
+pub use lock::DistributedLock;
+
+/// Creates blocking locks on one backend. Cheap to clone; clones share everything.
+///
+/// When the last clone, lock and guard are dropped, the drop waits for requests in flight, at most
+/// 5 s, and ends the background thread.
+#[derive(Debug, Clone)]
+pub struct Locks {
+    shared: Arc<Shared>,
+}
+
+/// Shared by all clones, locks and guards.
+struct Shared {
+    locks: crate::Locks,
+    driver: Driver,
+}
+
+impl Locks {
+    /// Uses the same backend, prefix and options as `locks`. Starts a background thread.
+    ///
+    /// # Errors
+    ///
+    /// [`BackendError`] if the system cannot start a thread.
+    pub fn new(locks: crate::Locks) -> Result<Self, BackendError> {
+        Ok(Self::with_driver(locks, Driver::start()?))
+    }
+
+    /// Creates the async `Locks` on the background thread, so that the background tasks of the
+    /// store's client run there too. Use it for every client that connects, unless it is connected
+    /// on a runtime that keeps running.
+    ///
+    /// # Errors
+    ///
+    /// The errors of the future, and [`BackendError`] if the system cannot start a thread.
+    ///
+    /// ```
+    /// # use lock_core::{BackendError, LockBackend, Locks, blocking};
+    /// # async fn connect<B>(url: &str) -> Result<B, BackendError> {
+    /// #     Err(BackendError::permanent(url))
+    /// # }
+    /// # fn doc<B: LockBackend>(url: String) -> Result<(), BackendError> {
+    /// let locks = blocking::Locks::connect(async move {
+    ///     let backend: B = connect(&url).await?; // RedisBackend::connect(&url)
+    ///     Ok(Locks::new(backend).with_prefix("shop:"))
+    /// })?;
+    /// # Ok(()) }
+    /// ```
+    pub fn connect<F>(locks: F) -> Result<Self, BackendError>
+    where
+        F: Future<Output = Result<crate::Locks, BackendError>> + Send + 'static,
+    {
+        let driver = Driver::start()?;
+        let locks = driver.wait(locks);
+        let locks = locks.map_err(|error| BackendError::permanent(error.to_string()))??;
+        Ok(Self::with_driver(locks, driver))
+    }
+
+    fn with_driver(locks: crate::Locks, driver: Driver) -> Self {
+        Self {
+            shared: Arc::new(Shared { locks, driver }),
+        }
+    }
+
+    /// Creates the lock called `name`: see [`crate::Locks::lock`].
+    #[must_use]
+    pub fn lock(&self, name: impl LockName) -> DistributedLock {
+        DistributedLock::new(&self.shared, self.shared.locks.lock(name))
+    }
+
+    /// Takes the lock called `name`, runs `body` with its guard, and releases it: see
+    /// [`DistributedLock::with`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::with`].
+    pub fn with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: FnOnce(&LockGuard) -> Result<T, E>,
+    {
+        self.lock(name).with(body)
+    }
+
+    /// Turns a ticket into a guard: see [`crate::Locks::resume`].
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::Locks::resume`].
+    pub fn resume(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {
+        let (locks, ticket) = (self.shared.locks.clone(), ticket.clone());
+        let guard = self
+            .shared
+            .driver
+            .wait(async move { locks.resume(&ticket).await })??;
+        Ok(LockGuard::new(&self.shared, guard))
+    }
+
+    /// Stops using the backend, for this `Locks` and all clones, including async ones: see
+    /// [`crate::Locks::shutdown`]. Returns whether all requests in flight were answered within 5 s.
+    pub fn shutdown(&self) -> bool {
+        let locks = self.shared.locks.clone();
+        let done = self
+            .shared
+            .driver
+            .wait(async move { locks.shutdown().await });
+        done.unwrap_or(false)
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        let locks = self.locks.clone();
+        let idle = self
+            .driver
+            .wait(async move { locks.idle_within(SHUTDOWN_LIMIT).await });
+        // After the time limit, remaining entries end with their ttl.
+        drop(idle);
+    }
+}
+
+impl fmt::Debug for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.locks.fmt(f)
+    }
+}

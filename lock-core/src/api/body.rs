@@ -1,0 +1,27 @@
+//! The code that runs under a lock, and is dropped when the lock is lost.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+use crate::types::error::{LockError, LossReason};
+
+/// Runs `future` while `check` succeeds, which is called before each poll. `lost` must resolve when
+/// `check` begins to fail, and not earlier.
+pub(crate) async fn run_while_held<F: Future>(
+    future: F,
+    lost: impl Future<Output = LossReason>,
+    check: impl Fn() -> Result<(), LockError>,
+) -> Result<F::Output, LockError> {
+    let mut future = pin!(future);
+    let mut lost = pin!(lost);
+    poll_fn(|context| {
+        // Only to be woken by a loss. The check says whether there is one.
+        let _ = lost.as_mut().poll(context);
+        match check() {
+            Ok(()) => future.as_mut().poll(context).map(Ok),
+            Err(lost) => Poll::Ready(Err(lost)),
+        }
+    })
+    .await
+}

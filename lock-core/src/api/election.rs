@@ -1,0 +1,272 @@
+//! Leader election: at any time, at most one of several candidates leads.
+
+use std::ops::AsyncFnOnce;
+use std::time::Duration;
+
+use crate::api::guard::{LockGuard, LossHandle};
+use crate::api::lock::DistributedLock;
+use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
+use crate::runtime::timer;
+use crate::types::error::{LockError, LossReason};
+use crate::types::fencing::FencingToken;
+use crate::types::holder::Holder;
+
+/// Elects a leader among the processes that use the same name. Created by
+/// [`Locks::election`](crate::Locks::election), and cheap to clone.
+///
+/// The leader holds a lock. Each time that a candidate gets it, a new [`Term`] begins. The fencing
+/// token of the lock is the number of the term.
+///
+/// A leader that dies is replaced when its ttl ends. So is one that hangs, if it has to report its
+/// progress ([`RenewalPolicy::while_progressing`]).
+///
+/// The store must have fencing tokens ([`LockError::Unsupported`]).
+///
+/// ```
+/// # use lock_core::{Locks, LockError, Term};
+/// # async fn schedule_jobs(term: Term) {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let election = locks.election("scheduler");
+/// election.run(async |term| schedule_jobs(term).await).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Election {
+    lock: DistributedLock,
+}
+
+impl Election {
+    pub(crate) fn new(lock: DistributedLock) -> Self {
+        let lock = lock
+            .with_retry(RetryPolicy::default().wait_forever())
+            .with_guard(GuardPolicy::Release)
+            // Otherwise a grant reserves more than one token, and others do not know which of them
+            // is in use.
+            .with_local_handoff(LocalHandoff::never());
+        Self { lock }
+    }
+
+    /// How long a leader that has died blocks the others: 10 ms to 24 h. Default: 30 s.
+    #[must_use]
+    pub fn with_ttl(mut self, ttl: Duration) -> Self {
+        self.lock = self.lock.with_ttl(ttl);
+        self
+    }
+
+    /// Whether, how often and for how long a leader keeps its lock. Default: it is renewed three
+    /// times per ttl, for as long as the leader works.
+    #[must_use]
+    pub fn with_renewal(mut self, renewal: RenewalPolicy) -> Self {
+        self.lock = self.lock.with_renewal(renewal);
+        self
+    }
+
+    /// The name of this candidate in [`Leader::label`]. Default: the label of the
+    /// [`Locks`](crate::Locks).
+    #[must_use]
+    pub fn with_label(mut self, label: impl Into<String>) -> Self {
+        self.lock = self.lock.with_label(label);
+        self
+    }
+
+    /// Takes part in the election, without a time limit. Calls `lead` each time that this candidate
+    /// becomes the leader. When `lead` returns, the leader resigns, the next candidate leads at
+    /// once, and the call returns the output.
+    ///
+    /// If the leadership is lost, `lead` is dropped at its current await point, before the lease
+    /// ends. The candidate then waits for its next term. `lead` is an async closure, and is cloned
+    /// for each term: it can use variables by reference, and move values that can be cloned.
+    ///
+    /// **Warning:** A process can be paused between any two instructions, and write after its term
+    /// has ended. Send the [token](Term::token) of the term with each write, and let the resource
+    /// refuse smaller ones.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Unsupported`] if the store has no fencing tokens.
+    /// - [`LockError::Closed`] after a [shutdown](crate::Locks::shutdown).
+    /// - Other errors that a retry cannot fix: see [`DistributedLock::try_acquire`] and
+    ///   [`LockError::is_retryable`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, `lead` is dropped, and a leader resigns in the background.
+    pub async fn run<T, F>(&self, lead: F) -> Result<T, LockError>
+    where
+        F: Clone + AsyncFnOnce(Term) -> T,
+    {
+        self.check()?;
+        loop {
+            let guard = self.lock.acquire().await?;
+            let term = Term::new(&guard).ok_or_else(|| self.unsupported())?;
+            let lead = lead.clone();
+            let ended = guard.run_until_lost(lead(term)).await;
+            match ended {
+                Ok(output) => {
+                    // If this fails, it is retried in the background.
+                    let _ = guard.release().await;
+                    return Ok(output);
+                }
+                // This candidate hangs. It learns first that the lock is free, so it must wait.
+                Err(LockError::Lost {
+                    reason: LossReason::NoProgress | LossReason::HeldTooLong,
+                    ..
+                }) => {
+                    drop(guard);
+                    self.pause().await;
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Observes the leader, without being a candidate.
+    ///
+    /// ```
+    /// # use lock_core::{Locks, LockError};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let mut leader = locks.election("scheduler").watch();
+    /// loop {
+    ///     match leader.changed().await? {
+    ///         Some(leader) => println!("{:?} leads in term {}", leader.label, leader.term),
+    ///         None => println!("there is no leader"),
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn watch(&self) -> LeaderWatch {
+        LeaderWatch {
+            election: self.clone(),
+            last: None,
+        }
+    }
+
+    /// Waits for as long as other candidates wait at most before they ask the store again.
+    async fn pause(&self) {
+        timer::sleep(self.lock.options().recheck().max(MIN_DELAY)).await;
+    }
+
+    fn check(&self) -> Result<(), LockError> {
+        if self.lock.has_fencing() {
+            return Ok(());
+        }
+        Err(self.unsupported())
+    }
+
+    fn unsupported(&self) -> LockError {
+        LockError::Unsupported {
+            key: self.lock.key().clone(),
+            what: "elections, because it has no fencing tokens".to_owned(),
+        }
+    }
+}
+
+/// One term of a leader. Clone it for other tasks and threads that work for the leader. They do not
+/// end with the term by themselves: they wait for [`lost`](Self::lost), or check
+/// [`is_held`](Self::is_held).
+#[derive(Debug, Clone)]
+pub struct Term {
+    token: FencingToken,
+    loss: LossHandle,
+}
+
+impl Term {
+    fn new(guard: &LockGuard) -> Option<Self> {
+        Some(Self {
+            token: guard.fencing_token()?,
+            loss: guard.loss(),
+        })
+    }
+
+    /// The number of the term, which is greater than that of every earlier one. Send it with each
+    /// write, and let the resource refuse smaller ones: see [`Fence`](crate::Fence).
+    #[must_use]
+    pub fn token(&self) -> FencingToken {
+        self.token
+    }
+
+    /// Whether the term goes on. It compares the deadline with the clock, without I/O. Once false,
+    /// it stays false.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.loss.is_held()
+    }
+
+    /// Resolves with the reason when the term ends.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn lost(&self) -> LossReason {
+        self.loss.lost().await
+    }
+
+    /// Reports progress: see [`RenewalPolicy::while_progressing`].
+    pub fn checkpoint(&self) {
+        self.loss.checkpoint();
+    }
+}
+
+/// A leader, as others see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leader {
+    /// The label of the leader, if it has one.
+    pub label: Option<String>,
+    /// The number of its term: see [`Term::token`].
+    pub term: FencingToken,
+}
+
+impl Leader {
+    /// Returns `None` for a holder without a token, which is no candidate.
+    fn new(holder: Holder) -> Option<Self> {
+        Some(Self {
+            label: holder.label,
+            term: holder.fencing?,
+        })
+    }
+}
+
+/// Observes the leader of an election. Created by [`Election::watch`].
+#[derive(Debug, Clone)]
+pub struct LeaderWatch {
+    election: Election,
+    /// What the last call returned, if there was one.
+    last: Option<Option<Leader>>,
+}
+
+impl LeaderWatch {
+    /// Waits until there is another leader, a new term, or no leader any more. The first call
+    /// returns the present state at once.
+    ///
+    /// It asks the store every second, unless [`with_recheck`](crate::LockOptions::with_recheck)
+    /// says otherwise, so it can miss a short term. A leader that has died counts until its ttl
+    /// ends. While the store does not answer, the call waits.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Election::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect: the next call returns the change.
+    pub async fn changed(&mut self) -> Result<Option<Leader>, LockError> {
+        self.election.check()?;
+        let lock = &self.election.lock;
+        loop {
+            match lock.status().await {
+                Ok(holder) => {
+                    let leader = holder.and_then(Leader::new);
+                    if self.last.as_ref() != Some(&leader) {
+                        self.last = Some(leader.clone());
+                        return Ok(leader);
+                    }
+                }
+                Err(error) if error.is_retryable() => {}
+                Err(error) => return Err(error),
+            }
+            self.election.pause().await;
+        }
+    }
+}

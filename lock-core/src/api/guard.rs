@@ -1,0 +1,529 @@
+//! Guards: what the caller has while it holds a lock. The state behind a guard is its `Lease`.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::api::body::run_while_held;
+use crate::api::ticket::Ticket;
+use crate::engine::lease::Lease;
+use crate::policy::GuardPolicy;
+use crate::runtime::clock::Moment;
+use crate::telemetry;
+use crate::types::error::{LockError, LossReason};
+use crate::types::fencing::FencingToken;
+use crate::types::key::LockKey;
+use crate::types::released::Released;
+
+/// A held lock.
+///
+/// The lock is yours until the [`deadline`](Self::deadline), if clocks run at normal speed and the
+/// store keeps its data. A background task renews it unless the
+/// [`RenewalPolicy`](crate::RenewalPolicy) says otherwise.
+///
+/// Before each write that must not come late, check [`is_held`](Self::is_held). If even that is not
+/// safe enough, send the [`fencing_token`](Self::fencing_token) with the write, and let the
+/// resource reject older tokens.
+///
+/// # Dropping a guard
+///
+/// Dropping the guard releases the lock in the background, on the runtime on which it was acquired,
+/// unless the [`GuardPolicy`] says otherwise. A drop never blocks and never panics. To know that
+/// the lock is free, await [`release`](Self::release).
+///
+/// A guard may move to other tasks, threads and runtimes.
+///
+/// # The end of the runtime
+///
+/// If the store works on [any runtime](crate::backend::Capabilities::any_runtime), a thread of the
+/// library takes over when the runtime of a guard ends:
+///
+/// - The lock of a guard that is dropped, as when `main` returns, is released there. The end of the
+///   runtime waits for the store's answer, at most 2 s.
+/// - The lock of a guard that lives on is renewed there until the guard is dropped.
+///
+/// On other stores the lock ends with its ttl. So call [`Locks::shutdown`](crate::Locks::shutdown)
+/// at the end of `main`.
+#[must_use = "dropping the guard releases the lock: keep it, as in `let guard = ..`. \
+              `let _ = ..` drops it at once"]
+#[clippy::has_significant_drop]
+pub struct LockGuard {
+    lease: Arc<Lease>,
+    /// The effect of a drop; `None` once the lock was released.
+    policy: Option<GuardPolicy>,
+}
+
+impl LockGuard {
+    /// A guard that the caller has not received yet: dropping it releases the lock, whatever the
+    /// policy is.
+    pub(crate) fn new(lease: Arc<Lease>) -> Self {
+        Self {
+            lease,
+            policy: Some(GuardPolicy::Release),
+        }
+    }
+
+    /// Applies the policy, because the caller receives the guard now.
+    pub(crate) fn received(mut self) -> Self {
+        self.policy = Some(self.lease.options().guard());
+        self
+    }
+
+    /// The opposite of [`received`](Self::received): the caller gets the guard later, together with
+    /// others.
+    pub(crate) fn withheld(mut self) -> Self {
+        self.policy = Some(GuardPolicy::Release);
+        self
+    }
+
+    /// Renews a lock that was taken some time ago, so that it lasts as long as a new one.
+    pub(crate) async fn refresh(&self) -> Result<(), LockError> {
+        if self.lease.has_usual_validity(&Moment::now()) {
+            return Ok(());
+        }
+        self.lease.renew_fully().await
+    }
+
+    /// Fails if the lock is lost, or has less than the minimum validity of a new guard left.
+    pub(crate) fn check_validity(&self) -> Result<(), LockError> {
+        self.check()?;
+        let remaining = self.lease.validity_left(&Moment::now());
+        if remaining < self.lease.options().min_validity() {
+            let key = self.key().clone();
+            return Err(LockError::Late { key, remaining });
+        }
+        Ok(())
+    }
+
+    /// The key of the lock.
+    #[must_use]
+    pub fn key(&self) -> &LockKey {
+        self.lease.key()
+    }
+
+    /// A number that is greater than that of every earlier grant of this key; `None` if the backend
+    /// has no fencing. Renewing and extending do not change it.
+    #[must_use]
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.lease.fencing().map(|range| range.first())
+    }
+
+    /// Whether the lock is still held. It compares the deadline with the clock, without I/O. It is
+    /// right even if no background task has run since the grant, or the system was suspended. Once
+    /// false, it stays false.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    /// Like [`is_held`](Self::is_held), for use with `?`.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] with the reason.
+    pub fn check(&self) -> Result<(), LockError> {
+        match self.lease.check() {
+            Ok(_) => Ok(()),
+            Err(reason) => Err(LockError::Lost {
+                key: self.key().clone(),
+                reason,
+            }),
+        }
+    }
+
+    /// How long the lock is held if it is not renewed; zero if it is lost.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.lease.remaining()
+    }
+
+    /// When the lock ends if it is not renewed, on the monotonic clock of this process.
+    ///
+    /// Prefer [`remaining`](Self::remaining), which also counts time that the system was suspended.
+    #[must_use]
+    pub fn deadline(&self) -> Instant {
+        let now = Moment::now().reading();
+        now.after(self.remaining()).instant().into_std()
+    }
+
+    /// Resolves with the reason when the lock is lost, at the latest at the deadline.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, LockGuard};
+    /// # async fn doc(guard: LockGuard) -> Result<(), LockError> {
+    /// tokio::select! {
+    ///     reason = guard.lost() => println!("stopped: {reason}"),
+    ///     () = work() => {}
+    /// }
+    /// # async fn work() {}
+    /// # Ok(()) }
+    /// ```
+    pub async fn lost(&self) -> LossReason {
+        self.lease.ended().await
+    }
+
+    /// Returns a handle with which other tasks can wait for the loss, even after this guard was
+    /// dropped.
+    #[must_use]
+    pub fn loss(&self) -> LossHandle {
+        LossHandle {
+            lease: Arc::clone(&self.lease),
+        }
+    }
+
+    /// Reports progress: see
+    /// [`RenewalPolicy::while_progressing`](crate::RenewalPolicy::while_progressing).
+    pub fn checkpoint(&self) {
+        self.lease.checkpoint();
+    }
+
+    /// Adds `additional` to the remaining time of the entry. The result must be 10 ms to 24 h.
+    /// Automatic renewal continues, and does not shorten it. Takes at most one operation timeout.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Lost`] if the lock is lost.
+    /// - [`LockError::Invalid`] if the remaining time would be too long.
+    /// - [`LockError::Unsupported`] if the backend cannot do it.
+    /// - [`LockError::NoRuntime`] outside a tokio runtime.
+    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed. The lock is then
+    ///   held as before.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, a request that was sent finishes in the background. The deadline
+    /// is right in either case.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, LockGuard};
+    /// # async fn doc(guard: LockGuard) -> Result<(), LockError> {
+    /// // A step without a chance to renew follows.
+    /// guard.extend(std::time::Duration::from_secs(60)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn extend(&self, additional: Duration) -> Result<(), LockError> {
+        self.lease.extend(additional).await
+    }
+
+    /// Sets the remaining time of the entry to `ttl`, 10 ms to 24 h, which may be shorter or longer
+    /// than now. A shorter time applies as soon as the request is sent, even without an answer.
+    /// Automatic renewal continues. Takes at most one operation timeout.
+    ///
+    /// # Errors
+    ///
+    /// As for [`extend`](Self::extend).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`extend`](Self::extend).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, LockGuard};
+    /// # async fn doc(guard: LockGuard) -> Result<(), LockError> {
+    /// // If this process dies now, the lock is free after 5 s.
+    /// guard.renew_for(std::time::Duration::from_secs(5)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn renew_for(&self, ttl: Duration) -> Result<(), LockError> {
+        self.lease.renew_for(ttl).await
+    }
+
+    /// Releases the lock and waits for the answer. The result is [`Released::Released`] if the lock
+    /// was held until now. Takes at most one operation timeout.
+    ///
+    /// If another task of this process waits, it gets the lock directly, within the limits of
+    /// [`LocalHandoff`](crate::LocalHandoff), and the store is not asked. The call then yields
+    /// once, so that the other task runs first.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed. The release is
+    ///   retried in the background until the entry has expired.
+    /// - [`LockError::NoRuntime`] outside a tokio runtime. The lock is then released in the
+    ///   background, as by a drop.
+    /// - [`LockError::Lost`] if a shutdown has released the lock before.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the release continues in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, LockGuard, Released};
+    /// # async fn doc(guard: LockGuard) -> Result<(), LockError> {
+    /// if guard.release().await? != Released::Released {
+    ///     println!("the lock was lost before the work was done");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn release(mut self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
+        // Applies even if the future is dropped before its first poll.
+        self.policy = Some(GuardPolicy::Release);
+        async move {
+            let released = self.lease.release().await;
+            self.policy.take();
+            released
+        }
+    }
+
+    /// Stops renewing, and keeps the lock until its ttl ends, whatever the [`GuardPolicy`] is.
+    /// Nothing gets the lock earlier, not even a waiter of this process.
+    ///
+    /// The ttl counts from the last renewal. For work that runs once per period, use
+    /// [`keep_for`](Self::keep_for), which counts from the grant.
+    ///
+    /// If a renewal without an answer may have made the entry last longer than this guard, the
+    /// entry is shortened in the background, where the backend supports it.
+    pub fn leave_to_expire(mut self) {
+        self.policy = Some(GuardPolicy::LeaveToExpire);
+    }
+
+    /// Stops renewing, and keeps the lock until `period` after it was granted, so that work runs
+    /// once per period on all machines. The period may be longer than a ttl: a week or a month. If
+    /// it is over, the lock is released.
+    ///
+    /// While the work runs, the lock is renewed with its own, short ttl. If the process dies,
+    /// others can do the work after one ttl.
+    ///
+    /// Takes one round trip. If the store fails, the call tries again until the lock would have
+    /// ended.
+    ///
+    /// # Errors
+    ///
+    /// After [`LockError::Unknown`] and [`LockError::NoRuntime`], the lock may be kept all the
+    /// same. After another error it ends with its ttl, or was lost:
+    ///
+    /// - [`LockError::Lost`] if the lock is lost.
+    /// - [`LockError::Unsupported`] if the backend cannot do it
+    ///   ([`Capabilities::any_ttl`](crate::backend::Capabilities::any_ttl)).
+    /// - [`LockError::NoRuntime`] outside a tokio runtime. The call then continues in the
+    ///   background.
+    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed.
+    /// - [`LockError::Unknown`] if an earlier request to shorten the lock may still arrive, or if
+    ///   the period ended before the store answered. Then a loss looks like the end of the period.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, even before its first poll, the call continues in the background.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn send_newsletter() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+    ///
+    /// match locks.lock("newsletter").try_acquire().await {
+    ///     Ok(guard) => {
+    ///         guard.run(send_newsletter()).await?;
+    ///         guard.keep_for(WEEK).await
+    ///     }
+    ///     Err(error) if error.is_busy() => Ok(()),
+    ///     Err(error) => Err(error),
+    /// }
+    /// # }
+    /// ```
+    pub fn keep_for(
+        mut self,
+        period: Duration,
+    ) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        self.policy = None;
+        self.lease.keep_for(period)
+    }
+
+    /// Runs `future` while the lock is held. The deadline is checked before each poll and at the
+    /// end.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] if the lock was lost before `future` was done. In that case `future` is
+    /// dropped at its current await point.
+    ///
+    /// # Cancel safety
+    ///
+    /// As cancel safe as `future`.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, LockGuard};
+    /// # async fn write_report() -> u32 { 7 }
+    /// # async fn doc(guard: LockGuard) -> Result<(), LockError> {
+    /// let rows = guard.run(write_report()).await?;
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
+        let output = self.run_until_lost(future).await?;
+        self.check().map(|()| output)
+    }
+
+    /// Like [`run`](Self::run), but returns the output of `future` even if the lock was lost at the
+    /// end.
+    pub(crate) fn run_until_lost<F: Future>(
+        &self,
+        future: F,
+    ) -> impl Future<Output = Result<F::Output, LockError>> {
+        run_while_held(future, self.lost(), move || self.check())
+    }
+
+    /// Ends the hold after the protected code. If the code has `failed`, releases the lock as the
+    /// policy says. Otherwise also returns an error if the lock was not held until then, and with
+    /// `period` keeps the lock until that time after the grant.
+    pub(crate) async fn finish(
+        self,
+        failed: bool,
+        period: Option<Duration>,
+    ) -> Result<(), LockError> {
+        if failed {
+            let _ = self.release_by_policy().await;
+            return Ok(());
+        }
+        self.check()?;
+        let ended = match period {
+            Some(period) => self.keep_for(period).await,
+            None => self.release_by_policy().await.and_then(|held| held),
+        };
+        after_work(ended, period)
+    }
+
+    /// Releases the lock as the policy says. The inner result is an error if the store reports that
+    /// the lock was lost before. A lock that is left to expire counts as released.
+    pub(crate) async fn release_by_policy(self) -> Result<Result<(), LockError>, LockError> {
+        if self.policy == Some(GuardPolicy::LeaveToExpire) {
+            return Ok(Ok(()));
+        }
+        let key = self.key().clone();
+        let loss = self.release().await?.loss();
+        Ok(loss.map_or(Ok(()), |reason| Err(LockError::Lost { key, reason })))
+    }
+
+    /// Turns the lock into a ticket, with which another process can
+    /// [`resume`](crate::Locks::resume) it. The lock is not renewed any more: it ends with its ttl
+    /// unless it is resumed before. Takes at most one operation timeout, to wait for a renewal in
+    /// flight.
+    ///
+    /// # Errors
+    ///
+    /// Returns the guard together with the error:
+    ///
+    /// - [`LockError::Lost`] if the lock is lost.
+    /// - [`LockError::Unsupported`] if the backend cannot do it.
+    /// - [`LockError::Backend`] or [`LockError::Unknown`] while the outcome of an earlier request
+    ///   is unknown.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the guard is dropped.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, LockGuard, Locks};
+    /// # async fn doc(guard: LockGuard, locks: Locks) -> Result<(), LockError> {
+    /// let ticket = guard.into_ticket().await.map_err(|(_guard, error)| error)?;
+    /// let sent = ticket.expose();
+    ///
+    /// // In another process:
+    /// let ticket = sent.parse()?;
+    /// let guard = locks.resume(&ticket).await?;
+    /// # drop(guard);
+    /// # Ok(()) }
+    /// ```
+    pub async fn into_ticket(self) -> Result<Ticket, (Self, LockError)> {
+        match Self::hand_over(&self.lease).await {
+            Ok(ticket) => Ok(ticket),
+            Err(error) => Err((self, error)),
+        }
+    }
+
+    pub(crate) async fn hand_over(lease: &Arc<Lease>) -> Result<Ticket, LockError> {
+        if !lease.client().capabilities.hand_over {
+            return Err(LockError::Unsupported {
+                key: lease.key().clone(),
+                what: "moving a lock to another process".to_owned(),
+            });
+        }
+        let remaining = lease.detach().await?;
+        Ok(Ticket::new(
+            lease.key().clone(),
+            lease.owner().clone(),
+            remaining,
+        ))
+    }
+
+    /// For futures that must not borrow the guard.
+    pub(crate) fn lease(&self) -> Arc<Lease> {
+        Arc::clone(&self.lease)
+    }
+}
+
+/// The result for a caller whose work is done, after its lock was released or kept for `period`.
+/// Only a loss is an error then.
+pub(crate) fn after_work(
+    ended: Result<(), LockError>,
+    period: Option<Duration>,
+) -> Result<(), LockError> {
+    match ended {
+        Err(error @ LockError::Lost { .. }) => return Err(error),
+        Err(error) if period.is_some() => telemetry::not_kept(&error),
+        _ => {}
+    }
+    Ok(())
+}
+
+impl Drop for LockGuard {
+    fn drop(&mut self) {
+        match self.policy {
+            Some(GuardPolicy::Release) => self.lease.release_in_background(),
+            Some(GuardPolicy::LeaveToExpire) => self.lease.leave_to_expire(),
+            None => {}
+        }
+    }
+}
+
+impl fmt::Debug for LockGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockGuard")
+            .field("key", self.key())
+            .field("fencing", &self.fencing_token())
+            .field("remaining", &self.remaining())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Waits for the loss of a lock, in any task. It neither holds nor renews the lock.
+#[derive(Clone)]
+pub struct LossHandle {
+    lease: Arc<Lease>,
+}
+
+impl LossHandle {
+    /// Resolves with the reason when the lock is lost or its guard is gone.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn lost(&self) -> LossReason {
+        self.lease.ended().await
+    }
+
+    /// Whether the lock is still held: see [`LockGuard::is_held`].
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        !self.lease.remaining().is_zero()
+    }
+
+    /// See [`LockGuard::checkpoint`].
+    pub(crate) fn checkpoint(&self) {
+        self.lease.checkpoint();
+    }
+}
+
+impl fmt::Debug for LossHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LossHandle")
+            .field("held", &self.is_held())
+            .finish_non_exhaustive()
+    }
+}

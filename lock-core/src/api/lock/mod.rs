@@ -1,0 +1,292 @@
+//! A single lock: [`DistributedLock`], and the trait [`Lock`] for code that also accepts a mock.
+//! `with.rs` runs code under a lock.
+
+mod with;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::task::coop::consume_budget;
+
+use crate::api::guard::LockGuard;
+use crate::backend::UNLIMITED;
+use crate::engine::acquire::Acquirer;
+use crate::engine::in_flight::Client;
+use crate::engine::lease::Shared;
+use crate::policy::{
+    GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, ResolvedOptions, RetryPolicy,
+    option_setters,
+};
+use crate::runtime::shield::Shield;
+use crate::runtime::timer;
+use crate::types::error::{BackendError, LockError};
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+use crate::types::name::LockName;
+
+/// A lock, whatever is behind it. Code that takes a `dyn Lock` can be tested with a mock.
+///
+/// [`DistributedLock`] implements it for every backend. To support a new store, implement
+/// [`LockBackend`](crate::LockBackend) instead.
+#[cfg_attr(feature = "mock", mockall::automock)]
+#[async_trait]
+pub trait Lock: Debug + Send + Sync {
+    /// The key of the lock.
+    fn key(&self) -> &LockKey;
+
+    /// See [`DistributedLock::try_acquire`].
+    async fn try_acquire(&self) -> Result<LockGuard, LockError>;
+
+    /// See [`DistributedLock::acquire`].
+    async fn acquire(&self) -> Result<LockGuard, LockError>;
+
+    /// See [`DistributedLock::status`].
+    async fn status(&self) -> Result<Option<Holder>, LockError>;
+}
+
+/// One lock: a key on a backend, with options. Created by [`Locks::lock`](crate::Locks::lock), and
+/// cheap to clone.
+///
+/// **Warning:** locks are not reentrant. A task that holds the lock and acquires it again waits for
+/// itself.
+#[derive(Debug, Clone)]
+pub struct DistributedLock {
+    shared: Arc<Shared>,
+    key: LockKey,
+    /// Why the key is invalid. Every use of the lock returns this error.
+    key_error: Option<LockError>,
+    options: LockOptions,
+    /// How many may hold the lock together with this holder, itself included.
+    at_most: u32,
+    /// How long the lock is kept after work that was done, counted from the grant.
+    period: Option<Duration>,
+}
+
+impl DistributedLock {
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
+        prefix: &str,
+        name: &impl LockName,
+        options: LockOptions,
+    ) -> Self {
+        let (key, key_error) = LockKey::checked(prefix, name);
+        Self {
+            shared: Arc::clone(shared),
+            key,
+            key_error,
+            options,
+            at_most: 1,
+            period: None,
+        }
+    }
+
+    /// Takes the lock as a reader: any number of readers hold it together, but never with a writer,
+    /// which takes it without this.
+    ///
+    /// A waiting writer is served before readers that come later. A reader cannot become a writer:
+    /// it releases the lock first. Readers that hold the lock together have the same fencing token.
+    ///
+    /// The store must support it ([`LockError::Unsupported`]): Redis and the store in memory do.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let reader = locks.lock("report:7").shared().acquire().await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn shared(self) -> Self {
+        self.at_most(UNLIMITED)
+    }
+
+    /// Takes the lock as a semaphore: at most `holders` hold it together.
+    ///
+    /// The store keeps no configuration. If callers use different numbers, the smallest of all
+    /// present holders and the new one applies. Fencing tokens order only the periods between two
+    /// moments without a holder.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let one_of_five = locks.lock("export").at_most(5).acquire().await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn at_most(mut self, holders: u32) -> Self {
+        self.at_most = holders;
+        self
+    }
+
+    option_setters!();
+
+    pub(crate) fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
+        self.options = change(self.options);
+        self
+    }
+
+    /// The key of the lock.
+    #[must_use]
+    pub fn key(&self) -> &LockKey {
+        &self.key
+    }
+
+    /// Tries once to take the lock. Takes at most two operation timeouts.
+    ///
+    /// If this process holds the lock or waits for it already, through the same
+    /// [`Locks`](crate::Locks) or a clone, the answer is "busy" without a round trip. If it has
+    /// just dropped the guard, the attempt first waits for the release. Only the store knows the
+    /// holders and waiters of [`shared`](Self::shared) locks.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Busy`] with the holder, if the lock has one.
+    /// - [`LockError::Invalid`] and [`LockError::NoRuntime`], before anything is sent.
+    /// - [`LockError::Late`], if the answer took too long.
+    /// - [`LockError::Backend`], [`LockError::Unknown`] and [`LockError::Conflict`], if the store
+    ///   failed or rejected the request.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, a lock that it may have taken is released in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("import").try_acquire().await {
+    ///     Ok(guard) => guard.run(import()).await?,
+    ///     Err(LockError::Busy { holder, .. }) => println!("{holder} imports already"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # async fn import() {}
+    /// # Ok(()) }
+    /// ```
+    pub async fn try_acquire(&self) -> Result<LockGuard, LockError> {
+        self.warn_of_period();
+        self.acquirer()?.try_acquire().await
+    }
+
+    /// Takes the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the wait
+    /// and two operation timeouts.
+    ///
+    /// Callers that wait with the same [`Locks`](crate::Locks) or its clones are served in order.
+    /// Only the first of them asks the store. For [`shared`](Self::shared) locks, all of them do.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::TimedOut`] with the holder, if the lock still had one when the time limit or
+    ///   the number of retries was reached.
+    /// - [`LockError::Backend`] or [`LockError::Unknown`], if the store failed at that time.
+    /// - Errors that a retry cannot fix are returned at once: see
+    ///   [`try_acquire`](Self::try_acquire) and [`LockError::is_retryable`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, a lock that it may have taken is released in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let lock = locks.lock(("order", 7)).with_wait(std::time::Duration::from_secs(5));
+    /// let guard = lock.acquire().await?;
+    /// println!("fencing token {:?}", guard.fencing_token());
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn acquire(&self) -> Result<LockGuard, LockError> {
+        self.warn_of_period();
+        self.acquirer()?.acquire().await
+    }
+
+    /// Returns the holder of the lock; `None` if it is free. Takes at most one operation timeout.
+    /// An `Ok` also shows that the store is reachable, so this call can serve as a health check.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Backend`] or [`LockError::Unknown`] if the store failed or did not answer,
+    /// [`LockError::Conflict`] if the value at the key is not a lock.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("import").status().await? {
+    ///     Some(holder) => println!("held by {holder}"),
+    ///     None => println!("free"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn status(&self) -> Result<Option<Holder>, LockError> {
+        self.check()?;
+        let op_timeout = ResolvedOptions::new(&self.options)?.op_timeout();
+        self.shared.client.check_open(&self.key)?;
+        let schedule = self.shared.schedule(&self.key)?;
+        consume_budget().await;
+        let (shared, key) = (Arc::clone(&self.shared), self.key.clone());
+        let call = async move {
+            let _call = shared.client.call();
+            match timer::timeout(op_timeout, shared.client.backend.inspect(&key)).await {
+                Some(answer) => answer.map_err(|error| LockError::from_backend(&key, error)),
+                None => {
+                    let error = BackendError::no_answer("inspect", op_timeout);
+                    Err(LockError::from_backend(&key, error))
+                }
+            }
+        };
+        Shield::new(schedule.runtime(), call).await
+    }
+
+    pub(crate) fn options(&self) -> &LockOptions {
+        &self.options
+    }
+
+    /// Whether grants have fencing tokens.
+    pub(crate) fn has_fencing(&self) -> bool {
+        self.shared.client.capabilities.fencing
+    }
+
+    /// Fails if the key is invalid.
+    pub(crate) fn check(&self) -> Result<(), LockError> {
+        self.key_error.clone().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn acquirer(&self) -> Result<Acquirer<'_>, LockError> {
+        self.acquirer_with(&self.options)
+    }
+
+    /// With other options than those of the lock.
+    pub(crate) fn acquirer_with<'a>(
+        &'a self,
+        options: &'a LockOptions,
+    ) -> Result<Acquirer<'a>, LockError> {
+        self.check()?;
+        Acquirer::new(&self.shared, &self.key, options, self.at_most)
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.shared.client
+    }
+}
+
+#[async_trait]
+impl Lock for DistributedLock {
+    fn key(&self) -> &LockKey {
+        Self::key(self)
+    }
+
+    async fn try_acquire(&self) -> Result<LockGuard, LockError> {
+        Self::try_acquire(self).await
+    }
+
+    async fn acquire(&self) -> Result<LockGuard, LockError> {
+        Self::acquire(self).await
+    }
+
+    async fn status(&self) -> Result<Option<Holder>, LockError> {
+        Self::status(self).await
+    }
+}

@@ -1,0 +1,165 @@
+//! Running code under a lock.
+
+use std::ops::AsyncFnOnce;
+use std::time::Duration;
+
+use super::DistributedLock;
+use crate::api::guard::LockGuard;
+use crate::backend::UNLIMITED;
+use crate::telemetry::misuse::Misuse;
+use crate::types::error::LockError;
+
+impl DistributedLock {
+    /// Takes the lock, runs `body` with its guard, and then releases the lock or leaves it to
+    /// expire, as the [`GuardPolicy`](crate::GuardPolicy) says. If the lock is lost, the body is
+    /// dropped at its current await point. The deadline is checked before each poll of the body.
+    ///
+    /// The body is an async closure: write `async |guard| ..`, not `|guard| async ..`. It returns a
+    /// `Result`: if it cannot fail, use [`run`](Self::run). If the compiler cannot infer the error
+    /// type, end the body with `Ok::<_, LockError>(())`.
+    ///
+    /// # Errors
+    ///
+    /// - The errors of [`acquire`](Self::acquire), and those of the body.
+    /// - [`LockError::Lost`] if the lock was lost before the body was done, even if the body
+    ///   returned `Ok`.
+    ///
+    /// A failed release is not an error: it is retried in the background, and the body's result
+    /// counts.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped or the body panics, the body is dropped and the lock is released in
+    /// the background.
+    pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    {
+        self.check_period()?;
+        let guard = self.acquirer()?.acquire().await?;
+        let result = guard.run_until_lost(body(&guard)).await?;
+        guard.finish(result.is_err(), self.period).await?;
+        result
+    }
+
+    /// Like [`with`](Self::with), but makes one attempt to take the lock, and does not wait.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`try_acquire`](Self::try_acquire), and otherwise those of
+    /// [`with`](Self::with).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`with`](Self::with).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn import() -> Result<u64, LockError> { Ok(7) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("import").try_with(async |_guard| import().await).await {
+    ///     Ok(rows) => println!("{rows} rows"),
+    ///     Err(LockError::Busy { holder, .. }) => println!("{holder} imports already"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    {
+        self.check_period()?;
+        let guard = self.acquirer()?.try_acquire().await?;
+        let result = guard.run_until_lost(body(&guard)).await?;
+        guard.finish(result.is_err(), self.period).await?;
+        result
+    }
+
+    /// Like [`with`](Self::with), for a body that returns any value. The body counts as successful
+    /// whatever it returns.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`acquire`](Self::acquire), and [`LockError::Lost`] if the lock was lost
+    /// before the body was done.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`with`](Self::with).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let sum = locks.lock("sum").run(async |_guard| 1 + 1).await?;
+    /// assert_eq!(sum, 2);
+    /// # Ok(()) }
+    /// ```
+    pub async fn run<T, F>(&self, body: F) -> Result<T, LockError>
+    where
+        F: AsyncFnOnce(&LockGuard) -> T,
+    {
+        self.check_period()?;
+        let guard = self.acquirer()?.acquire().await?;
+        let output = guard.run_until_lost(body(&guard)).await?;
+        guard.finish(false, self.period).await?;
+        Ok(output)
+    }
+
+    /// Keeps the lock after [`with`](Self::with), [`try_with`](Self::try_with) and
+    /// [`run`](Self::run) until `period` after it was granted, so that work runs once per period on
+    /// all machines. If the body returns an error, the lock is released.
+    ///
+    /// If the store fails after the work, the result of the body counts, and the lock ends with its
+    /// ttl.
+    ///
+    /// **Warning:** two uses do not make work run once per period, and the log warns of them:
+    ///
+    /// - [`acquire`](Self::acquire) and [`try_acquire`](Self::try_acquire) ignore the period,
+    ///   because they cannot know whether the work succeeds. Call [`LockGuard::keep_for`] after it.
+    /// - A [`shared`](Self::shared) lock that is kept excludes only writers. To let work run
+    ///   several times per period, use [`at_most`](Self::at_most).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn send_newsletter() -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+    ///
+    /// let weekly = locks.lock("newsletter").keep_for(WEEK);
+    /// match weekly.try_with(async |_guard| send_newsletter().await).await {
+    ///     Err(error) if error.is_busy() => Ok(()),
+    ///     result => result,
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn keep_for(mut self, period: Duration) -> Self {
+        self.period = Some(period);
+        self
+    }
+
+    pub(crate) fn period(&self) -> Option<Duration> {
+        self.period
+    }
+
+    /// Fails if the lock is to be kept after the work, and the backend does not support that.
+    pub(crate) fn check_period(&self) -> Result<(), LockError> {
+        if self.period.is_none() {
+            return Ok(());
+        }
+        if self.at_most == UNLIMITED {
+            self.shared.misuse.warn(Misuse::PeriodOfReader);
+        }
+        self.shared.client.check_any_ttl(&self.key, "keep_for")
+    }
+
+    /// Warns if the lock has a period, for a call that returns the guard and cannot apply it.
+    pub(crate) fn warn_of_period(&self) {
+        if self.period.is_some() {
+            self.shared.misuse.warn(Misuse::PeriodWithoutBody);
+        }
+    }
+}

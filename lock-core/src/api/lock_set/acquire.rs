@@ -1,0 +1,175 @@
+//! Takes the locks of a set.
+//!
+//! The caller asks for several locks together, but waits only for one, and releases all later ones
+//! before. So it waits only while it holds earlier keys, and no circle of waiters can form.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use super::concurrent::{BATCH_SIZE, join_all};
+use super::watch::LossWatch;
+use super::{LockSet, LockSetGuard};
+use crate::api::guard::LockGuard;
+use crate::api::lock::DistributedLock;
+use crate::policy::{LockOptions, MIN_DELAY, RetryCounter, RetryPolicy};
+use crate::runtime::clock::Moment;
+use crate::runtime::duration::divide;
+use crate::runtime::timer;
+use crate::types::error::LockError;
+
+/// Each batch is this many times as large as the one before, up to [`BATCH_SIZE`]. The first one is
+/// a single lock, which decides between callers with the same set. After a busy lock the batches
+/// start small again, because the rest of a batch is taken and released in vain.
+const GROWTH: usize = 10;
+
+/// One call that takes a set. Its time limit and its retries are for all locks together.
+pub(super) struct SetAcquirer<'a> {
+    set: &'a LockSet,
+    /// `false` for `try_acquire`.
+    waits: bool,
+    start: Moment,
+    retries: RetryCounter,
+}
+
+/// The locks that a call has so far, in the order of their keys.
+struct Taken {
+    guards: Vec<LockGuard>,
+    watch: LossWatch,
+    /// A caller that waits does not hang, so progress is reported at this interval.
+    report_interval: Option<Duration>,
+    last_report: Moment,
+}
+
+impl<'a> SetAcquirer<'a> {
+    pub(super) fn new(set: &'a LockSet, waits: bool) -> Self {
+        Self {
+            set,
+            waits,
+            start: Moment::now(),
+            retries: RetryCounter::default(),
+        }
+    }
+
+    /// Takes all locks. If one does not last until then, a caller that waits starts again.
+    pub(super) async fn acquire(self) -> Result<LockSetGuard, LockError> {
+        self.set.locks.iter().try_for_each(DistributedLock::check)?;
+        let mut delays = self.set.options.retry().delays();
+        loop {
+            let lost = match self.take_all().await {
+                Ok(answer) => return answer,
+                Err(lost) => lost,
+            };
+            let retry = self.retry_left();
+            let may_retry = self.waits && !retry.is_single();
+            let (true, Some(delay), Some(lock)) =
+                (may_retry, delays.next(), self.set.locks.first())
+            else {
+                return Err(lost);
+            };
+            let delay = delay.min(retry.wait_limit().unwrap_or(Duration::MAX));
+            self.retries.count_restart();
+            timer::timeout(delay, pin!(lock.client().closed())).await;
+        }
+    }
+
+    /// The outer result is an error if a lock was taken, but did not last until all others were
+    /// taken too.
+    async fn take_all(&self) -> Result<Result<LockSetGuard, LockError>, LockError> {
+        let mut taken = Taken::new(&self.set.options);
+        let mut size = 1;
+        loop {
+            let rest = self.set.locks.get(taken.guards.len()..).unwrap_or_default();
+            if rest.is_empty() {
+                return taken.finish().await.map(Ok);
+            }
+            let batch = rest.get(..size).unwrap_or(rest);
+            let options = self.set.options.clone().with_retry(self.retry_left());
+            let is_last_try = !self.waits || batch.len() == 1 || options.retry().is_single();
+            let attempts = batch.iter();
+            let attempts = attempts.map(|lock| self.take(lock, &options, is_last_try));
+            let answers = taken.hold_during(join_all(attempts.collect())).await?;
+            self.retries.end_wait();
+            // The guards after the first error are dropped, which releases their locks.
+            let mut answers = answers.into_iter();
+            size = match answers.try_for_each(|answer| answer.map(|guard| taken.add(guard))) {
+                Ok(()) => size.saturating_mul(GROWTH).min(BATCH_SIZE),
+                Err(error) if !is_last_try && error.is_retryable() => 1,
+                Err(mut error) => {
+                    if let LockError::TimedOut { waited, .. } = &mut error {
+                        *waited = self.start.elapsed();
+                    }
+                    return Ok(Err(error));
+                }
+            };
+        }
+    }
+
+    /// Takes one lock. Before its last try, it only makes a single attempt.
+    async fn take(
+        &self,
+        lock: &DistributedLock,
+        options: &LockOptions,
+        is_last_try: bool,
+    ) -> Result<LockGuard, LockError> {
+        let acquirer = lock.acquirer_with(options)?.counting(&self.retries);
+        let guard = if self.waits && is_last_try {
+            acquirer.acquire().await
+        } else {
+            acquirer.try_acquire().await
+        };
+        guard.map(LockGuard::withheld)
+    }
+
+    /// The policy for the rest of the call.
+    fn retry_left(&self) -> RetryPolicy {
+        let retry = self.set.options.retry();
+        retry.after(self.start.elapsed(), self.retries.used())
+    }
+}
+
+impl Taken {
+    fn new(options: &LockOptions) -> Self {
+        let period = options.renewal().progress_period();
+        Self {
+            guards: Vec::new(),
+            watch: LossWatch::new(&[]),
+            report_interval: period.map(|period| divide(period, 2).max(MIN_DELAY)),
+            last_report: Moment::now(),
+        }
+    }
+
+    fn add(&mut self, guard: LockGuard) {
+        self.watch.add(&guard);
+        self.guards.push(guard);
+    }
+
+    /// Runs `future` until one of the locks is lost.
+    async fn hold_during<F: Future>(&mut self, future: F) -> Result<F::Output, LockError> {
+        let mut future = pin!(future);
+        let Some(interval) = self.report_interval else {
+            return Ok(self.watch.run(future).await?);
+        };
+        loop {
+            if self.last_report.elapsed() >= interval {
+                self.report_progress();
+            }
+            let pause = interval.saturating_sub(self.last_report.elapsed());
+            let step = pin!(self.watch.run(future.as_mut()));
+            if let Some(output) = timer::timeout(pause, step).await {
+                return Ok(output?);
+            }
+        }
+    }
+
+    fn report_progress(&mut self) {
+        self.guards.iter().for_each(LockGuard::checkpoint);
+        self.last_report = Moment::now();
+    }
+
+    async fn finish(mut self) -> Result<LockSetGuard, LockError> {
+        if self.report_interval.is_some() {
+            self.report_progress();
+        }
+        LockSetGuard::new(self.guards).await
+    }
+}

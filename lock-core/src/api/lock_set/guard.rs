@@ -1,0 +1,173 @@
+//! The guard of several locks.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use super::concurrent::join_in_batches;
+use super::watch::LossWatch;
+use crate::api::guard::{LockGuard, after_work};
+use crate::types::error::{LockError, LossReason};
+use crate::types::released::Released;
+
+/// Several held locks, which end together: when one of them is lost, all of them count as lost.
+///
+/// Dropping the guard releases the locks in the background, as for a [`LockGuard`].
+#[must_use = "dropping the guard releases the locks: keep it, as in `let guard = ..`. \
+              `let _ = ..` drops it at once"]
+#[clippy::has_significant_drop]
+#[derive(Debug)]
+pub struct LockSetGuard {
+    guards: Vec<LockGuard>,
+}
+
+impl LockSetGuard {
+    /// Makes sure that each lock has the minimum validity, and applies the policy of a drop.
+    pub(super) async fn new(guards: Vec<LockGuard>) -> Result<Self, LockError> {
+        // Only the validity afterwards counts, so errors are ignored.
+        join_in_batches(guards.iter().map(LockGuard::refresh).collect()).await;
+        guards.iter().try_for_each(LockGuard::check_validity)?;
+        let guards = guards.into_iter().map(LockGuard::received).collect();
+        Ok(Self { guards })
+    }
+
+    /// The guards of the single locks, in the order of their keys. Each has a key and a fencing
+    /// token of its own.
+    pub fn guards(&self) -> &[LockGuard] {
+        &self.guards
+    }
+
+    /// Whether all locks are still held: see [`LockGuard::is_held`]. Once false, it stays false.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.guards.iter().all(LockGuard::is_held)
+    }
+
+    /// Like [`is_held`](Self::is_held), for use with `?`.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] with the lock that was lost, and the reason.
+    pub fn check(&self) -> Result<(), LockError> {
+        self.guards.iter().try_for_each(LockGuard::check)
+    }
+
+    /// How long all locks are held if they are not renewed; zero if one of them is lost.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        let remaining = self.guards.iter().map(LockGuard::remaining);
+        remaining.min().unwrap_or(Duration::MAX)
+    }
+
+    /// Resolves with the reason when one of the locks is lost, at the latest at its deadline.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn lost(&self) -> LossReason {
+        let mut watch = LossWatch::new(&self.guards);
+        let Err(loss) = watch.run(pending::<Infallible>()).await;
+        loss.reason
+    }
+
+    /// Reports progress for all locks: see [`LockGuard::checkpoint`].
+    pub fn checkpoint(&self) {
+        self.guards.iter().for_each(LockGuard::checkpoint);
+    }
+
+    /// Runs `future` while all locks are held: see [`LockGuard::run`].
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] if one of the locks was lost before `future` was done. In that case
+    /// `future` is dropped at its current await point.
+    ///
+    /// # Cancel safety
+    ///
+    /// As cancel safe as `future`.
+    pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
+        let output = self.run_until_lost(future).await?;
+        self.check().map(|()| output)
+    }
+
+    pub(crate) async fn run_until_lost<F: Future>(
+        &self,
+        future: F,
+    ) -> Result<F::Output, LockError> {
+        Ok(LossWatch::new(&self.guards).run(future).await?)
+    }
+
+    /// Releases the locks in batches of 100, and waits for the answers. The result is
+    /// [`Released::Released`] if all of them were held until now. Takes at most one operation
+    /// timeout for each batch. After an error, the other locks are released in the background.
+    ///
+    /// # Errors
+    ///
+    /// As for [`LockGuard::release`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the release continues in the background.
+    pub fn release(self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
+        let released = self.guards.into_iter().map(LockGuard::release);
+        let released = join_in_batches(released.collect());
+        async move {
+            let mut outcomes = released.await.into_iter();
+            let failed = outcomes.find(|outcome| !matches!(outcome, Ok(Released::Released)));
+            failed.unwrap_or(Ok(Released::Released))
+        }
+    }
+
+    /// Keeps all locks until `period` after they were granted: see [`LockGuard::keep_for`]. If one
+    /// of them is known to be lost, none is kept. After an error, the call continues in the
+    /// background for the locks of later batches.
+    ///
+    /// # Errors
+    ///
+    /// As for [`LockGuard::keep_for`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the call continues in the background.
+    pub fn keep_for(
+        self,
+        period: Duration,
+    ) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        let kept = self.check().map(|()| self.keep_each(period));
+        async move { kept?.await.into_iter().collect() }
+    }
+
+    /// Makes all calls at once, so that they continue if the future is dropped.
+    fn keep_each(
+        self,
+        period: Duration,
+    ) -> impl Future<Output = Vec<Result<(), LockError>>> + Send + use<> {
+        let kept = self.guards.into_iter().map(|guard| guard.keep_for(period));
+        join_in_batches(kept.collect())
+    }
+
+    /// See [`LockGuard::finish`]. If a lock is lost, the others are not kept.
+    pub(crate) async fn finish(
+        self,
+        failed: bool,
+        period: Option<Duration>,
+    ) -> Result<(), LockError> {
+        let held = if failed { Ok(()) } else { self.check() };
+        if failed || held.is_err() {
+            self.release_by_policy().await;
+            return held;
+        }
+        let ended = match period {
+            Some(period) => self.keep_each(period).await,
+            None => self.release_by_policy().await,
+        };
+        let mut ended = ended.into_iter();
+        ended.try_for_each(|ended| after_work(ended, period))
+    }
+
+    async fn release_by_policy(self) -> Vec<Result<(), LockError>> {
+        let released = self.guards.into_iter().map(LockGuard::release_by_policy);
+        let released = join_in_batches(released.collect()).await;
+        released.into_iter().map(|held| held?).collect()
+    }
+}

@@ -1,0 +1,216 @@
+//! Several locks at once: [`LockSet`] takes all of them or none.
+
+mod acquire;
+mod concurrent;
+mod guard;
+mod watch;
+
+use std::ops::AsyncFnOnce;
+use std::time::Duration;
+
+use crate::api::lock::DistributedLock;
+use crate::policy::{
+    GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
+};
+use crate::types::error::LockError;
+use acquire::SetAcquirer;
+pub use guard::LockSetGuard;
+
+/// Several locks that are taken together: all of them or none. Created by
+/// [`Locks::all`](crate::Locks::all), and cheap to clone.
+///
+/// The locks are taken in the order of their keys. A caller that waits for a lock holds all earlier
+/// ones and no later one. Because all callers use the same order, they never wait for each other in
+/// a circle. A name that occurs twice counts once.
+///
+/// **Warning:** This holds only if a task takes all its locks in one call. Do not take a set while
+/// you hold another lock.
+///
+/// Free locks are asked for together: first one, then 10, then 100 at a time. So 1,000 locks take
+/// 12 batches, and the CPU time grows in proportion to the size. Sets are tested with 1,000
+/// locks on Redis, PostgreSQL and a quorum, and with 10,000 in memory.
+///
+/// A limit of [`RenewalPolicy::hold_at_most`] counts from the grant of each lock, so it includes
+/// the wait for the others.
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let (from, to) = (9, 3);
+/// let both = locks.all([("account", from), ("account", to)]);
+/// both.run(async |_guard| println!("moving money")).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct LockSet {
+    /// In the order of their keys, without duplicates. Their own options have no effect.
+    locks: Vec<DistributedLock>,
+    options: LockOptions,
+}
+
+impl LockSet {
+    pub(crate) fn new(mut locks: Vec<DistributedLock>, options: LockOptions) -> Self {
+        locks.sort_by(|one, other| one.key().as_str().cmp(other.key().as_str()));
+        locks.dedup_by(|one, other| one.key() == other.key());
+        Self { locks, options }
+    }
+
+    /// Takes all locks as a reader: see [`DistributedLock::shared`].
+    #[must_use]
+    pub fn shared(self) -> Self {
+        self.map(DistributedLock::shared)
+    }
+
+    /// Takes all locks as semaphores: see [`DistributedLock::at_most`].
+    #[must_use]
+    pub fn at_most(self, holders: u32) -> Self {
+        self.map(|lock| lock.at_most(holders))
+    }
+
+    /// Keeps all locks after the work: see [`DistributedLock::keep_for`].
+    #[must_use]
+    pub fn keep_for(self, period: Duration) -> Self {
+        self.map(|lock| lock.keep_for(period))
+    }
+
+    option_setters!();
+
+    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
+        self.options = change(self.options);
+        self
+    }
+
+    fn map(mut self, change: impl Fn(DistributedLock) -> DistributedLock) -> Self {
+        self.locks = self.locks.into_iter().map(change).collect();
+        self
+    }
+
+    /// Tries once to take each lock. If one of them is busy, the others are released in the
+    /// background. Takes at most two operation timeouts for each batch, and one more for each
+    /// batch whose locks must be renewed at the end.
+    ///
+    /// If two callers try the same set at the same time, one of them gets it. If their sets only
+    /// overlap, both may find a lock busy.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`DistributedLock::try_acquire`], for the first lock that was not taken, and
+    /// [`LockError::Lost`] if a lock ended before all others were taken.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, locks that it has taken are released in the background.
+    pub async fn try_acquire(&self) -> Result<LockSetGuard, LockError> {
+        self.warn_of_period();
+        self.take(false).await
+    }
+
+    /// Takes all locks. The time limit and the retries of the [`RetryPolicy`] are for all of them
+    /// together. After that, the other locks get one attempt each, in batches, as in
+    /// [`try_acquire`](Self::try_acquire).
+    ///
+    /// If a lock is lost while the call waits for another one, it starts again after a delay of the
+    /// policy. That counts as a retry.
+    ///
+    /// # Errors
+    ///
+    /// - Those of [`DistributedLock::acquire`], for the first lock that was not taken.
+    /// - [`LockError::Lost`] or [`LockError::Late`] if a lock ended, or was about to end, before
+    ///   all others were taken, and no time or retry was left to start again.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, locks that it has taken are released in the background.
+    pub async fn acquire(&self) -> Result<LockSetGuard, LockError> {
+        self.warn_of_period();
+        self.take(true).await
+    }
+
+    pub(crate) async fn take(&self, waits: bool) -> Result<LockSetGuard, LockError> {
+        SetAcquirer::new(self, waits).acquire().await
+    }
+
+    /// Takes all locks, runs `body` with their guard, and then releases them: see
+    /// [`DistributedLock::with`]. If one of the locks is lost, the body is dropped at its current
+    /// await point.
+    ///
+    /// # Errors
+    ///
+    /// - The errors of [`acquire`](Self::acquire), and those of the body.
+    /// - [`LockError::Lost`] if one of the locks was lost before the body was done, even if the
+    ///   body returned `Ok`.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped or the body panics, the body is dropped and the locks are released
+    /// in the background.
+    pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
+    {
+        self.check_period()?;
+        let guard = self.take(true).await?;
+        let result = guard.run_until_lost(body(&guard)).await?;
+        guard.finish(result.is_err(), self.period()).await?;
+        result
+    }
+
+    /// Like [`with`](Self::with), but makes one attempt to take each lock.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`try_acquire`](Self::try_acquire), and otherwise those of
+    /// [`with`](Self::with).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`with`](Self::with).
+    pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
+    {
+        self.check_period()?;
+        let guard = self.take(false).await?;
+        let result = guard.run_until_lost(body(&guard)).await?;
+        guard.finish(result.is_err(), self.period()).await?;
+        result
+    }
+
+    /// Like [`with`](Self::with), for a body that returns any value: see [`DistributedLock::run`].
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`acquire`](Self::acquire), and [`LockError::Lost`] if one of the locks was
+    /// lost before the body was done.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`with`](Self::with).
+    pub async fn run<T, F>(&self, body: F) -> Result<T, LockError>
+    where
+        F: AsyncFnOnce(&LockSetGuard) -> T,
+    {
+        self.check_period()?;
+        let guard = self.take(true).await?;
+        let output = guard.run_until_lost(body(&guard)).await?;
+        guard.finish(false, self.period()).await?;
+        Ok(output)
+    }
+
+    pub(crate) fn check_period(&self) -> Result<(), LockError> {
+        let mut locks = self.locks.iter();
+        locks.try_for_each(DistributedLock::check_period)
+    }
+
+    fn warn_of_period(&self) {
+        if let Some(lock) = self.locks.first() {
+            lock.warn_of_period();
+        }
+    }
+
+    fn period(&self) -> Option<Duration> {
+        self.locks.first().and_then(DistributedLock::period)
+    }
+}

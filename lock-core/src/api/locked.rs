@@ -1,0 +1,149 @@
+//! Called by the code that `#[locked]` generates. It may change in any version: do not call it.
+
+use std::fmt::Display;
+use std::future::Future;
+use std::time::Duration;
+
+use crate::api::guard::LockGuard;
+use crate::api::lock::DistributedLock;
+use crate::api::lock_set::{LockSet, LockSetGuard};
+use crate::api::locks::Locks;
+use crate::types::error::LockError;
+use crate::types::name::{LockName, NameWriter};
+
+/// A part of a template for a name.
+#[expect(
+    missing_debug_implementations,
+    reason = "`dyn Display` does not implement it"
+)]
+pub enum Piece<'a> {
+    Text(&'static str),
+    Part(&'a dyn Display),
+}
+
+impl<const N: usize> LockName for [Piece<'_>; N] {
+    fn write_to(&self, name: &mut NameWriter<'_>) {
+        for piece in self {
+            match piece {
+                Piece::Text(text) => name.text(text),
+                Piece::Part(part) => name.part(*part),
+            }
+        }
+    }
+}
+
+/// Creates the lock of a function.
+pub fn lock<const N: usize>(
+    locks: Result<&Locks, LockError>,
+    name: [Piece<'_>; N],
+    options: impl FnOnce(DistributedLock) -> DistributedLock,
+) -> Result<DistributedLock, LockError> {
+    Ok(options(locks?.lock(name)))
+}
+
+/// Creates the locks of a function with several keys.
+pub fn lock_all(
+    locks: Result<&Locks, LockError>,
+    names: &[&dyn LockName],
+    options: impl FnOnce(LockSet) -> LockSet,
+) -> Result<LockSet, LockError> {
+    Ok(options(locks?.all(names)))
+}
+
+/// Acquires the lock.
+pub async fn acquire(lock: Result<DistributedLock, LockError>) -> Result<LockGuard, LockError> {
+    let lock = lock?;
+    lock.check_period()?;
+    lock.acquirer()?.acquire().await
+}
+
+/// Acquires the locks of a function with several keys.
+pub async fn acquire_all(locks: Result<LockSet, LockError>) -> Result<LockSetGuard, LockError> {
+    let locks = locks?;
+    locks.check_period()?;
+    locks.take(true).await
+}
+
+/// Runs the body until it is done or the lock is lost.
+pub async fn run<F: Future>(guard: &LockGuard, body: F) -> Result<F::Output, LockError> {
+    guard.run_until_lost(body).await
+}
+
+/// Runs the body until it is done or one of the locks is lost.
+pub async fn run_all<F: Future>(guard: &LockSetGuard, body: F) -> Result<F::Output, LockError> {
+    guard.run_until_lost(body).await
+}
+
+/// Releases the lock, or keeps it until `period` after the grant if the body has not failed.
+pub async fn finish(
+    guard: LockGuard,
+    failed: bool,
+    period: Option<Duration>,
+) -> Result<(), LockError> {
+    guard.finish(failed, period).await
+}
+
+/// Like [`finish`], for several locks.
+pub async fn finish_all(
+    guard: LockSetGuard,
+    failed: bool,
+    period: Option<Duration>,
+) -> Result<(), LockError> {
+    guard.finish(failed, period).await
+}
+
+/// The return type of a `#[locked]` function.
+#[diagnostic::on_unimplemented(
+    message = "a `#[locked]` function returns a `Result`",
+    label = "not a `Result<T, E>` with `E: From<LockError>`",
+    note = "the lock may be busy or lost, and its store may fail: the function's own error type has to have room for that"
+)]
+pub trait LockedResult {
+    fn failed(&self) -> bool;
+    fn refused(error: LockError) -> Self;
+}
+
+impl<T, E: From<LockError>> LockedResult for Result<T, E> {
+    fn failed(&self) -> bool {
+        self.is_err()
+    }
+
+    fn refused(error: LockError) -> Self {
+        Err(error.into())
+    }
+}
+
+/// Checks the return type. This is the only place that does, so that a wrong type causes a single
+/// error.
+#[must_use]
+pub fn returns<R: LockedResult>() -> Returns<R> {
+    Returns {
+        failed: R::failed,
+        refused: R::refused,
+    }
+}
+
+/// How to return from a function of this return type.
+#[derive(Debug)]
+pub struct Returns<R> {
+    failed: fn(&R) -> bool,
+    refused: fn(LockError) -> R,
+}
+
+impl<R> Returns<R> {
+    /// The return value of a function if its body did not run.
+    pub fn refused(&self, error: LockError) -> R {
+        (self.refused)(error)
+    }
+
+    /// Whether the body returned an error.
+    pub fn failed(&self, outcome: &Result<R, LockError>) -> bool {
+        outcome.as_ref().is_ok_and(self.failed)
+    }
+
+    /// The return value of a function after its body and its lock have ended.
+    pub fn output(&self, outcome: Result<R, LockError>, finished: Result<(), LockError>) -> R {
+        let output = outcome.and_then(|output| finished.map(|()| output));
+        output.unwrap_or_else(self.refused)
+    }
+}

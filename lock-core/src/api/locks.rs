@@ -1,0 +1,266 @@
+//! [`Locks`]: creates locks on a backend, with a common prefix and default options.
+
+use std::ops::AsyncFnOnce;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::election::Election;
+use crate::api::guard::LockGuard;
+use crate::api::lock::DistributedLock;
+use crate::api::lock_set::LockSet;
+use crate::api::ticket::Ticket;
+use crate::backend::LockBackend;
+use crate::engine::acquire::Acquirer;
+use crate::engine::lease::Shared;
+use crate::policy::{
+    GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
+};
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::types::error::LockError;
+use crate::types::name::LockName;
+
+/// The time limit of [`Locks::shutdown`].
+pub(crate) const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
+
+/// The entry point: creates locks on one backend, with a common prefix and default options.
+///
+/// Create one `Locks` per backend and clone it, which is cheap. Clones share the wait queue. Two
+/// separately created `Locks` compete through the store, like two processes.
+///
+/// ```
+/// use std::time::Duration;
+/// use lock_core::{LockBackend, LockError, Locks};
+///
+/// # async fn doc(backend: impl LockBackend) -> Result<(), LockError> {
+/// let locks = Locks::new(backend).with_prefix("shop:").with_label("web-1");
+/// let guard = locks.lock("order:7").with_ttl(Duration::from_secs(10)).acquire().await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Locks {
+    shared: Arc<Shared>,
+    prefix: Arc<str>,
+    options: LockOptions,
+}
+
+impl Locks {
+    /// Uses `backend`, without a prefix and with the default options.
+    #[must_use]
+    pub fn new(backend: impl LockBackend) -> Self {
+        Self::from_arc(Arc::new(backend))
+    }
+
+    /// Like [`new`](Self::new), for a backend that is selected at run time.
+    #[must_use]
+    pub fn from_arc(backend: Arc<dyn LockBackend>) -> Self {
+        Self {
+            shared: Shared::new(backend),
+            prefix: "".into(),
+            options: LockOptions::default(),
+        }
+    }
+
+    /// Puts `prefix` in front of every name. All programs that use a lock must use the same prefix
+    /// for it.
+    ///
+    /// Two prefixes separate their locks only if neither starts with the other. So end a prefix
+    /// with a separator that names do not start with.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: impl AsRef<str>) -> Self {
+        self.prefix = prefix.as_ref().into();
+        self
+    }
+
+    option_setters!();
+
+    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
+        self.options = change(self.options);
+        self
+    }
+
+    /// Creates the lock called `name`: text, or a tuple of parts such as `("order", 7)`
+    /// ([`LockName`]). Sends nothing. An invalid name is reported when the lock is used.
+    #[must_use]
+    pub fn lock(&self, name: impl LockName) -> DistributedLock {
+        DistributedLock::new(&self.shared, &self.prefix, &name, self.options.clone())
+    }
+
+    /// Creates a [`LockSet`], which takes the locks called `names` together: all of them or none.
+    /// Sends nothing.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let guard = locks.all(["sku:3", "sku:9"]).acquire().await?;
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn all<N: LockName>(&self, names: impl IntoIterator<Item = N>) -> LockSet {
+        let locks = names.into_iter().map(|name| self.lock(name));
+        LockSet::new(locks.collect(), self.options.clone())
+    }
+
+    /// Creates an [`Election`], in which one of several processes is the leader. All candidates use
+    /// the same `name`, which is also the name of the leader's lock. Sends nothing.
+    #[must_use]
+    pub fn election(&self, name: impl LockName) -> Election {
+        Election::new(self.lock(name))
+    }
+
+    /// Takes the lock called `name`, runs `body` with its guard, and releases it: see
+    /// [`DistributedLock::with`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::with`].
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`DistributedLock::with`].
+    ///
+    /// ```
+    /// use lock_core::{LockError, Locks};
+    ///
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let sum = locks.with("sum", async |guard| {
+    ///     println!("fencing token {:?}", guard.fencing_token());
+    ///     Ok::<_, LockError>(1 + 1)
+    /// }).await?;
+    /// assert_eq!(sum, 2);
+    /// # Ok(()) }
+    /// ```
+    pub async fn with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    {
+        let lock = self.lock(name);
+        lock.with(body).await
+    }
+
+    /// Like [`with`](Self::with), but makes one attempt to take the lock: see
+    /// [`DistributedLock::try_with`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::try_with`].
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`DistributedLock::with`].
+    pub async fn try_with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    {
+        let lock = self.lock(name);
+        lock.try_with(body).await
+    }
+
+    /// Like [`with`](Self::with), for a body that returns any value: see [`DistributedLock::run`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`DistributedLock::with`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let sum = locks.run("sum", async |_guard| 1 + 1).await?;
+    /// assert_eq!(sum, 2);
+    /// # Ok(()) }
+    /// ```
+    pub async fn run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
+    where
+        F: AsyncFnOnce(&LockGuard) -> T,
+    {
+        let lock = self.lock(name);
+        lock.run(body).await
+    }
+
+    /// Turns a ticket into a guard, with a new owner and a greater fencing token. The options are
+    /// those of this `Locks`, the prefix is that of the ticket. Takes at most two operation
+    /// timeouts.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] if the lock has expired or the ticket was used before; otherwise the
+    /// errors of [`DistributedLock::try_acquire`]. After [`LockError::Backend`] you may use the
+    /// ticket again. After [`LockError::Unknown`] the lock may have been taken, and is released in
+    /// the background.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the lock either still belongs to the ticket or is released.
+    pub async fn resume(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {
+        let key = ticket.key();
+        if !self.shared.client.capabilities.hand_over {
+            let what = "handing a lock over".to_owned();
+            return Err(LockError::Unsupported {
+                key: key.clone(),
+                what,
+            });
+        }
+        Acquirer::new(&self.shared, key, &self.options, 1)?
+            .resume(ticket.owner())
+            .await
+    }
+
+    /// Stops using the backend, for this `Locks` and all clones. Call it at the end of `main`, so
+    /// that no lock stays busy until its ttl ends.
+    ///
+    /// 1. New calls and current waiters get [`LockError::Closed`].
+    /// 2. Every guard loses its lock, with the reason
+    ///    [`ShutDown`](crate::LossReason::ShutDown), and all locks are released. The log and the
+    ///    metrics count them as released, not as lost.
+    /// 3. The call waits for all requests in flight, at most 5 s. It returns whether all were
+    ///    answered.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, releases that have started continue in the background. You may
+    /// call it again.
+    ///
+    /// ```
+    /// # use lock_core::{Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), ()> {
+    /// if !locks.shutdown().await {
+    ///     eprintln!("some locks stay busy until their ttl ends");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn shutdown(&self) -> bool {
+        self.shared.close();
+        let start = Moment::now();
+        loop {
+            let mut found = false;
+            for lease in self.shared.leases() {
+                found |= lease.shut_down();
+            }
+            let left = SHUTDOWN_LIMIT.saturating_sub(start.elapsed());
+            let is_over = found && left.is_zero();
+            if is_over || !self.idle_within(left).await {
+                return false;
+            }
+            // A lease that was about to be scheduled at the first look is in a schedule by now, or
+            // was released.
+            if !found {
+                return true;
+            }
+        }
+    }
+
+    /// Waits until no request is in flight, at most for `limit`. Returns whether that is so.
+    pub(crate) async fn idle_within(&self, limit: Duration) -> bool {
+        let idle = pin!(self.shared.client.idle());
+        timer::timeout(limit, idle).await.is_some()
+    }
+}

@@ -1,0 +1,134 @@
+//! Mocks for testing code that uses locks. Use `lock-memory` where timing matters, and
+//! `lock-testkit` to test a backend.
+//!
+//! [`MockLock`] replaces a single lock: see [`guard`](fn@guard).
+//! [`MockLockBackend`] replaces the store behind [`Locks`], to give exact
+//! answers. Here it rejects the credentials:
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use lock_core::{BackendError, Capabilities, LockError, Locks, MockLockBackend};
+//!
+//! /// The code under test: returns 409 if the order is being charged already, 503 if a retry may
+//! /// help, and 500 if not.
+//! async fn charge(locks: &Locks, order: u32) -> u16 {
+//!     match locks.with(("order", order), async |_guard| Ok::<_, LockError>(())).await {
+//!         Ok(()) => 200,
+//!         Err(error) if error.is_busy() => 409,
+//!         Err(LockError::Backend { transient: false, .. }) => 500,
+//!         Err(_) => 503,
+//!     }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")] async fn main() {
+//! let mut store = MockLockBackend::new();
+//! store.expect_capabilities().returning(Capabilities::new);
+//! store.expect_wakeups().returning(|| None);
+//! store
+//!     .expect_try_acquire()
+//!     .withf(|request| request.key.as_str() == "order:7")
+//!     .once() // permanent errors are not retried
+//!     .returning(|_| Err(BackendError::permanent("no such user")));
+//!
+//! let locks = Locks::from_arc(Arc::new(store));
+//! assert_eq!(charge(&locks, 7).await, 500);
+//! # }
+//! ```
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+pub use mockall;
+
+pub use crate::api::lock::MockLock;
+pub use crate::backend::MockLockBackend;
+
+use crate::api::guard::LockGuard;
+use crate::api::locks::Locks;
+use crate::backend::{
+    AcquireRequest, Attempt, Capabilities, Grant, LockBackend, Ownership, RenewRequest, Wakeups,
+};
+use crate::types::error::{BackendError, LockError};
+use crate::types::fencing::{FencingRange, FencingToken};
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+use crate::types::name::LockName;
+
+/// A held guard of the lock `key` without a store, which a mocked [`Lock`](crate::Lock) can return.
+/// It never expires, and its release has no effect.
+///
+/// # Errors
+///
+/// [`LockError::Invalid`] if the key is invalid; [`LockError::NoRuntime`] outside a tokio runtime.
+///
+/// ```
+/// use lock_core::{Lock, LockError, MockLock, mock};
+///
+/// async fn charge(lock: &dyn Lock) -> Result<&'static str, LockError> {
+///     let guard = lock.try_acquire().await?;
+///     guard.release().await?;
+///     Ok("charged")
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), LockError> {
+/// let guard = mock::guard("order:7").await?;
+/// let mut lock = MockLock::new();
+/// lock.expect_try_acquire().return_once(|| Ok(guard));
+/// assert_eq!(charge(&lock).await?, "charged");
+/// # Ok(()) }
+/// ```
+pub async fn guard(key: impl LockName) -> Result<LockGuard, LockError> {
+    Locks::from_arc(Arc::new(NoStore))
+        .lock(key)
+        .try_acquire()
+        .await
+}
+
+/// Grants every request and stores nothing.
+#[derive(Debug)]
+pub(crate) struct NoStore;
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl LockBackend for NoStore {
+    async fn try_acquire<'a>(&self, _: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
+        let token = FencingToken::new(1);
+        Ok(Attempt::Granted(Grant::new(Some(FencingRange::new(
+            token, token,
+        )))))
+    }
+
+    async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        renewals.iter().map(|_| Ok(Ownership::Held)).collect()
+    }
+
+    async fn release(&self, _: &LockKey, _: &crate::Owner) -> Result<Ownership, BackendError> {
+        Ok(Ownership::Held)
+    }
+
+    async fn inspect(&self, _: &LockKey) -> Result<Option<Holder>, BackendError> {
+        Ok(None)
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new().with_fencing(true).with_any_ttl(true)
+    }
+
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        None
+    }
+
+    fn address(&self) -> Option<String> {
+        None
+    }
+
+    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
+        Ok(false)
+    }
+
+    async fn idle(&self) {}
+}

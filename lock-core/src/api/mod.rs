@@ -1,0 +1,19 @@
+//! The types that applications use. They call the [`engine`](crate::engine).
+
+#[cfg(all(test, feature = "mock"))]
+#[allow(clippy::unwrap_used, reason = "a test with a helper")]
+mod allocation_tests;
+#[cfg(feature = "blocking")]
+pub mod blocking;
+mod body;
+pub(crate) mod election;
+pub(crate) mod global;
+pub(crate) mod guard;
+pub(crate) mod lock;
+pub(crate) mod lock_set;
+#[doc(hidden)]
+pub mod locked;
+pub(crate) mod locks;
+#[cfg(feature = "mock")]
+pub mod mock;
+pub(crate) mod ticket;

@@ -1,0 +1,490 @@
+//! For authors of backends: the interface between this crate and a store.
+//!
+//! Implement [`LockBackend`], and [`Wakeups`] if the store can wake waiters. The module
+//! [`threaded`] is for clients that block, [`force`] has an
+//! optional trait for operators, and [`observed`] a wrapper that reports every
+//! call.
+
+use std::fmt::{self, Debug};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+pub use self::capabilities::Capabilities;
+pub use crate::runtime::clock::{Deadline, Moment};
+pub use crate::runtime::threads::SharedRuntime;
+pub use crate::types::error::{BackendError, BackendErrorKind};
+use crate::types::fencing::{FencingRange, MAX_TOKENS};
+use crate::types::holder::Holder;
+pub use crate::types::key::{KeyHasher, LockKey, MAX_KEY_BYTES};
+pub use crate::types::owner::{MAX_LABEL_BYTES, Owner};
+
+mod capabilities;
+pub mod force;
+pub mod observed;
+#[doc(hidden)]
+pub mod plaintext_password;
+pub mod threaded;
+
+/// A store of locks. Implement this trait to support a new store. Applications call
+/// [`Lock`](crate::Lock).
+///
+/// # Contract
+///
+/// A backend translates these methods into the store's commands. It does not retry, wait, log,
+/// spawn tasks or decide anything, because lock-core does that once for all stores. For each key
+/// the store has at most one *entry*: an owner, and the instant at which the entry ends. Only locks
+/// with several holders have more.
+///
+/// 1. Every method is one atomic step at the store. Never read first and write later.
+///    `exclusion::of_many_concurrent_attempts_one_is_granted`,
+///    `exclusion::small_histories_are_linearizable`
+/// 2. An entry always has an end, which is set in the same step as the entry.
+///    `expiry::every_entry_has_an_end`, `expiry::a_dropped_attempt_leaves_nothing_without_an_end`
+/// 3. An entry lasts at least as long as requested, so round a ttl up to the store's resolution. If
+///    that is coarser than a millisecond, the test fixture names it. An entry belongs to its owner,
+///    and outlives the client that created it. `expiry::an_entry_lasts_at_least_its_ttl`,
+///    `expiry::an_entry_outlives_its_guard`, `expiry::an_entry_outlives_the_client_that_took_it`
+/// 4. Only [`try_acquire`](Self::try_acquire) creates an entry.
+///    `renewal::renewing_after_the_end_does_not_resurrect`,
+///    `renewal::renewing_after_a_release_does_not_resurrect`
+/// 5. A request changes an entry only if it belongs to the owner in the request. The whole owner is
+///    compared. `ownership::a_stranger_cannot_release`, `renewal::a_stranger_cannot_renew`,
+///    `ownership::the_whole_owner_is_compared`
+/// 6. An error says whether the request may have been applied ([`BackendErrorKind`]). If in doubt,
+///    it may have been. `outages::what_is_said_not_to_be_done_is_not_done`,
+///    `errors::a_store_that_is_down_is_a_failure_and_never_busy`
+/// 7. The future of a method may be dropped at any point. The outcome of the request is then
+///    unknown. `lifecycle::a_dropped_call_leaves_the_store_usable`
+/// 8. If the value at the key is not a lock (another type), the answer is
+///    [`BackendErrorKind::Conflict`], and never "busy". The value is not changed.
+///    `errors::what_is_no_lock_is_a_conflict`. An entry in the store's lock layout that another
+///    program wrote is busy. The store's own tests check that, because no conformance case knows
+///    the layout.
+///
+/// `lock-testkit` tests this contract. Each promise, here and below, is followed by the names of
+/// its conformance cases.
+///
+/// # Locks with several holders
+///
+/// With [`Capabilities::shared`] or [`Capabilities::counted`], the store has one entry for each
+/// holder of a lock. A lock is free when its last entry has ended or was released.
+///
+/// 1. Each holder and each attempt has a limit, [`AcquireRequest::at_most`]. An attempt is granted
+///    only if the lock has fewer holders than the smallest of these limits.
+///    `shared::readers_hold_it_together_and_never_with_a_writer`,
+///    `shared::concurrent_readers_and_writers_do_not_meet`,
+///    `counted::there_are_exactly_as_many_holders_as_allowed`, `counted::the_smallest_limit_counts`
+/// 2. Each entry has its own end. `shared::each_reader_has_its_own_ttl`,
+///    `counted::a_waiter_takes_the_place_of_a_holder_that_died`
+/// 3. A renewal, a release or a repeated attempt concerns only the entry of its owner. If the owner
+///    has none and others hold the lock, renewals and releases answer [`Ownership::Taken`].
+///    `shared::a_release_ends_one_reader`, `shared::a_repeated_attempt_adds_no_reader`
+/// 4. An attempt reserves fencing tokens only if the lock has no other holder. Otherwise its grant
+///    has the tokens of the others.
+///    `shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one`
+/// 5. With [`AcquireRequest::from`], the new owner replaces that one, and gets its limit. The other
+///    holders stay. `shared::a_ticket_moves_one_reader`
+/// 6. An inspection returns the holder with the entry that lasts longest, and the number of the
+///    others in [`Holder::others`]. `shared::an_inspection_counts_the_other_readers`
+/// 7. When the lock comes free, all waiters for which it has room get it, not only the first.
+///    `shared::readers_that_wait_get_the_lock_together`
+/// 8. With [`Capabilities::order`], an attempt is refused unless the lock also has room for all
+///    waiters before it. So readers cannot keep a writer waiting forever.
+///    `shared::a_waiting_writer_is_served_before_later_readers`
+/// 9. [`ForceRelease`](crate::backend::force::ForceRelease) ends all entries of the lock.
+///    `shared::force_ends_all_readers`
+#[cfg_attr(feature = "mock", mockall::automock)]
+#[allow(
+    unknown_or_malformed_diagnostic_attributes,
+    reason = "`automock` copies the next attribute to the mock's impl, where it has no effect"
+)]
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a lock backend",
+    label = "not a `LockBackend`",
+    note = "connect first, and await the connection: \
+            `Locks::new(RedisBackend::connect(url).await?)`",
+    note = "pass an `Arc<dyn LockBackend>` to `Locks::from_arc`"
+)]
+#[async_trait]
+pub trait LockBackend: Debug + Send + Sync + 'static {
+    /// Tries once to make `request.owner` the owner of `request.key` for `request.ttl`.
+    ///
+    /// 1. Grants the lock if there is no entry or the entry has ended. Otherwise answers busy, and
+    ///    does not change the entry. With [`Capabilities::order`], the answer is also busy while it
+    ///    is another waiter's turn. `exclusion::a_held_key_is_busy_for_everybody_else`,
+    ///    `expiry::an_entry_ends_by_itself`, `exclusion::a_busy_answer_touches_nothing`. A busy
+    ///    answer contains the holder's label, the remaining time of its entry, and an upper bound
+    ///    of its fencing token if the store knows one. `lifecycle::a_busy_answer_names_the_holder`
+    /// 2. Is idempotent for its owner. If the entry belongs to this owner already, the answer is
+    ///    the same grant, and the entry is not changed: a late copy of the request must not shorten
+    ///    an entry that was extended since. A copy requests as many tokens as the original.
+    ///    `lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing`,
+    ///    `faults::a_late_copy_shortens_nothing`
+    /// 3. With `request.from`: grants only while `from` owns the entry, and replaces the owner in
+    ///    the same step. Otherwise answers busy. The answer is empty ([`Busy::default`]) only if
+    ///    there is no entry; for an entry about which nothing is known, it says when to check
+    ///    again. `hand_over::a_hand_over_replaces_the_owner_once`,
+    ///    `hand_over::a_hand_over_from_a_stranger_is_refused`,
+    ///    `hand_over::a_hand_over_of_a_free_key_is_refused`
+    /// 4. With fencing, the grant reserves up to `request.tokens` numbers in the same step.
+    ///    They are greater than all numbers that were reserved for this key before, also after a
+    ///    release, expiry or loss of data.
+    ///    `fencing::blocks_have_the_size_asked_for_and_are_given_once`,
+    ///    `fencing::tokens_rise_over_a_thousand_grants`, `fencing::tokens_rise_across_expiry`,
+    ///    `fencing::tokens_rise_across_eviction`, `outages::tokens_rise_across_a_restart`
+    /// 5. Never waits for the holder. `waiting::a_wait_of_zero_is_one_attempt`
+    async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError>;
+
+    /// Renews one or thousands of entries, in as few commands as the store allows.
+    ///
+    /// 1. Answers in the order of the requests. A missing answer counts as unknown. The same key
+    ///    may occur several times, for its owner and for an earlier one.
+    ///    `renewal::a_thousand_renewals_are_answered_in_order`
+    /// 2. [`Renew::AtLeast`] never shortens the remaining time of an entry; [`Renew::Exactly`] sets
+    ///    it. `renewal::at_least_never_shortens`, `renewal::exactly_shortens`
+    /// 3. Never recreates an entry that has ended.
+    ///    `renewal::renewing_after_an_eviction_does_not_resurrect`
+    /// 4. A failure for one key does not affect the renewal of the others. If the keys are on
+    ///    several servers, neither does a server that does not answer: see
+    ///    [`RenewRequest::patience`].
+    ///    `renewal::one_key_that_fails_does_not_keep_the_others_from_being_renewed`
+    async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>>;
+
+    /// Deletes the entry of `key` if `owner` owns it, and wakes waiters.
+    ///
+    /// 1. [`Ownership::Held`] means that the entry belonged to this owner and is deleted now.
+    ///    `ownership::a_release_frees_the_key`, `ownership::releasing_twice_is_harmless`,
+    ///    `ownership::a_late_release_leaves_the_next_holder_alone`
+    /// 2. If the store has wake-ups, all subscribers of the key are woken.
+    ///    `waiting::a_release_wakes_all_who_subscribe`
+    async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError>;
+
+    /// Returns the holder of `key`, or `None` if it is free. Reads only. The answer contains the
+    /// remaining time of each entry that the store granted.
+    /// `lifecycle::an_inspection_tells_and_changes_nothing`, `expiry::every_entry_has_an_end`
+    async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
+
+    /// The capabilities of this store. They never change.
+    /// `lifecycle::what_is_declared_stays_and_is_there`
+    fn capabilities(&self) -> Capabilities;
+
+    /// The wake-ups of this store: `Some` exactly if [`Capabilities::wakeups`] is set.
+    ///
+    /// There is no default, because a wrapper that forgot to forward it would make every waiter
+    /// poll. `lifecycle::what_is_declared_stays_and_is_there`
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>>;
+
+    /// Where the store is, without secrets. A [`Quorum`](crate::Quorum) refuses two members with
+    /// the same address. `None`, which is the default, if it is not known.
+    fn address(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the server that has `key` copies the entries of another one. A
+    /// [`Quorum`](crate::Quorum) gives such a member no vote. The answer is `false` if the server
+    /// does not tell. Called only with [`Capabilities::role`].
+    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
+        let _ = key;
+        Ok(false)
+    }
+
+    /// Waits for the requests that go on after their call has ended, as those of a
+    /// [`Quorum`](crate::Quorum) to its slow members. [`Locks::shutdown`](crate::Locks::shutdown)
+    /// calls it, and only with [`Capabilities::background`].
+    async fn idle(&self) {}
+}
+
+/// Wakes the waiters of a key.
+#[async_trait]
+pub trait Wakeups: Debug + Send + Sync {
+    /// Subscribes to the wake-ups of `key`, and with `place` also to those for this place in the
+    /// store's queue. Resolves when the subscription is active: every later release is notified.
+    /// `waiting::a_release_wakes_all_who_subscribe`
+    async fn subscribe(
+        &self,
+        key: &LockKey,
+        place: Option<&Place>,
+    ) -> Result<Box<dyn Wakeup>, BackendError>;
+
+    /// Gives up `place` in the store's queue for `key`, because the waiter has gone.
+    async fn leave(&self, key: &LockKey, place: &Place) -> Result<(), BackendError>;
+}
+
+/// One subscription. Dropping it unsubscribes.
+/// `waiting::dropping_one_subscription_leaves_the_others`
+#[async_trait]
+pub trait Wakeup: Debug + Send {
+    /// Resolves when the key may have become free. This is a hint: the waiter then asks the store.
+    ///
+    /// 1. Wake-ups that arrived before the call count. `waiting::a_release_before_the_wait_counts`
+    /// 2. Also resolves when a wake-up may have been missed, for example after a reconnect.
+    ///    `outages::a_subscription_outlives_cut_connections`
+    /// 3. Cancel safe: dropping the future does not lose a wake-up.
+    ///    `waiting::an_unfinished_wait_can_be_dropped`
+    async fn notified(&mut self);
+}
+
+/// One attempt to take a lock.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct AcquireRequest<'a> {
+    /// The lock.
+    pub key: &'a LockKey,
+    /// The owner, which is new for each attempt.
+    pub owner: &'a Owner,
+    /// How long the entry lasts, counted from when the store applies the request.
+    pub ttl: Duration,
+    /// The number of fencing tokens to reserve: a hint up to [`MAX_TOKENS`]. With 0, the caller has
+    /// no use for them, and the grant may have none.
+    pub tokens: u16,
+    /// The waiter's place in the store's queue, as the store returned it in [`Busy`].
+    pub place: Option<&'a Place>,
+    /// For moving a lock to another process: the owner that loses the entry to the new one.
+    pub from: Option<&'a Owner>,
+    /// How many owners may have the lock at the same time, this one included: 1 for an exclusive
+    /// lock, [`UNLIMITED`] for a reader. The smallest limit of all present holders and the new one
+    /// applies. More than 1 is sent only to a store with [`Capabilities::shared`] or
+    /// [`Capabilities::counted`]. With `from`, the limit of that owner stays.
+    pub at_most: u32,
+    /// Whether the caller waits if the lock is busy. Only then may it get a place in the store's
+    /// queue.
+    pub waits: bool,
+    /// How long the store keeps the waiter's place, and its turn, without a further attempt. It is
+    /// 3 s, or up to 30 s for a distant waiter. For that, [`Busy::recheck`] is at most a second.
+    pub max_silence: Duration,
+}
+
+/// The default of [`AcquireRequest::max_silence`].
+pub(crate) const USUAL_SILENCE: Duration = Duration::from_secs(3);
+
+/// The greatest [`AcquireRequest::max_silence`]. A frozen waiter delays the others for so long.
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(30);
+
+/// The limit of readers: any number of owners may have the lock at the same time.
+pub const UNLIMITED: u32 = u32::MAX;
+
+impl<'a> AcquireRequest<'a> {
+    /// A request of a waiter for an exclusive lock for `ttl`, with one fencing token, without
+    /// `place` and `from`.
+    #[must_use]
+    pub const fn new(key: &'a LockKey, owner: &'a Owner, ttl: Duration) -> Self {
+        Self {
+            key,
+            owner,
+            ttl,
+            tokens: 1,
+            place: None,
+            from: None,
+            at_most: 1,
+            waits: true,
+            max_silence: USUAL_SILENCE,
+        }
+    }
+
+    /// Sets the number of fencing tokens, limited to 1 to [`MAX_TOKENS`].
+    #[must_use]
+    pub fn with_tokens(mut self, tokens: u16) -> Self {
+        self.tokens = tokens.clamp(1, MAX_TOKENS);
+        self
+    }
+
+    /// The caller has no use for fencing tokens.
+    #[must_use]
+    pub const fn without_tokens(mut self) -> Self {
+        self.tokens = 0;
+        self
+    }
+
+    /// Sets the waiter's place in the store's queue.
+    #[must_use]
+    pub const fn with_place(mut self, place: Option<&'a Place>) -> Self {
+        self.place = place;
+        self
+    }
+
+    /// Sets the owner from which to take the entry over.
+    #[must_use]
+    pub const fn with_from(mut self, from: Option<&'a Owner>) -> Self {
+        self.from = from;
+        self
+    }
+
+    /// Sets how many owners may have the lock at the same time.
+    #[must_use]
+    pub const fn with_at_most(mut self, at_most: u32) -> Self {
+        self.at_most = at_most;
+        self
+    }
+
+    /// The caller does not wait if the lock is busy, and gets no place in the store's queue.
+    #[must_use]
+    pub const fn without_waiting(mut self) -> Self {
+        self.waits = false;
+        self
+    }
+}
+
+/// The answer to an attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Attempt {
+    /// The owner of the request owns the entry.
+    Granted(Grant),
+    /// The entry belongs to another owner.
+    Busy(Busy),
+}
+
+/// The details of a grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Grant {
+    /// The reserved fencing tokens; `None` if the store has none.
+    pub fencing: Option<FencingRange>,
+}
+
+impl Grant {
+    /// A grant with these fencing tokens.
+    #[must_use]
+    pub const fn new(fencing: Option<FencingRange>) -> Self {
+        Self { fencing }
+    }
+}
+
+/// The details of a busy answer.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Busy {
+    /// The holder of the lock.
+    pub holder: Holder,
+    /// The waiter's place in the store's queue, if the store has one.
+    pub place: Option<Place>,
+    /// The time after which the waiter should try again at the latest.
+    pub recheck: Option<Duration>,
+    /// The wake-ups for `place` were active before the attempt. So the waiter subscribes without
+    /// trying again, and gets the wake-ups since then.
+    pub listening: bool,
+}
+
+impl Busy {
+    /// A busy answer for a lock that `holder` has.
+    #[must_use]
+    pub const fn new(holder: Holder) -> Self {
+        Self {
+            holder,
+            place: None,
+            recheck: None,
+            listening: false,
+        }
+    }
+
+    /// Sets the waiter's place in the store's queue.
+    #[must_use]
+    pub fn with_place(mut self, place: Place) -> Self {
+        self.place = Some(place);
+        self
+    }
+
+    /// Sets the time after which the waiter should try again.
+    #[must_use]
+    pub const fn with_recheck(mut self, recheck: Duration) -> Self {
+        self.recheck = Some(recheck);
+        self
+    }
+
+    /// Sets whether the wake-ups for the place were active before the attempt.
+    #[must_use]
+    pub const fn with_listening(mut self, listening: bool) -> Self {
+        self.listening = listening;
+        self
+    }
+}
+
+/// A waiter's place in the store's queue. Only the store interprets it; waiters keep it between
+/// attempts.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Place(Arc<str>);
+
+impl Place {
+    /// Creates a place from the store's text.
+    #[must_use]
+    pub fn new(text: impl Into<Arc<str>>) -> Self {
+        Self(text.into())
+    }
+
+    /// The store's text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Debug for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Place")
+    }
+}
+
+/// Whether an entry belongs to the owner of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Ownership {
+    /// It does. In the answer to a release: it did, and is deleted now.
+    Held,
+    /// There is no entry.
+    Absent,
+    /// It belongs to another owner.
+    Taken,
+}
+
+/// The renewal of one entry.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct RenewRequest<'a> {
+    /// The key.
+    pub key: &'a LockKey,
+    /// The required owner of the entry.
+    pub owner: &'a Owner,
+    /// How long the entry lasts, counted from when the store applies the request. With
+    /// [`LockGuard::keep_for`](crate::LockGuard::keep_for) it can be longer than any ttl of a
+    /// grant: up to 30 years. `renewal::a_renewal_may_be_for_longer_than_the_grant`
+    pub ttl: Duration,
+    /// What to do if the entry already lasts longer than `ttl`.
+    pub how: Renew,
+    /// How long the caller waits for the answers of this batch, if that is known. A backend that
+    /// spreads a batch over several servers stops waiting for a silent server before that time, and
+    /// returns the answers of the others.
+    pub patience: Option<Duration>,
+}
+
+impl<'a> RenewRequest<'a> {
+    /// A request to renew `owner`'s entry of `key`.
+    #[must_use]
+    pub const fn new(key: &'a LockKey, owner: &'a Owner, ttl: Duration, how: Renew) -> Self {
+        Self {
+            key,
+            owner,
+            ttl,
+            how,
+            patience: None,
+        }
+    }
+
+    /// Sets how long the caller waits for the answer.
+    #[must_use]
+    pub const fn with_patience(mut self, patience: Option<Duration>) -> Self {
+        self.patience = patience;
+        self
+    }
+}
+
+/// What a renewal does to an entry that lasts longer than requested.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Renew {
+    /// Keeps the longer time, so that a late renewal does no harm.
+    AtLeast,
+    /// Shortens it.
+    Exactly,
+}

@@ -1,0 +1,247 @@
+//! One attempt: one request to the store with a new owner.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::Acquirer;
+use crate::api::guard::LockGuard;
+use crate::backend::{AcquireRequest, Attempt, Grant, Place};
+use crate::engine::lease::{Lease, QueueHead, Schedule, Shared};
+use crate::engine::queue::AttemptFailure;
+use crate::engine::release::cleanup::CleanupGuard;
+use crate::engine::subscription::{PlaceGuard, StoreSession};
+use crate::policy::{ResolvedOptions, validity};
+use crate::runtime::clock::Moment;
+use crate::runtime::shield::Shield;
+use crate::runtime::timer;
+use crate::types::error::{BackendError, LockError};
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
+
+/// An attempt that was not granted. Boxed where it is returned, to keep the result small.
+pub(super) struct FailedAttempt {
+    pub(super) failure: AttemptFailure,
+    /// The time after which the store advises to try again.
+    pub(super) recheck: Option<Duration>,
+    /// The wake-ups of the waiter's place were active before the attempt.
+    pub(super) listening: bool,
+    /// Resolves when the release of this attempt was answered or has timed out. `None` if there is
+    /// nothing to release.
+    pub(super) released: Option<oneshot::Receiver<()>>,
+    pub(super) head: Option<QueueHead>,
+}
+
+/// Everything that an attempt needs. It owns its values, because it may outlive the caller.
+struct PendingAttempt {
+    shared: Arc<Shared>,
+    schedule: Arc<Schedule>,
+    key: LockKey,
+    options: ResolvedOptions,
+    owner: Owner,
+    from: Option<Owner>,
+    at_most: u32,
+    /// Whether the caller waits if the lock is busy. If not, it does not use the place that its
+    /// queue may have: the next waiter needs it.
+    waits: bool,
+    sent: Moment,
+}
+
+impl Acquirer<'_> {
+    /// Sends one request with a new owner. The validity counts from `now`, which may be in the past
+    /// but not in the future.
+    ///
+    /// A grant that comes too late is released, and so is one that may exist without an answer.
+    pub(super) async fn attempt(
+        &self,
+        head: Option<QueueHead>,
+        from: Option<Owner>,
+        now: Moment,
+        waits: bool,
+    ) -> Result<LockGuard, Box<FailedAttempt>> {
+        let owner = match self.schedule.owners().fresh(self.options.label()) {
+            Ok(owner) => owner,
+            Err(error) => return Err(FailedAttempt::error(error, None, head)),
+        };
+        let attempt = PendingAttempt {
+            shared: Arc::clone(self.shared),
+            schedule: Arc::clone(&self.schedule),
+            key: self.key.clone(),
+            options: self.resolved,
+            owner,
+            from,
+            at_most: self.at_most,
+            waits,
+            sent: now,
+        };
+        Shield::new(self.schedule.runtime(), run_attempt(attempt, head)).await
+    }
+}
+
+#[allow(
+    clippy::manual_async_fn,
+    reason = "an async fn would store its arguments twice"
+)]
+fn run_attempt(
+    attempt: PendingAttempt,
+    mut head: Option<QueueHead>,
+) -> impl Future<Output = Result<LockGuard, Box<FailedAttempt>>> + Send + 'static {
+    async move {
+        let _call = attempt.shared.client.shared_call();
+        if attempt.shared.client.is_closed() {
+            // The client was closed before the call was counted, so the shutdown does not wait.
+            let error = LockError::Closed { key: attempt.key };
+            return Err(FailedAttempt::error(error, None, head));
+        }
+        let cleanup = attempt.cleanup();
+        let answer = attempt.send(&mut head).await;
+        match answer {
+            Ok(Attempt::Granted(grant)) => {
+                if attempt.waits
+                    && let Some(session) = head.as_mut().and_then(|head| head.session.as_mut())
+                {
+                    session.granted();
+                }
+                let now = Moment::now();
+                let options = &attempt.options;
+                let age = attempt.sent.until(&now);
+                let remaining = validity(options.ttl()).saturating_sub(age);
+                let is_late = remaining < options.min_validity() || remaining.is_zero();
+                let is_closed = attempt.shared.client.is_closed();
+                if !is_late && !is_closed {
+                    cleanup.cancel();
+                    let lease = attempt.into_lease(grant, now);
+                    lease.activate(head, now);
+                    return Ok(LockGuard::new(lease));
+                }
+                let released = cleanup.granted().start();
+                let key = attempt.key;
+                let error = if is_closed {
+                    LockError::Closed { key }
+                } else {
+                    LockError::Late { key, remaining }
+                };
+                Err(FailedAttempt::error(error, Some(released), head))
+            }
+            Ok(Attempt::Busy(busy)) => {
+                cleanup.cancel();
+                if attempt.waits && attempt.shared.client.capabilities.order {
+                    attempt.shared.queues.set_order(busy.place.is_some());
+                }
+                if let Some(head) = &mut head {
+                    attempt.keep_place(head, busy.place);
+                }
+                Err(Box::new(FailedAttempt {
+                    failure: AttemptFailure::Busy {
+                        holder: busy.holder,
+                        at: Moment::now(),
+                        in_this_process: false,
+                    },
+                    recheck: busy.recheck,
+                    listening: busy.listening,
+                    released: None,
+                    head,
+                }))
+            }
+            Err(error) => {
+                // If the client may send requests twice, the error is about the last copy only.
+                let resends = attempt.shared.client.capabilities.resends;
+                let released = if error.may_have_been_applied() || resends {
+                    Some(cleanup.start())
+                } else {
+                    cleanup.cancel();
+                    None
+                };
+                let error = LockError::from_backend(&attempt.key, error);
+                Err(FailedAttempt::error(error, released, head))
+            }
+        }
+    }
+}
+
+impl FailedAttempt {
+    fn error(
+        error: LockError,
+        released: Option<oneshot::Receiver<()>>,
+        head: Option<QueueHead>,
+    ) -> Box<Self> {
+        Box::new(Self {
+            failure: AttemptFailure::Error(error),
+            recheck: None,
+            listening: false,
+            released,
+            head,
+        })
+    }
+}
+
+impl PendingAttempt {
+    fn cleanup(&self) -> CleanupGuard<'_> {
+        CleanupGuard::for_attempt(
+            &self.shared.client,
+            self.schedule.releases(),
+            &self.key,
+            &self.owner,
+            self.options.op_timeout(),
+            self.sent.after(self.options.ttl()),
+        )
+    }
+
+    /// Sends the request, and waits for the answer for at most one operation timeout.
+    async fn send(&self, head: &mut Option<QueueHead>) -> Result<Attempt, BackendError> {
+        let options = &self.options;
+        // Fencing tokens for later hand-offs are needed only if there is a waiter for them.
+        let expects_handoff = head.as_mut().is_some_and(|head| {
+            head.next_waiter_satisfies(|next| next.allow_handoff(options, &self.owner))
+        });
+        let tokens = if expects_handoff {
+            options.local_handoff().tokens()
+        } else {
+            1
+        };
+        let session = head.as_ref().and_then(|head| head.session.as_deref());
+        let session = session.filter(|_| self.waits);
+        let place = session.and_then(|session| session.place.as_ref());
+        let mut request = AcquireRequest::new(&self.key, &self.owner, options.ttl())
+            .with_tokens(tokens)
+            .with_place(place.map(PlaceGuard::place))
+            .with_from(self.from.as_ref())
+            .with_at_most(self.at_most);
+        request.waits = self.waits;
+        request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
+        let answer = self.shared.client.backend.try_acquire(request);
+        let timeout = options.op_timeout();
+        let answer = timer::timeout_from(Some(self.sent), timeout, answer).await;
+        answer.unwrap_or_else(|| Err(BackendError::no_answer("acquire", timeout)))
+    }
+
+    fn into_lease(self, grant: Grant, now: Moment) -> Arc<Lease> {
+        Lease::new(
+            self.shared,
+            self.schedule,
+            self.key,
+            self.owner,
+            grant.fencing,
+            self.options,
+            self.sent,
+            now,
+        )
+    }
+
+    /// Keeps the place in the store's queue that a busy answer returned.
+    fn keep_place(&self, head: &mut QueueHead, place: Option<Place>) {
+        if place.is_none() && (head.session.is_none() || !self.waits) {
+            return;
+        }
+        let session = head.session.get_or_insert_default();
+        session.round_trip = self.sent.elapsed();
+        session.update_place(
+            place,
+            &self.shared.client,
+            self.schedule.runtime(),
+            &self.key,
+            self.options.op_timeout(),
+        );
+    }
+}

@@ -1,0 +1,356 @@
+//! Waiting between attempts: in the wait queue of this process, and as its head until the store
+//! wakes the caller, the holder's entry should end, or the retry policy says so.
+
+use std::future::{Future, pending, poll_fn};
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+
+use super::Acquirer;
+use super::attempt::FailedAttempt;
+use crate::engine::in_flight::Client;
+use crate::engine::lease::{QueueHead, QueuedWaiter};
+use crate::engine::queue::AttemptFailure;
+use crate::engine::subscription::{StoreSession, Subscription};
+use crate::policy::{Delays, MIN_DELAY};
+use crate::runtime::clock::Moment;
+use crate::runtime::duration::scale;
+use crate::runtime::timer;
+use crate::telemetry;
+use crate::types::error::LockError;
+use crate::types::key::LockKey;
+
+/// The random part of the recheck interval.
+const RECHECK_JITTER: f64 = 0.25;
+
+/// The time after which a failed subscription is tried again.
+const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(5);
+
+/// The maximum pause between attempts when the holder's entry should have ended already.
+const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The state of one wait, from the first attempt to the last.
+pub(super) struct RetryLoop<'a> {
+    acquirer: &'a Acquirer<'a>,
+    start: Moment,
+    time_limit: Option<Duration>,
+    delays: Delays,
+    /// When the policy allows the next attempt, counted from `start`. `None` after that attempt.
+    next_retry: Option<Duration>,
+    /// The minimum pause if the remaining time of the holder's entry is too short. It doubles each
+    /// time that the entry lasts longer than reported.
+    expiry_pause: Duration,
+    /// The end of the last attempt.
+    last_attempt: Moment,
+    /// The last attempt followed a wake-up, and found the lock busy.
+    woken_in_vain: bool,
+}
+
+/// What ends a pause, unless a wake-up comes first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WakeReason {
+    /// The time limit of the wait.
+    TimeLimit,
+    /// The delay of the retry policy.
+    RetryDelay,
+    /// The holder's entry should have ended.
+    Expiry,
+    /// A regular check, in case a wake-up was lost.
+    Recheck,
+}
+
+impl<'a> RetryLoop<'a> {
+    pub(super) fn new(acquirer: &'a Acquirer<'a>, start: Moment) -> Self {
+        let retry = acquirer.options.retry();
+        Self {
+            acquirer,
+            start,
+            time_limit: retry.wait_limit(),
+            delays: retry.delays(),
+            next_retry: None,
+            expiry_pause: MIN_DELAY,
+            last_attempt: start,
+            woken_in_vain: false,
+        }
+    }
+
+    /// Waits until the caller is the head of the queue, or gives up.
+    pub(super) async fn wait_in_queue(
+        &mut self,
+        waiter: QueuedWaiter,
+    ) -> Result<QueueHead, LockError> {
+        let head = self.wait_for_position(waiter).await?;
+        let pause = head.pause.min(self.time_left().unwrap_or(Duration::MAX));
+        if !pause.is_zero() && head.lease.is_none() {
+            let timeout = pause.saturating_add(self.acquirer.resolved.op_timeout());
+            head.heartbeat(Moment::now(), timeout, false);
+            let closed = pin!(unless_closed(self.client(), pending::<()>()));
+            timer::timeout(pause, closed).await;
+            self.client().check_open(self.key())?;
+        }
+        Ok(head)
+    }
+
+    async fn wait_for_position(
+        &mut self,
+        mut waiter: QueuedWaiter,
+    ) -> Result<QueueHead, LockError> {
+        let retry = self.acquirer.options.retry();
+        loop {
+            let now = Moment::now();
+            let mut pause = match waiter.check(now, retry.longest_delay()) {
+                Ok(head) => return Ok(head),
+                Err(pause) => pause,
+            };
+            if retry.is_counted() {
+                // Each delay uses up an attempt, because the lock is still busy then.
+                let Some(next_retry) = self.next_retry() else {
+                    return self.give_up_in_queue(&waiter);
+                };
+                pause = pause.min(next_retry.saturating_sub(self.start.elapsed()));
+            }
+            if let Some(left) = self.time_left_at(&now) {
+                pause = pause.min(left);
+            }
+            telemetry::waiting(self.key(), pause);
+            let pause = pause.max(MIN_DELAY);
+            match timer::timeout_from(Some(now), pause, pin!(waiter.offered())).await {
+                Some(Some(head)) => return Ok(head),
+                Some(None) => self.client().check_open(self.key())?,
+                None => {}
+            }
+            if self.is_time_over() {
+                return self.give_up_in_queue(&waiter);
+            }
+            let elapsed = self.start.elapsed();
+            self.next_retry = self.next_retry.filter(|retry| *retry > elapsed);
+        }
+    }
+
+    /// Gives up, unless the lock may have room for the waiter. Then it gets one attempt.
+    fn give_up_in_queue(&self, waiter: &QueuedWaiter) -> Result<QueueHead, LockError> {
+        let head = waiter.pass_group();
+        head.ok_or_else(|| self.give_up(waiter.last_failure()))
+    }
+
+    /// Waits after a failed attempt until it is time for the next one, or gives up. Returns the
+    /// queue head of the attempt.
+    pub(super) async fn wait_for_retry(
+        &mut self,
+        failed: FailedAttempt,
+    ) -> Result<QueueHead, LockError> {
+        let FailedAttempt {
+            failure,
+            recheck,
+            listening,
+            released,
+            head,
+        } = failed;
+        if let AttemptFailure::Error(error) = &failure
+            && !error.is_retryable()
+        {
+            return Err(self.give_up(failure));
+        }
+        let Some(mut head) = head else {
+            return Err(self.give_up(failure));
+        };
+        self.last_attempt = Moment::now();
+        head.publish(failure.clone());
+        if self.is_time_over() {
+            return Err(self.give_up(failure));
+        }
+        let op_timeout = self.acquirer.resolved.op_timeout();
+        // Enough for the release of the last attempt and for a subscription.
+        let timeout = op_timeout.saturating_mul(2).saturating_add(MIN_DELAY);
+        head.heartbeat(self.last_attempt, timeout, false);
+        let is_counted = self.acquirer.options.retry().is_counted();
+        if let Some(released) = released {
+            // The entry of the last attempt would make the next one fail.
+            let limit = self.time_left().unwrap_or(Duration::MAX).min(op_timeout);
+            if self.next_retry().is_none() {
+                return Err(self.give_up(failure));
+            }
+            timer::timeout(limit, released).await;
+        }
+        let session = head.session.get_or_insert_default();
+        let is_busy = matches!(failure, AttemptFailure::Busy { .. });
+        let may_retry = !is_counted || !is_busy || self.next_retry().is_some();
+        if is_busy && may_retry && self.subscribe(session).await && !listening {
+            // Try again at once: the lock may have been released before the subscription.
+            return Ok(head);
+        }
+        let has_wakeups = is_busy && matches!(session.subscription, Subscription::Active(..));
+        let mut next = if has_wakeups && !is_counted {
+            self.next_retry = None;
+            (self.recheck_interval(), WakeReason::Recheck)
+        } else {
+            let Some(next_retry) = self.next_retry() else {
+                return Err(self.give_up(failure));
+            };
+            let delay = next_retry.saturating_sub(self.start.elapsed());
+            (delay, WakeReason::RetryDelay)
+        };
+        if let AttemptFailure::Busy { holder, .. } = &failure {
+            if let Some(recheck) = recheck {
+                next = earlier(next, (recheck, WakeReason::Recheck));
+            }
+            if let Some(remaining) = holder.remaining {
+                // The store may have rounded the remaining time down.
+                let expiry = remaining.saturating_add(MIN_DELAY).max(self.expiry_pause);
+                next = earlier(next, (expiry, WakeReason::Expiry));
+            }
+        }
+        if let Some(left) = self.time_left() {
+            next = earlier(next, (left, WakeReason::TimeLimit));
+        }
+        let (pause, reason) = (next.0.max(MIN_DELAY), next.1);
+        telemetry::waiting(self.key(), pause);
+        head.heartbeat(Moment::now(), pause, !has_wakeups);
+        let subscription = head
+            .session
+            .as_mut()
+            .map(|session| &mut session.subscription);
+        let woken = self
+            .pause(pause, subscription.filter(|_| has_wakeups))
+            .await?;
+        self.woken_in_vain = woken;
+        if woken {
+            self.expiry_pause = MIN_DELAY;
+            return Ok(head);
+        }
+        match reason {
+            WakeReason::TimeLimit => return Err(self.give_up(failure)),
+            WakeReason::RetryDelay => self.next_retry = None,
+            WakeReason::Expiry => {
+                self.expiry_pause = self.expiry_pause.saturating_mul(2).min(MAX_EXPIRY_PAUSE);
+            }
+            WakeReason::Recheck => {}
+        }
+        Ok(head)
+    }
+
+    fn key(&self) -> &'a LockKey {
+        self.acquirer.key
+    }
+
+    fn client(&self) -> &'a Client {
+        &self.acquirer.shared.client
+    }
+
+    /// The time left of the wait; `None` without a limit.
+    fn time_left(&self) -> Option<Duration> {
+        self.time_left_at(&Moment::now())
+    }
+
+    fn time_left_at(&self, now: &Moment) -> Option<Duration> {
+        self.time_limit
+            .map(|limit| limit.saturating_sub(self.start.until(now)))
+    }
+
+    fn is_time_over(&self) -> bool {
+        self.time_left().is_some_and(|left| left.is_zero())
+    }
+
+    fn give_up(&self, failure: AttemptFailure) -> LockError {
+        failure.into_timeout(self.key(), self.start.elapsed())
+    }
+
+    /// When the policy allows the next attempt, counted from the start; `None` when it gives up.
+    fn next_retry(&mut self) -> Option<Duration> {
+        if self.next_retry.is_none() {
+            let delay = self.delays.next()?;
+            if let Some(counter) = self.acquirer.counter {
+                counter.begin_delay(delay);
+            }
+            self.next_retry = Some(self.start.elapsed().saturating_add(delay));
+        }
+        self.next_retry
+    }
+
+    fn recheck_interval(&self) -> Duration {
+        let factor = 1.0 - RECHECK_JITTER * fastrand::f64();
+        scale(self.acquirer.options.recheck(), factor)
+    }
+
+    /// Subscribes to wake-ups, unless that was tried already for this place in the store's queue.
+    /// Returns whether a new subscription is active.
+    async fn subscribe(&self, session: &mut StoreSession) -> bool {
+        let Some(wakeups) = &self.client().wakeups else {
+            return false;
+        };
+        let place = session.place.as_ref().map(|place| place.place().clone());
+        let delay = match &session.subscription {
+            Subscription::NotTried => Duration::ZERO,
+            // Not earlier for a new place: a subscription without an answer delays the wait.
+            Subscription::Failed(when) if when.elapsed() > RESUBSCRIBE_AFTER => Duration::ZERO,
+            // A store that changes the place each time must not cause a busy loop.
+            Subscription::Active(_, tried) if *tried != place => {
+                MIN_DELAY.saturating_sub(self.last_attempt.elapsed())
+            }
+            Subscription::Failed(..) | Subscription::Active(..) => return false,
+        };
+        let limit = self
+            .time_left()
+            .unwrap_or(Duration::MAX)
+            .min(self.acquirer.resolved.op_timeout());
+        let answer = {
+            let subscribe = pin!(async {
+                if !delay.is_zero() {
+                    timer::sleep(delay).await;
+                }
+                wakeups.subscribe(self.key(), place.as_ref()).await
+            });
+            let subscribe = pin!(unless_closed(self.client(), subscribe));
+            timer::timeout(limit, subscribe).await
+        };
+        let is_active = matches!(answer, Some(Some(Ok(_))));
+        session.subscription = match answer.flatten() {
+            Some(Ok(wakeup)) => Subscription::Active(wakeup, place),
+            // The delays of the retry policy are used instead.
+            Some(Err(_)) | None => Subscription::Failed(Moment::now()),
+        };
+        is_active
+    }
+
+    /// Waits for `pause`, or for a wake-up. Returns whether there was one.
+    async fn pause(
+        &self,
+        pause: Duration,
+        subscription: Option<&mut Subscription>,
+    ) -> Result<bool, LockError> {
+        let (last_attempt, woken_in_vain) = (self.last_attempt, self.woken_in_vain);
+        let woken = pin!(async {
+            match subscription {
+                Some(Subscription::Active(wakeup, _)) => {
+                    wakeup.notified().await;
+                    // A store that wakes all the time must not cause a busy loop.
+                    let delay = MIN_DELAY.saturating_sub(last_attempt.elapsed());
+                    if woken_in_vain && !delay.is_zero() {
+                        timer::sleep(delay).await;
+                    }
+                }
+                _ => pending().await,
+            }
+        });
+        let woken = pin!(unless_closed(self.client(), woken));
+        let woken = timer::timeout(pause, woken).await;
+        self.client().check_open(self.key())?;
+        Ok(woken.is_some())
+    }
+}
+
+/// The output of `future`, or `None` if the client is closed first.
+async fn unless_closed<F: Future + Unpin>(client: &Client, mut future: F) -> Option<F::Output> {
+    let mut closed = pin!(client.closed());
+    poll_fn(|context| {
+        if closed.as_mut().poll(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        Pin::new(&mut future).poll(context).map(Some)
+    })
+    .await
+}
+
+fn earlier(one: (Duration, WakeReason), other: (Duration, WakeReason)) -> (Duration, WakeReason) {
+    if other.0 < one.0 { other } else { one }
+}

@@ -1,0 +1,103 @@
+//! Everything that the clones of one [`Locks`](crate::Locks) share.
+
+use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tokio::runtime::{Handle, Id};
+
+use crate::backend::LockBackend;
+use crate::engine::in_flight::Client;
+use crate::engine::queue::{Holding, WaitQueues};
+use crate::engine::schedule::{Schedule, Scheduled};
+use crate::runtime::clock;
+use crate::runtime::threads;
+use crate::runtime::timer;
+use crate::telemetry::misuse::{Misuse, MisuseLog};
+use crate::types::error::LockError;
+use crate::types::key::LockKey;
+
+/// A backend with its wait queues and schedules. The clones of a [`Locks`](crate::Locks) and their
+/// leases keep it alive.
+pub(crate) struct Shared<L: Holding + Scheduled> {
+    pub(crate) client: Arc<Client>,
+    pub(crate) queues: Arc<WaitQueues<L>>,
+    pub(crate) misuse: MisuseLog,
+    /// The process that created these locks.
+    process: u32,
+    /// One for each runtime, which are few.
+    schedules: RwLock<Vec<(Id, Arc<Schedule<L>>)>>,
+}
+
+impl<L: Holding + Scheduled> Shared<L> {
+    pub(crate) fn new(backend: Arc<dyn LockBackend>) -> Arc<Self> {
+        let client = Client::new(backend);
+        Arc::new(Self {
+            queues: WaitQueues::new(client.yields_to_other_processes()),
+            client: Arc::new(client),
+            misuse: MisuseLog::default(),
+            process: std::process::id(),
+            schedules: RwLock::default(),
+        })
+    }
+
+    /// The schedule of the current runtime. Fails outside a runtime with timers.
+    pub(crate) fn schedule(&self, key: &LockKey) -> Result<Arc<Schedule<L>>, LockError> {
+        let no_runtime = || LockError::NoRuntime { key: key.clone() };
+        let runtime = Handle::try_current().map_err(|_| no_runtime())?;
+        let id = runtime.id();
+        let find = |schedules: &[(Id, Arc<Schedule<L>>)]| {
+            let found = schedules.iter().find(|(known, _)| *known == id);
+            found.map(|(_, schedule)| Arc::clone(schedule))
+        };
+        let schedules = self.schedules.read();
+        if let Some(schedule) = find(&schedules.unwrap_or_else(PoisonError::into_inner)) {
+            return Ok(schedule);
+        }
+        if !has_timers(&runtime) {
+            return Err(no_runtime());
+        }
+        // A forked child comes here with its first call, because it has a new runtime.
+        if self.process != std::process::id() {
+            self.misuse.warn(Misuse::Forked);
+        }
+        let schedules = self.schedules.write();
+        let mut schedules = schedules.unwrap_or_else(PoisonError::into_inner);
+        if let Some(schedule) = find(&schedules) {
+            return Ok(schedule);
+        }
+        // Runtimes come and go, mostly in tests. Forget those that nothing uses any more.
+        schedules.retain(|(_, schedule)| Arc::strong_count(schedule) > 1);
+        let any_runtime = self.client.capabilities.any_runtime;
+        let may_use_library_thread = any_runtime && !threads::is_here() && !clock::is_virtual();
+        let schedule = Schedule::new(runtime, may_use_library_thread);
+        schedules.push((id, Arc::clone(&schedule)));
+        Ok(schedule)
+    }
+
+    /// All leases that are held, and some that have just ended.
+    pub(crate) fn leases(&self) -> Vec<Arc<L>> {
+        let schedules = self.schedules.read();
+        let schedules = schedules.unwrap_or_else(PoisonError::into_inner);
+        let leases = schedules.iter().flat_map(|(_, schedule)| schedule.items());
+        leases.collect()
+    }
+
+    /// Rejects all new requests from now on, and wakes all waiters.
+    pub(crate) fn close(&self) {
+        self.client.close();
+        self.queues.close();
+    }
+}
+
+fn has_timers(runtime: &Handle) -> bool {
+    let _entered = runtime.enter();
+    timer::timers_work_here()
+}
+
+impl<L: Holding + Scheduled> fmt::Debug for Shared<L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shared")
+            .field("client", &self.client)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,297 @@
+//! A lease: the state of one grant, from the store's answer to the end.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `state.rs` | the data behind the lease's mutex, and its arithmetic |
+//! | `renewal.rs` | when the lease is renewed, and what an answer means |
+//! | `renewal_batch.rs` | one request for all leases that are due |
+//! | `update.rs` | extending and shortening on request of the holder |
+//! | `handoff.rs` | passing the lease to the next waiter of this process |
+//! | `release.rs` | the end: released by the holder or a shutdown, left to expire, or moved to another process |
+//! | `keep.rs` | the end of work that runs once per period |
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::engine::context;
+use crate::engine::in_flight::Client;
+use crate::engine::queue;
+use crate::engine::schedule;
+use crate::policy::{ResolvedOptions, validity};
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::types::error::{BackendError, LockError, LossReason};
+use crate::types::fencing::FencingRange;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
+
+mod handoff;
+mod keep;
+mod release;
+mod renewal;
+mod renewal_batch;
+mod state;
+mod update;
+
+use handoff::HandoffChain;
+use state::{State, StateGuard};
+
+/// What all locks on one backend share. Locks with several holders are not meant.
+pub(crate) type Shared = context::Shared<Lease>;
+pub(crate) type Schedule = schedule::Schedule<Lease>;
+pub(crate) type QueueHead = queue::QueueHead<Lease>;
+pub(crate) type QueuedWaiter = queue::QueuedWaiter<Lease>;
+type HeadSlot = queue::HeadSlot<Lease>;
+
+/// A loss is signalled this much before the deadline, because timers are late by up to this.
+const SIGNAL_LEAD: Duration = Duration::from_millis(1);
+
+/// The minimum pause before a renewal is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(1);
+
+/// One grant and everything that is known about it. Each held lock has one, so it is kept small.
+///
+/// Renewing many locks mostly waits for memory. So the fields that a renewal uses are next to each
+/// other, in this order.
+#[repr(C)]
+pub(crate) struct Lease {
+    state: Mutex<State>,
+    options: ResolvedOptions,
+    shared: Arc<Shared>,
+    /// Of the runtime on which the lock was acquired.
+    schedule: Arc<Schedule>,
+    key: LockKey,
+    owner: Owner,
+    /// The first token belongs to this guard. The others are for the guards that get the lease
+    /// handed off.
+    fencing: Option<FencingRange>,
+    chain: HandoffChain,
+    /// Notified when the lease ends, when its deadline falls, and when an update ends that another
+    /// task waits for. Created for the first task that waits.
+    changed: OnceLock<Box<Notify>>,
+}
+
+impl AsRef<Client> for Arc<Lease> {
+    fn as_ref(&self) -> &Client {
+        &self.shared.client
+    }
+}
+
+impl Lease {
+    /// A lease that was requested at `sent` and granted at `now`. It is not scheduled yet.
+    #[allow(clippy::too_many_arguments, reason = "the parts of a grant")]
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        schedule: Arc<Schedule>,
+        key: LockKey,
+        owner: Owner,
+        fencing: Option<FencingRange>,
+        options: ResolvedOptions,
+        sent: Moment,
+        now: Moment,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            shared,
+            schedule,
+            key,
+            owner,
+            fencing,
+            chain: HandoffChain::new(now),
+            options,
+            changed: OnceLock::new(),
+            state: Mutex::new(State::new(sent, options.ttl(), sent)),
+        })
+    }
+
+    pub(crate) fn key(&self) -> &LockKey {
+        &self.key
+    }
+
+    pub(crate) fn owner(&self) -> &Owner {
+        &self.owner
+    }
+
+    pub(crate) fn fencing(&self) -> Option<FencingRange> {
+        self.fencing
+    }
+
+    pub(crate) fn options(&self) -> &ResolvedOptions {
+        &self.options
+    }
+
+    pub(crate) fn client(&self) -> &Arc<Client> {
+        &self.shared.client
+    }
+
+    fn state(&self) -> StateGuard<'_> {
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        StateGuard::new(state, &self.changed)
+    }
+
+    /// Takes the position in the wait queue, which the lease keeps while it is held.
+    fn take_head_slot(&self, state: &mut State) -> Option<HeadSlot> {
+        let generation = std::mem::take(&mut state.queue_generation);
+        HeadSlot::restore(&self.shared.queues, &self.key, generation)
+    }
+
+    // Validity
+
+    /// How long the holder may rely on the lease; zero if it has ended. Needs no I/O, and is right
+    /// even if no background task has run since the grant.
+    pub(crate) fn remaining(&self) -> Duration {
+        let mut state = self.state();
+        let now = Moment::now();
+        let remaining = state.remaining(&self.options, now);
+        if remaining.is_zero() {
+            // What the caller has seen is final.
+            self.check_deadline(&mut state, now);
+        }
+        remaining
+    }
+
+    /// Like [`remaining`](Self::remaining), but returns the reason if the lease has ended.
+    pub(crate) fn check(&self) -> Result<Duration, LossReason> {
+        let mut state = self.state();
+        let now = Moment::now();
+        self.check_deadline(&mut state, now);
+        match state.ended {
+            Some(reason) => Err(reason),
+            None => Ok(state.remaining(&self.options, now)),
+        }
+    }
+
+    fn check_held(&self) -> Result<Duration, LockError> {
+        self.check().map_err(|reason| self.lost(reason))
+    }
+
+    fn lost(&self, reason: LossReason) -> LockError {
+        LockError::Lost {
+            key: self.key.clone(),
+            reason,
+        }
+    }
+
+    /// Waits until the lease has ended, and returns the reason.
+    pub(crate) async fn ended(&self) -> LossReason {
+        // Before the first check, so that an end after it is noticed.
+        let changed = self.changed.get_or_init(Box::default);
+        loop {
+            let changed = pin!(changed.notified());
+            match self.check() {
+                Err(reason) => return reason,
+                Ok(remaining) => {
+                    timer::timeout(remaining.saturating_sub(SIGNAL_LEAD), changed).await;
+                }
+            }
+        }
+    }
+
+    /// The holder reports progress.
+    pub(crate) fn checkpoint(self: &Arc<Self>) {
+        let now = Moment::now();
+        let mut state = self.state();
+        if state.is_stuck(&self.options, now) {
+            // The next scheduled check might come after the deadline.
+            self.schedule_at(&mut state, now, Duration::ZERO, Duration::ZERO);
+        }
+        match &mut state.last_progress {
+            Some(progress) => **progress = now,
+            None => state.last_progress = Some(Box::new(now)),
+        }
+    }
+
+    // The end
+
+    /// Ends the lease for its holder. The first reason stays.
+    fn end<'a>(&'a self, state: &mut StateGuard<'a>, reason: LossReason) {
+        if state.ended.is_none() {
+            state.end(self, reason);
+        }
+        if let Some(slot) = state.schedule_slot.take() {
+            self.schedule.remove(slot);
+        }
+    }
+
+    /// Ends the lease if its deadline has passed.
+    fn check_deadline<'a>(&'a self, state: &mut StateGuard<'a>, now: Moment) {
+        if state.ended.is_none() && state.remaining(&self.options, now) <= SIGNAL_LEAD {
+            let reason = if state.hold_time_left(&self.options, now) <= SIGNAL_LEAD {
+                LossReason::HeldTooLong
+            } else if state.is_stuck(&self.options, now) {
+                LossReason::NoProgress
+            } else {
+                LossReason::Unconfirmed
+            };
+            self.end(state, reason);
+        }
+    }
+
+    /// The store confirmed that the entry lasts for `ttl` from `sent` on.
+    ///
+    /// `now` may be slightly in the past, because a caller that has seen the lease end since then
+    /// has also ended it.
+    fn confirm<'a>(&'a self, state: &mut StateGuard<'a>, now: Moment, sent: Moment, ttl: Duration) {
+        // First, because a lease that the holder has seen end stays ended.
+        self.check_deadline(state, now);
+        state.outcome_unknown = false;
+        if state.ended.is_some() || state.deadline_capped {
+            return;
+        }
+        (state.confirmed_at, state.ttl) = (sent, ttl);
+        state.deadline = state.deadline.later(sent.after(validity(ttl)));
+    }
+
+    fn unknown_outcome(&self) -> LockError {
+        let message = "an earlier request for this lock may still take effect";
+        LockError::Unknown {
+            key: self.key.clone(),
+            source: BackendError::unknown(message),
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let generation = std::mem::take(&mut state.queue_generation);
+        drop(HeadSlot::restore(
+            &self.shared.queues,
+            &self.key,
+            generation,
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A process may hold 100,000 locks.
+    #[test]
+    #[cfg(target_pointer_width = "64")]
+    fn a_lease_is_small() {
+        assert!(size_of::<Lease>() <= 328, "{}", size_of::<Lease>());
+    }
+
+    /// The clock is read once for all answers of a batch, perhaps before a holder looks.
+    #[cfg(feature = "mock")]
+    #[tokio::test(start_paused = true)]
+    async fn an_end_that_the_holder_has_seen_is_final() {
+        let shared = Shared::new(Arc::new(crate::api::mock::NoStore));
+        let key = LockKey::new("k").unwrap();
+        let schedule = shared.schedule(&key).unwrap();
+        let owner = Owner::fresh(None).unwrap();
+        let options = ResolvedOptions::new(&crate::LockOptions::default()).unwrap();
+        let before = Moment::now();
+        let lease = Lease::new(shared, schedule, key, owner, None, options, before, before);
+        lease.client().losses.granted();
+        tokio::time::advance(options.ttl()).await;
+        assert!(lease.remaining().is_zero());
+        let sent = Moment::now();
+        lease.confirm(&mut lease.state(), before, sent, options.ttl());
+        assert!(lease.remaining().is_zero());
+    }
+}

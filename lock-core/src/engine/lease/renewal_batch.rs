@@ -1,0 +1,114 @@
+//! Renews all leases that are due with as few requests as possible.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use super::Lease;
+use super::renewal::RenewalPlan;
+use crate::backend::Renew;
+use crate::engine::in_flight::Client;
+use crate::engine::schedule::{DueBatch, MAX_BATCH, Scheduled};
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::telemetry::catch_panic;
+
+impl Scheduled for Lease {
+    fn client(&self) -> &Arc<Client> {
+        &self.shared.client
+    }
+
+    /// Renews the leases that are due. Those with the same time limit go together.
+    fn handle_due(due: DueBatch<Self>) {
+        let mut batches: BTreeMap<_, Vec<Renewal>> = BTreeMap::new();
+        for (slot, lease) in due.items {
+            let plan = lease.plan_renewal(slot, due.now);
+            // A shutdown may have missed it between two places in the schedule.
+            lease.end_if_closed();
+            let Some(RenewalPlan {
+                ttl,
+                timeout,
+                alone,
+            }) = plan
+            else {
+                continue;
+            };
+            let batch = batches.entry((timeout, alone)).or_default();
+            batch.push(Renewal { lease, ttl });
+            if alone || batch.len() >= MAX_BATCH {
+                start(std::mem::take(batch), timeout, due.now);
+            }
+        }
+        for ((timeout, _), renewals) in batches {
+            start(renewals, timeout, due.now);
+        }
+    }
+}
+
+/// Starts a task that sends these renewals together, if there are any.
+fn start(renewals: Vec<Renewal>, timeout: Duration, since: Moment) {
+    let Some(first) = renewals.first() else {
+        return;
+    };
+    let batch = RenewalBatch {
+        client: Arc::clone(first.lease.client()),
+        renewals,
+        since,
+    };
+    // Where the schedule's task runs.
+    Handle::current().spawn(batch.send(timeout));
+}
+
+/// Renewals that are sent together. If it is dropped without an answer, because the backend
+/// panicked or the runtime has ended, their outcome is unknown.
+struct RenewalBatch {
+    client: Arc<Client>,
+    renewals: Vec<Renewal>,
+    since: Moment,
+}
+
+/// The renewal of one lease.
+struct Renewal {
+    lease: Arc<Lease>,
+    ttl: Duration,
+}
+
+impl RenewalBatch {
+    async fn send(mut self, timeout: Duration) {
+        let client = &self.client;
+        let _call = client.call();
+        let sent = Moment::now();
+        // A lease that was released or lost meanwhile must not be renewed.
+        self.renewals
+            .retain(|renewal| renewal.lease.start_renewal(sent, renewal.ttl));
+        if self.renewals.is_empty() {
+            return;
+        }
+        let answers = {
+            let requests = self
+                .renewals
+                .iter()
+                .map(|Renewal { lease, ttl }| lease.renew_request(*ttl, Renew::AtLeast, timeout));
+            let requests: Vec<_> = requests.collect();
+            timer::timeout_from(Some(sent), timeout, client.backend.renew(&requests)).await
+        };
+        let mut answers = answers.unwrap_or_default().into_iter();
+        let now = Moment::now();
+        for Renewal { lease, ttl } in self.renewals.drain(..) {
+            let answer = answers.next();
+            // It may wake a task. If that panics, the other leases still get their answers.
+            catch_panic(|| lease.finish_renewal(now, sent, ttl, answer));
+        }
+        client.losses.check();
+    }
+}
+
+impl Drop for RenewalBatch {
+    fn drop(&mut self) {
+        for renewal in self.renewals.drain(..) {
+            catch_panic(|| renewal.lease.abandon_renewal(self.since));
+        }
+    }
+}

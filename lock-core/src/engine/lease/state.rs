@@ -1,0 +1,196 @@
+//! The state of a lease behind its mutex.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::{MutexGuard, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use super::{HeadSlot, Lease};
+use crate::engine::schedule::ScheduleSlot;
+use crate::policy::{ResolvedOptions, validity};
+use crate::runtime::clock::{Deadline, Moment};
+use crate::telemetry;
+use crate::types::error::LossReason;
+
+pub(super) struct State {
+    /// The start of the hold, for the limits on its length and on the time without progress.
+    pub(super) granted: Moment,
+    /// The last confirmed request was sent then, and the entry lasts for `ttl` from then on.
+    pub(super) confirmed_at: Moment,
+    pub(super) ttl: Duration,
+    /// While the lease is held: the holder may rely on it until then. After that: waiters wait for
+    /// the answer to the release until then.
+    pub(super) deadline: Deadline,
+    /// The latest time at which the entry may end, if requests without an answer were applied.
+    pub(super) latest_expiry: Deadline,
+    /// The deadline must not rise any more, because an old request to shorten the entry may still
+    /// arrive.
+    pub(super) deadline_capped: bool,
+    /// The last request was not answered.
+    pub(super) outcome_unknown: bool,
+    /// A renewal, an update or the move to another process is in progress: only one at a time.
+    ///
+    /// Reset by an [`UpdatePermit`](super::update::UpdatePermit), or at the end of a renewal.
+    pub(super) is_updating: bool,
+    /// Another task waits for the end of that.
+    pub(super) update_awaited: bool,
+    /// When the holder last reported progress, if it did.
+    pub(super) last_progress: Option<Box<Moment>>,
+    pub(super) ended: Option<LossReason>,
+    pub(super) entry: EntryState,
+    pub(super) schedule_slot: Option<ScheduleSlot>,
+    /// The last renewal panicked, perhaps because of another lock in its batch, so the next one is
+    /// sent alone.
+    pub(super) renew_alone: bool,
+    /// The position in the wait queue, as a generation; zero without one.
+    pub(super) queue_generation: u64,
+}
+
+/// What this lease does with the store's entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EntryState {
+    /// It keeps the entry.
+    Open,
+    /// The entry is offered to the next waiter: see `handoff.rs`.
+    Offered,
+    /// The entry was released, has a new lease, or is left to expire. Nothing more is sent.
+    Closed,
+}
+
+/// The locked state. Tasks that wait for a change are woken after the state is unlocked, because
+/// their wakers may use the lease at once, or panic.
+pub(super) struct StateGuard<'a> {
+    // Dropped first.
+    state: MutexGuard<'a, State>,
+    notify: DeferredNotify<'a>,
+}
+
+struct DeferredNotify<'a> {
+    changed: &'a OnceLock<Box<Notify>>,
+    is_due: bool,
+    ended: Option<(&'a Lease, Moment, LossReason)>,
+    /// Dropped last.
+    head_slot: Option<HeadSlot>,
+}
+
+impl<'a> StateGuard<'a> {
+    pub(super) fn new(state: MutexGuard<'a, State>, changed: &'a OnceLock<Box<Notify>>) -> Self {
+        let notify = DeferredNotify {
+            changed,
+            is_due: false,
+            ended: None,
+            head_slot: None,
+        };
+        Self { state, notify }
+    }
+
+    /// Wakes the tasks that wait for a change.
+    pub(super) fn notify(&mut self) {
+        self.notify.is_due = true;
+    }
+
+    /// The renewal or update in progress has ended.
+    pub(super) fn finish_update(&mut self) {
+        self.is_updating = false;
+        if std::mem::take(&mut self.update_awaited) {
+            self.notify();
+        }
+    }
+
+    /// Ends `lease`, to which this state belongs. After a loss the next waiter may try at once.
+    /// After a release it must wait for the store's answer.
+    pub(super) fn end(&mut self, lease: &'a Lease, reason: LossReason) {
+        self.ended = Some(reason);
+        if !matches!(reason, LossReason::Released | LossReason::ShutDown) {
+            self.notify.head_slot = lease.take_head_slot(&mut self.state);
+        }
+        self.notify.ended = Some((lease, self.granted, reason));
+        self.notify();
+    }
+}
+
+impl Deref for StateGuard<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+impl DerefMut for StateGuard<'_> {
+    fn deref_mut(&mut self) -> &mut State {
+        &mut self.state
+    }
+}
+
+impl Drop for DeferredNotify<'_> {
+    fn drop(&mut self) {
+        if self.is_due
+            && let Some(changed) = self.changed.get()
+        {
+            telemetry::catch_panic(|| changed.notify_waiters());
+        }
+        if let Some((lease, granted, reason)) = self.ended {
+            let (log, names_key) = (&lease.client().losses, lease.options.names_key());
+            log.ended(&lease.key, names_key, granted, reason);
+        }
+    }
+}
+
+impl State {
+    /// The state of an entry for `ttl` that was requested at `sent`. The hold starts at `granted`.
+    pub(super) fn new(sent: Moment, ttl: Duration, granted: Moment) -> Self {
+        Self {
+            granted,
+            confirmed_at: sent,
+            ttl,
+            deadline: sent.after(validity(ttl)),
+            latest_expiry: sent.after(ttl),
+            deadline_capped: false,
+            outcome_unknown: false,
+            is_updating: false,
+            update_awaited: false,
+            last_progress: None,
+            ended: None,
+            entry: EntryState::Open,
+            schedule_slot: None,
+            renew_alone: false,
+            queue_generation: 0,
+        }
+    }
+
+    /// The store is about to be asked, at `sent`, for an entry of at least `ttl`.
+    pub(super) fn record_request(&mut self, sent: Moment, ttl: Duration) {
+        self.latest_expiry = self.latest_expiry.later(sent.after(ttl));
+    }
+
+    pub(super) fn remaining(&self, options: &ResolvedOptions, now: Moment) -> Duration {
+        if self.ended.is_some() {
+            return Duration::ZERO;
+        }
+        let hold_time = self.hold_time_left(options, now);
+        self.deadline.left(&now).min(hold_time)
+    }
+
+    /// The time left until the limit of the hold.
+    pub(super) fn hold_time_left(&self, options: &ResolvedOptions, now: Moment) -> Duration {
+        match options.hold_limit() {
+            Some(limit) => limit.saturating_sub(self.granted.until(&now)),
+            None => Duration::MAX,
+        }
+    }
+
+    /// The time left of the store's entry, as last confirmed.
+    pub(super) fn entry_time_left(&self, now: Moment) -> Duration {
+        self.ttl.saturating_sub(self.confirmed_at.until(&now))
+    }
+
+    /// Whether the holder has reported no progress for too long.
+    pub(super) fn is_stuck(&self, options: &ResolvedOptions, now: Moment) -> bool {
+        let progress = self.last_progress.as_deref().unwrap_or(&self.granted);
+        options
+            .progress_period()
+            .is_some_and(|period| progress.until(&now) > period)
+    }
+}

@@ -1,0 +1,363 @@
+//! Updates that the holder requests: extending and shortening the entry. Only one update or renewal
+//! is in progress at a time.
+
+use std::panic::resume_unwind;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::state::State;
+use super::{Lease, RETRY_PAUSE};
+use crate::backend::{Ownership, Renew};
+use crate::policy::{MIN_TTL, check_ttl, validity};
+use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::duration::divide;
+use crate::runtime::shield::Shield;
+use crate::runtime::timer;
+use crate::telemetry;
+use crate::types::error::{BackendError, BackendErrorKind, LockError, LossReason};
+
+impl Lease {
+    /// Sets the remaining time of the entry to `target`, counted from now.
+    pub(crate) async fn renew_for(self: &Arc<Self>, target: Duration) -> Result<(), LockError> {
+        check_ttl("ttl", target)?;
+        self.update(|_| target, Renew::Exactly).await
+    }
+
+    /// Adds `additional` to the remaining time of the entry.
+    pub(crate) async fn extend(self: &Arc<Self>, additional: Duration) -> Result<(), LockError> {
+        self.update(|left| left.saturating_add(additional), Renew::AtLeast)
+            .await
+    }
+
+    async fn update(
+        self: &Arc<Self>,
+        target: impl FnOnce(Duration) -> Duration,
+        how: Renew,
+    ) -> Result<(), LockError> {
+        let client = &self.shared.client;
+        client.check_any_ttl(&self.key, "extend and renew_for")?;
+        self.check_held()?;
+        self.shared.schedule(&self.key)?;
+        let called = Moment::now();
+        let permit = self.begin_update().await?;
+        self.check_held()?;
+        let start = Moment::now();
+        let (target, how, left, deadline_capped) = {
+            let state = self.state();
+            let left = state.entry_time_left(start);
+            let target = target(left);
+            let how = if target >= left { Renew::AtLeast } else { how };
+            (target, how, left, state.deadline_capped)
+        };
+        check_ttl("remaining time", target)?;
+        if deadline_capped && target > left {
+            return Err(self.deadline_capped());
+        }
+        let limit = self
+            .options
+            .op_timeout()
+            .saturating_sub(called.until(&start));
+        let request = UpdateRequest {
+            start,
+            target,
+            how,
+            limit,
+            for_holder: true,
+        };
+        self.run_update(permit, request).await
+    }
+
+    /// Renews the entry for the full ttl, for a guard that got a lease with less. Takes at most one
+    /// operation timeout.
+    pub(crate) async fn renew_fully(self: &Arc<Self>) -> Result<(), LockError> {
+        let called = Moment::now();
+        let permit = self.begin_update().await?;
+        if self.has_usual_validity(&Moment::now()) {
+            // The first automatic renewal was in progress.
+            return self.check_held().map(drop);
+        }
+        let start = Moment::now();
+        let request = UpdateRequest {
+            start,
+            target: self.options.ttl(),
+            how: Renew::AtLeast,
+            limit: self
+                .options
+                .op_timeout()
+                .saturating_sub(called.until(&start)),
+            for_holder: true,
+        };
+        self.run_update(permit, request).await
+    }
+
+    /// Sends an update from where the lease is renewed. If the caller's runtime is blocked then,
+    /// the answer does not wait for it, and neither do the renewals behind it.
+    async fn run_update(
+        &self,
+        permit: UpdatePermit,
+        request: UpdateRequest,
+    ) -> Result<(), LockError> {
+        let limit = request.limit;
+        let call = permit.run(request);
+        let Some(thread) = self.schedule.thread() else {
+            return Shield::new(self.schedule.runtime(), call).await;
+        };
+        match timer::timeout(limit, thread.runtime.spawn(call)).await {
+            Some(Ok(answer)) => answer,
+            Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
+            // The thread is blocked, perhaps by an observer.
+            Some(Err(_)) | None => Err(self.no_answer()),
+        }
+    }
+
+    fn no_answer(&self) -> LockError {
+        let source = BackendError::no_answer("renew", self.options.op_timeout());
+        LockError::from_backend(&self.key, source)
+    }
+
+    /// Shortens the entry in the background so that it ends at `end`. Its guard is gone.
+    pub(super) fn shorten_in_background(self: &Arc<Self>, end: Deadline) {
+        if !self.shared.client.capabilities.any_ttl {
+            return;
+        }
+        let (lease, call) = (Arc::clone(self), self.shared.client.shared_call());
+        self.schedule.runtime().spawn(async move {
+            if let Ok(permit) = lease.begin_update().await {
+                let start = Moment::now();
+                let request = UpdateRequest {
+                    start,
+                    target: end.left(&start).max(MIN_TTL),
+                    how: Renew::Exactly,
+                    limit: lease.options.op_timeout(),
+                    for_holder: false,
+                };
+                // After a failure the entry ends with the ttl that it has.
+                drop(permit.run(request).await);
+            }
+            drop(call);
+        });
+    }
+
+    /// Waits until no update is in progress, at most for one operation timeout.
+    pub(super) async fn begin_update(self: &Arc<Self>) -> Result<UpdatePermit, LockError> {
+        let first = UpdatePermit::try_new(self, &mut self.state());
+        if let Some(permit) = first {
+            return Ok(permit);
+        }
+        let changed = self.changed.get_or_init(Box::default);
+        let permit = pin!(async {
+            loop {
+                // Before the check, so that an update that ends after it is noticed.
+                let finished = changed.notified();
+                let permit = {
+                    let mut state = self.state();
+                    let permit = UpdatePermit::try_new(self, &mut state);
+                    state.update_awaited |= permit.is_none();
+                    permit
+                };
+                match permit {
+                    Some(permit) => return permit,
+                    None => finished.await,
+                }
+            }
+        });
+        let permit = timer::timeout(self.options.op_timeout(), permit).await;
+        permit.ok_or_else(|| self.update_in_progress())
+    }
+
+    /// Nothing was sent, because an earlier request took all the time.
+    fn update_in_progress(&self) -> LockError {
+        let source = BackendError::transient("an earlier renewal of this lock is not answered yet");
+        LockError::from_backend(&self.key, source)
+    }
+
+    /// The deadline must not rise any more.
+    fn deadline_capped(&self) -> LockError {
+        if !self.shared.client.capabilities.resends {
+            return self.unknown_outcome();
+        }
+        LockError::Unsupported {
+            key: self.key.clone(),
+            what: "extending a lock after it was shortened, because its client may send requests \
+                   twice"
+                .to_owned(),
+        }
+    }
+
+    /// Applies the store's answer to an update.
+    fn apply_answer(
+        self: &Arc<Self>,
+        sent: Moment,
+        ttl: Duration,
+        ownership: Ownership,
+    ) -> Result<(), LockError> {
+        let reason = match ownership {
+            Ownership::Held => {
+                self.confirm(&mut self.state(), Moment::now(), sent, ttl);
+                self.schedule_renewal();
+                return self.check_held().map(drop);
+            }
+            Ownership::Absent => LossReason::Absent,
+            Ownership::Taken => LossReason::Taken,
+        };
+        self.end(&mut self.state(), reason);
+        Err(self.lost(reason))
+    }
+
+    /// Lowers the deadline to the end of `ttl`, counted from `sent`, before the store is asked for
+    /// it.
+    fn lower_deadline(&self, sent: Moment, ttl: Duration) {
+        let mut state = self.state();
+        (state.confirmed_at, state.ttl) = (sent, ttl);
+        state.deadline = state.deadline.earlier(sent.after(validity(ttl)));
+        if self.shared.client.capabilities.resends {
+            state.deadline_capped = true;
+        }
+        state.notify();
+    }
+}
+
+/// The right to send updates for a lease. Dropping it lets the next one start.
+pub(crate) struct UpdatePermit(Arc<Lease>);
+
+struct UpdateRequest {
+    start: Moment,
+    /// The remaining time of the entry at `start`.
+    target: Duration,
+    how: Renew,
+    limit: Duration,
+    /// Stop when the lease is lost, because the update is for its holder.
+    for_holder: bool,
+}
+
+impl UpdatePermit {
+    /// Returns `None` while an update is in progress. `state` is that of `lease`.
+    fn try_new(lease: &Arc<Lease>, state: &mut State) -> Option<Self> {
+        if std::mem::replace(&mut state.is_updating, true) {
+            return None;
+        }
+        Some(Self(Arc::clone(lease)))
+    }
+
+    /// Sends the request until the store answers or the time limit is reached. Retries ask only for
+    /// the time that is left until the target, if the store accepts any ttl.
+    async fn run(self, request: UpdateRequest) -> Result<(), LockError> {
+        let lease = &self.0;
+        let _call = lease.shared.client.call();
+        let UpdateRequest {
+            start,
+            target,
+            how,
+            limit,
+            for_holder,
+        } = request;
+        let mut last_error = lease.update_in_progress();
+        loop {
+            let sent = Moment::now();
+            let elapsed = start.until(&sent);
+            let ttl = if lease.shared.client.capabilities.any_ttl {
+                target.saturating_sub(elapsed)
+            } else {
+                // The store sets this ttl, so a late copy with less would shorten the entry.
+                target
+            };
+            if elapsed >= limit {
+                return Err(last_error);
+            }
+            if for_holder {
+                // If the caller has dropped the call, the guard may be gone too.
+                lease.check_held()?;
+            }
+            if how == Renew::Exactly {
+                lease.lower_deadline(sent, ttl);
+                // The next renewal, or the deadline, is earlier now.
+                lease.schedule_renewal();
+            } else {
+                lease.state().record_request(sent, ttl);
+            }
+            let unknown = UnknownOutcomeGuard {
+                lease,
+                how,
+                is_known: false,
+            };
+            let timeout = limit.saturating_sub(elapsed);
+            let requests = [lease.renew_request(ttl, how, timeout)];
+            let renew = lease.shared.client.backend.renew(&requests);
+            let answer = timer::timeout(timeout, renew).await;
+            let answer = answer.and_then(|answers| answers.into_iter().next());
+            telemetry::renewed(&lease.key, outcome_of(answer.as_ref()));
+            match answer {
+                Some(Ok(ownership)) => {
+                    unknown.resolve();
+                    if how == Renew::Exactly && !lease.shared.client.capabilities.resends {
+                        // The store has set the ttl, at the latest now.
+                        lease.state().latest_expiry = Moment::now().after(ttl);
+                    }
+                    return lease.apply_answer(sent, ttl, ownership);
+                }
+                Some(Err(error)) if error.kind() == BackendErrorKind::Conflict => {
+                    unknown.resolve();
+                    return lease.apply_answer(sent, ttl, Ownership::Taken);
+                }
+                Some(Err(error)) => {
+                    let may_retry = matches!(
+                        error.kind(),
+                        BackendErrorKind::Transient | BackendErrorKind::Unknown
+                    );
+                    if !error.may_have_been_applied() {
+                        unknown.resolve();
+                    }
+                    last_error = LockError::from_backend(&lease.key, error);
+                    let pause = RETRY_PAUSE.max(divide(limit, 16));
+                    if !may_retry || start.elapsed().saturating_add(pause) >= limit {
+                        return Err(last_error);
+                    }
+                    timer::sleep(pause).await;
+                }
+                None => return Err(lease.no_answer()),
+            }
+        }
+    }
+}
+
+/// The outcome of a renewal or update, for traces and metrics.
+pub(super) fn outcome_of(answer: Option<&Result<Ownership, BackendError>>) -> &'static str {
+    match answer {
+        Some(Ok(Ownership::Held)) => "held",
+        Some(Ok(Ownership::Absent)) => "absent",
+        Some(Ok(Ownership::Taken)) => "taken",
+        Some(Err(error)) if !error.may_have_been_applied() => "failed",
+        Some(Err(_)) | None => "unknown",
+    }
+}
+
+impl Drop for UpdatePermit {
+    fn drop(&mut self) {
+        telemetry::catch_panic(|| self.0.state().finish_update());
+    }
+}
+
+/// Marks the outcome of a request as unknown, unless it was resolved: also if its future is dropped
+/// or panics.
+struct UnknownOutcomeGuard<'a> {
+    lease: &'a Lease,
+    how: Renew,
+    is_known: bool,
+}
+
+impl UnknownOutcomeGuard<'_> {
+    fn resolve(mut self) {
+        self.is_known = true;
+    }
+}
+
+impl Drop for UnknownOutcomeGuard<'_> {
+    fn drop(&mut self) {
+        if !self.is_known {
+            let mut state = self.lease.state();
+            state.outcome_unknown = true;
+            state.deadline_capped |= self.how == Renew::Exactly;
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Acquiring, waiting, renewing and releasing, on any store.
+
+pub(crate) mod acquire;
+pub(crate) mod context;
+pub(crate) mod in_flight;
+pub(crate) mod lease;
+pub(crate) mod queue;
+pub(crate) mod release;
+pub(crate) mod schedule;
+pub(crate) mod subscription;

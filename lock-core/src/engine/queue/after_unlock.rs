@@ -1,0 +1,62 @@
+//! The part of a transition that must not run while the queue's shard is locked.
+
+use std::task::Waker;
+
+use super::state::WaitQueue;
+use crate::engine::subscription::StoreSession;
+use crate::telemetry::catch_panic;
+
+/// What remains to be done after the mutex is unlocked: waking a task, and dropping foreign values.
+/// Both run code that may call this module again.
+#[must_use = "the next waiter is not woken otherwise"]
+pub(crate) struct AfterUnlock<H> {
+    wake: Option<Waker>,
+    joining: Vec<Waker>,
+    _dropped: (
+        Option<Waker>,
+        Option<WaitQueue<H>>,
+        Option<Box<StoreSession>>,
+    ),
+}
+
+impl<H> AfterUnlock<H> {
+    pub(super) fn wake(waker: Option<Waker>) -> Self {
+        Self {
+            wake: waker,
+            joining: Vec::new(),
+            _dropped: (None, None, None),
+        }
+    }
+
+    /// Wakes waiters that may join a group.
+    pub(super) fn wake_joining(joining: Vec<Waker>) -> Self {
+        Self {
+            joining,
+            ..Self::wake(None)
+        }
+    }
+
+    pub(super) fn drop_queue(queue: Option<WaitQueue<H>>) -> Self {
+        Self {
+            wake: None,
+            joining: Vec::new(),
+            _dropped: (None, queue, None),
+        }
+    }
+
+    pub(super) fn with_session(mut self, session: Option<Box<StoreSession>>) -> Self {
+        self._dropped.2 = session;
+        self
+    }
+
+    pub(super) fn with_waker(mut self, dropped: Option<Waker>) -> Self {
+        self._dropped.0 = dropped;
+        self
+    }
+
+    pub(crate) fn run(self) {
+        for waker in self.wake.into_iter().chain(self.joining) {
+            catch_panic(|| waker.wake());
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The last answer that a queue has for its waiters, and the errors that it becomes.
+
+use std::time::Duration;
+
+use crate::runtime::clock::Moment;
+use crate::types::error::LockError;
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+
+/// Why the last attempt to take a lock failed.
+#[derive(Clone)]
+pub(crate) enum AttemptFailure {
+    Busy {
+        holder: Holder,
+        /// When the holder was seen.
+        at: Moment,
+        in_this_process: bool,
+    },
+    Error(LockError),
+}
+
+impl AttemptFailure {
+    /// The lock has a holder about which nothing is known.
+    pub(crate) fn busy(at: Moment) -> Self {
+        Self::Busy {
+            holder: Holder::new(),
+            at,
+            in_this_process: false,
+        }
+    }
+
+    /// The lock has a holder in this process.
+    pub(super) fn busy_here(holder: Holder, at: Moment) -> Self {
+        Self::Busy {
+            holder,
+            at,
+            in_this_process: true,
+        }
+    }
+
+    /// The error of a single attempt.
+    pub(crate) fn into_error(self, key: &LockKey) -> LockError {
+        match self {
+            Self::Error(error) => error,
+            Self::Busy {
+                holder,
+                at,
+                in_this_process,
+            } => LockError::Busy {
+                key: key.clone(),
+                holder: aged(holder, at),
+                in_this_process,
+            },
+        }
+    }
+
+    /// The error of a caller that has waited for `waited` and gives up.
+    pub(crate) fn into_timeout(self, key: &LockKey, waited: Duration) -> LockError {
+        match self {
+            Self::Error(error) => error,
+            Self::Busy {
+                holder,
+                at,
+                in_this_process,
+            } => LockError::TimedOut {
+                key: key.clone(),
+                waited,
+                holder: aged(holder, at),
+                in_this_process,
+            },
+        }
+    }
+}
+
+/// A holder that was seen at `at`, with the time that remains now.
+fn aged(mut holder: Holder, at: Moment) -> Holder {
+    let age = at.elapsed();
+    holder.remaining = holder.remaining.map(|left| left.saturating_sub(age));
+    holder
+}

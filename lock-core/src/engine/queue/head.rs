@@ -1,0 +1,297 @@
+//! The head of a wait queue: the task of the process that talks to the store about a key, alone or
+//! as a member of a group.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use super::state::{Heartbeat, Promotion};
+use super::{
+    AfterUnlock, AttemptFailure, HandoffRequirements, Holding, QueuedWaiter, Shard, WaitQueues,
+};
+use crate::engine::subscription::StoreSession;
+use crate::runtime::clock::Moment;
+use crate::telemetry::catch_panic;
+use crate::types::key::LockKey;
+
+/// The right to talk to the store. Dropping it passes the right to the next waiter.
+pub(crate) struct QueueHead<H: Holding> {
+    slot: HeadSlot<H>,
+    /// Its place if it has to wait again.
+    pub(crate) rank: u64,
+    pub(crate) session: Option<Box<StoreSession>>,
+    /// The lease that the previous holder handed off. If it is still here on a drop, it is
+    /// returned.
+    pub(crate) lease: Option<Arc<H>>,
+    /// The position was offered to another waiter, which did not accept it.
+    pub(crate) took_over: bool,
+    /// The time to wait before the first attempt, so that other processes get the lock.
+    pub(crate) pause: Duration,
+    /// It created the queue, and has not sent an attempt yet.
+    is_new: bool,
+    /// It shares the position with a group.
+    is_member: bool,
+}
+
+/// The head position of a queue. A lease keeps it while it is held. Dropping it offers the position
+/// to the next waiter.
+pub(crate) struct HeadSlot<H: Holding> {
+    queues: Arc<WaitQueues<H>>,
+    key: LockKey,
+    /// The generation in which the position was taken; zero once it was given away, and for a head
+    /// without a queue.
+    generation: u64,
+}
+
+impl<H: Holding> QueueHead<H> {
+    pub(super) fn new(
+        queues: &Arc<WaitQueues<H>>,
+        key: &LockKey,
+        rank: u64,
+        promotion: Promotion<H>,
+    ) -> Self {
+        AfterUnlock::<H>::wake_joining(promotion.joining).run();
+        Self {
+            slot: HeadSlot::new(queues, key, promotion.generation),
+            rank,
+            // A place in the store's queue has the limit of its waiter, so only exclusive waiters
+            // inherit it.
+            session: promotion.session.filter(|_| !promotion.is_member),
+            lease: promotion.lease,
+            took_over: promotion.took_over,
+            pause: promotion.pause,
+            is_new: false,
+            is_member: promotion.is_member,
+        }
+    }
+
+    /// The head of a new queue.
+    pub(super) fn first(
+        queues: &Arc<WaitQueues<H>>,
+        key: &LockKey,
+        generation: u64,
+        is_member: bool,
+    ) -> Self {
+        Self {
+            slot: HeadSlot::new(queues, key, generation),
+            rank: generation,
+            session: None,
+            lease: None,
+            took_over: false,
+            pause: Duration::ZERO,
+            is_new: true,
+            is_member,
+        }
+    }
+
+    /// A head without a queue, for a single attempt that the waiters need not know of.
+    pub(crate) fn detached(queues: &Arc<WaitQueues<H>>, key: &LockKey) -> Self {
+        Self::first(queues, key, 0, false)
+    }
+
+    /// Announces that the head will be active again within `timeout`. Returns `false` if another
+    /// waiter has taken the position.
+    pub(crate) fn heartbeat(
+        &self,
+        now: Moment,
+        timeout: Duration,
+        polls_without_wakeups: bool,
+    ) -> bool {
+        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let Some(queue) = shard.current(&slot.key, slot.generation) else {
+            return slot.generation == 0;
+        };
+        queue.set_heartbeat(
+            self.rank,
+            Heartbeat {
+                since: now,
+                timeout,
+                polls_without_wakeups,
+            },
+        );
+        true
+    }
+
+    /// Publishes the store's answer to all waiters of the queue.
+    pub(crate) fn publish(&self, failure: AttemptFailure) {
+        let busy_at = match &failure {
+            AttemptFailure::Busy { at, .. } => Some(*at),
+            AttemptFailure::Error(_) => None,
+        };
+        let failure = Some(Box::new(failure));
+        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let replaced = match shard.current(&slot.key, slot.generation) {
+            Some(queue) => {
+                if let Some(at) = busy_at {
+                    queue.end_streak(at);
+                }
+                queue.waiters.count_answer(false);
+                std::mem::replace(&mut queue.last_failure, failure)
+            }
+            None => failure,
+        };
+        drop(shard);
+        drop(replaced);
+    }
+
+    /// Whether there is a next waiter, and its requirements satisfy `predicate`. Called before each
+    /// attempt.
+    pub(crate) fn next_waiter_satisfies(
+        &mut self,
+        predicate: impl FnOnce(&HandoffRequirements) -> bool,
+    ) -> bool {
+        if std::mem::take(&mut self.is_new) || self.is_member {
+            return false;
+        }
+        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        shard
+            .current(&slot.key, slot.generation)
+            .and_then(|queue| queue.waiters.front())
+            .is_some_and(|next| predicate(&next.requirements))
+    }
+
+    /// Waits again, at the same place as before.
+    pub(crate) fn requeue(
+        self,
+        timeout: Duration,
+        requirements: HandoffRequirements,
+    ) -> Result<Self, QueuedWaiter<H>> {
+        let slot = &self.slot;
+        // The drop of `self` follows, and offers the position to the first waiter.
+        slot.queues
+            .reenter(&slot.key, self.rank, timeout, requirements)
+    }
+
+    /// Leaves the session to the next waiter, if there is one.
+    fn leave_session(&mut self) {
+        let Some(session) = self.session.take() else {
+            return;
+        };
+        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let queue = shard.current(&slot.key, slot.generation);
+        let replaced = match queue.filter(|queue| queue.has_waiters()) {
+            Some(queue) => queue.waiters.keep_session(Some(session)),
+            None => Some(session),
+        };
+        drop(shard);
+        drop(replaced);
+    }
+
+    /// The store granted the lock: `lease` is the holder now. It keeps the position by its
+    /// generation, which is returned. A member of a group leaves instead, and returns zero.
+    pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
+        if self.is_member {
+            self.publish_grant();
+            return 0;
+        }
+        let mut session = self.session.take();
+        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
+            queue.hold(lease);
+            if queue.has_waiters() {
+                session = queue.waiters.keep_session(session.take());
+            }
+            queue.last_failure.take()
+        });
+        drop(shard);
+        drop((failure, session));
+        std::mem::take(&mut self.slot.generation)
+    }
+
+    /// Tells the waiters that the store has admitted a member of the group.
+    fn publish_grant(&self) {
+        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
+            queue.waiters.count_answer(true);
+            queue.last_failure.take()
+        });
+        drop(shard);
+        drop(failure);
+    }
+
+    /// Gives up the place in the store's queue, and leaves the group.
+    fn leave_group(&mut self) {
+        let generation = std::mem::take(&mut self.slot.generation);
+        catch_panic(|| self.session = None);
+        catch_panic(|| {
+            let (mut shard, key) = (self.slot.shard(), &self.slot.key);
+            let after = shard.leave_group(key, generation, self.rank);
+            drop(shard);
+            after.run();
+        });
+    }
+}
+
+impl<H: Holding> Drop for QueueHead<H> {
+    fn drop(&mut self) {
+        if self.is_member {
+            return self.leave_group();
+        }
+        let Some(lease) = self.lease.take() else {
+            let session = self.session.take();
+            return self.slot.leave(session);
+        };
+        catch_panic(|| {
+            self.leave_session();
+            lease.returned(Some(self.slot.take()));
+        });
+    }
+}
+
+impl<H: Holding> HeadSlot<H> {
+    fn new(queues: &Arc<WaitQueues<H>>, key: &LockKey, generation: u64) -> Self {
+        Self {
+            queues: Arc::clone(queues),
+            key: key.clone(),
+            generation,
+        }
+    }
+
+    /// Restores the position from the generation that a lease kept. Zero means that it has none.
+    pub(crate) fn restore(
+        queues: &Arc<WaitQueues<H>>,
+        key: &LockKey,
+        generation: u64,
+    ) -> Option<Self> {
+        (generation != 0).then(|| Self::new(queues, key, generation))
+    }
+
+    /// The generation, for a lease to keep. A lease knows the rest.
+    pub(crate) fn into_generation(mut self) -> u64 {
+        std::mem::take(&mut self.generation)
+    }
+
+    fn take(&mut self) -> Self {
+        Self::new(
+            &self.queues,
+            &self.key,
+            std::mem::take(&mut self.generation),
+        )
+    }
+
+    fn shard(&self) -> MutexGuard<'_, Shard<H>> {
+        self.queues.shard(&self.key)
+    }
+
+    /// Gives the position up, and leaves `session` to the next head.
+    fn leave(&mut self, session: Option<Box<StoreSession>>) {
+        let generation = std::mem::take(&mut self.generation);
+        if generation == 0 {
+            return;
+        }
+        catch_panic(|| {
+            let yields = self.queues.yields.load(Ordering::Relaxed);
+            let after = {
+                let mut shard = self.shard();
+                shard.leave_head(&self.key, generation, session, yields)
+            };
+            after.run();
+        });
+    }
+}
+
+impl<H: Holding> Drop for HeadSlot<H> {
+    fn drop(&mut self) {
+        self.leave(None);
+    }
+}

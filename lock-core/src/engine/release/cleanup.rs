@@ -1,0 +1,201 @@
+//! Background releases: of attempts with an unknown outcome, of dropped guards, and of releases
+//! that failed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use crate::engine::in_flight::{Client, InFlightCall};
+use crate::engine::release::limiter::ReleaseLimiter;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::spawner::{EndDelay, Job};
+use crate::runtime::timer;
+use crate::telemetry;
+use crate::types::error::BackendError;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
+use crate::types::released::Released;
+
+/// With more requests in flight than this, a release is not retried after two failures. The entry
+/// then ends with its ttl.
+const MAX_CALLS: usize = 1024;
+
+/// Releases an owner's entry in the background when it is dropped, unless it was cancelled. The
+/// runtime is that of the limiter.
+pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
+    client: &'a Arc<Client>,
+    releases: &'a Arc<ReleaseLimiter>,
+    key: &'a LockKey,
+    owner: &'a Owner,
+    op_timeout: Duration,
+    latest_expiry: Deadline,
+    may_appear_later: bool,
+    /// Dropped when the first release was answered or has timed out.
+    keep: Option<K>,
+    is_done: bool,
+}
+
+/// The task of a [`CleanupGuard`].
+struct BackgroundRelease<T> {
+    client: Arc<Client>,
+    releases: Arc<ReleaseLimiter>,
+    key: LockKey,
+    owner: Owner,
+    op_timeout: Duration,
+    /// The entry has ended by then on its own.
+    latest_expiry: Deadline,
+    /// The request that creates the entry may still be on its way, so one release is not enough.
+    may_appear_later: bool,
+    /// Dropped when the first release was answered or has timed out.
+    until_answered: Option<T>,
+    _call: InFlightCall,
+}
+
+impl<'a> CleanupGuard<'a> {
+    /// For an attempt that is about to be sent.
+    pub(crate) fn for_attempt(
+        client: &'a Arc<Client>,
+        releases: &'a Arc<ReleaseLimiter>,
+        key: &'a LockKey,
+        owner: &'a Owner,
+        op_timeout: Duration,
+        latest_expiry: Deadline,
+    ) -> Self {
+        let mut guard = Self::for_entry(
+            client,
+            releases,
+            key,
+            owner,
+            op_timeout,
+            latest_expiry,
+            None,
+        );
+        guard.may_appear_later = true;
+        guard
+    }
+}
+
+impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
+    /// For an entry that exists and may last until `latest_expiry`. `keep` is dropped after the
+    /// first answer.
+    pub(crate) fn for_entry(
+        client: &'a Arc<Client>,
+        releases: &'a Arc<ReleaseLimiter>,
+        key: &'a LockKey,
+        owner: &'a Owner,
+        op_timeout: Duration,
+        latest_expiry: Deadline,
+        keep: Option<K>,
+    ) -> Self {
+        Self {
+            client,
+            releases,
+            key,
+            owner,
+            op_timeout,
+            latest_expiry,
+            may_appear_later: false,
+            keep,
+            is_done: false,
+        }
+    }
+
+    /// The attempt was granted, so the entry exists already.
+    pub(crate) fn granted(mut self) -> Self {
+        self.may_appear_later = false;
+        self
+    }
+
+    /// There is nothing to release.
+    pub(crate) fn cancel(mut self) {
+        self.is_done = true;
+    }
+
+    /// Starts the release now. The receiver resolves, with a meaningless error, when the first
+    /// release was answered or has timed out.
+    pub(crate) fn start(mut self) -> oneshot::Receiver<()> {
+        let (first_done, first) = oneshot::channel();
+        self.spawn(Some(first_done));
+        first
+    }
+
+    fn spawn(&mut self, first_done: Option<oneshot::Sender<()>>) {
+        if std::mem::replace(&mut self.is_done, true) {
+            return;
+        }
+        let release = BackgroundRelease {
+            client: Arc::clone(self.client),
+            releases: Arc::clone(self.releases),
+            key: self.key.clone(),
+            owner: self.owner.clone(),
+            op_timeout: self.op_timeout,
+            latest_expiry: self.latest_expiry,
+            may_appear_later: self.may_appear_later,
+            until_answered: Some((first_done, self.keep.take())),
+            _call: self.client.shared_call(),
+        };
+        self.releases.spawner().spawn(release);
+    }
+}
+
+impl<K: Send + Sync + 'static> Drop for CleanupGuard<'_, K> {
+    fn drop(&mut self) {
+        self.spawn(None);
+    }
+}
+
+impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
+    type Output = ();
+
+    async fn run(&mut self, delay: Option<EndDelay>) {
+        let answered = self.release().await;
+        drop((self.until_answered.take(), delay));
+        if answered && !self.may_appear_later {
+            return;
+        }
+        let mut pause = self.op_timeout;
+        loop {
+            timer::sleep(pause).await;
+            let answered = self.release().await;
+            let left = self.time_left();
+            if answered || left.is_zero() {
+                return;
+            }
+            if self.client.calls() > MAX_CALLS {
+                self.client.losses.left_to_expire(&self.key);
+                return;
+            }
+            pause = pause.saturating_mul(2).min(left);
+        }
+    }
+}
+
+impl<T> BackgroundRelease<T> {
+    /// How long there may be an entry: until its latest expiry, and for another operation timeout,
+    /// within which a request without an answer may have been applied.
+    fn time_left(&self) -> Duration {
+        let now = Moment::now();
+        let past = self.latest_expiry.past(&now);
+        let extra = self.op_timeout.saturating_sub(past);
+        self.latest_expiry.left(&now).saturating_add(extra)
+    }
+
+    /// Returns whether the store answered, or need not be asked any more.
+    async fn release(&self) -> bool {
+        let permit = self.releases.permit().await;
+        if permit.was_delayed && self.time_left().is_zero() {
+            return true;
+        }
+        let release = self.client.backend.release(&self.key, &self.owner);
+        let answer = permit.run(self.op_timeout, release).await;
+        let answer =
+            answer.unwrap_or_else(|| Err(BackendError::no_answer("release", self.op_timeout)));
+        let resends = self.client.capabilities.resends;
+        let answer = Released::from_answer(resends, &self.key, answer);
+        if !self.may_appear_later {
+            telemetry::released(&self.key, &answer);
+        }
+        answer.is_ok()
+    }
+}

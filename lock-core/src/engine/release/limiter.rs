@@ -1,0 +1,103 @@
+//! Limits the number of background releases that are in flight on one runtime.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::runtime::clock::Moment;
+use crate::runtime::duration::divide;
+use crate::runtime::spawner::Spawner;
+use crate::runtime::timer;
+
+/// Maximum number of background releases in flight per runtime. Without a limit, dropping 100,000
+/// guards at once would time out most releases before the store reached them.
+const MAX_IN_FLIGHT: usize = 512;
+
+/// How often a release without an answer checks whether it blocks others, within its time limit.
+const CHECKS: u32 = 16;
+
+/// The background releases of one runtime.
+///
+/// A release returns its permit early if the store answers no release at all, or answers later ones
+/// first. So a part of the store that does not answer, such as one node of a cluster, delays the
+/// releases of other parts only briefly.
+pub(crate) struct ReleaseLimiter {
+    spawner: Arc<Spawner>,
+    permits: Semaphore,
+    /// The number of releases that were started.
+    started: AtomicU64,
+    /// The highest number of a release that was answered.
+    last_answered: AtomicU64,
+}
+
+/// Permission to send one release.
+pub(crate) struct ReleasePermit<'a> {
+    limiter: &'a ReleaseLimiter,
+    /// `None` once it was returned early.
+    permit: Option<SemaphorePermit<'a>>,
+    /// Whether the release had to wait for its permit.
+    pub(crate) was_delayed: bool,
+}
+
+impl ReleaseLimiter {
+    pub(crate) fn new(spawner: Arc<Spawner>) -> Arc<Self> {
+        Arc::new(Self {
+            spawner,
+            permits: Semaphore::new(MAX_IN_FLIGHT),
+            started: AtomicU64::new(0),
+            last_answered: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn spawner(&self) -> &Arc<Spawner> {
+        &self.spawner
+    }
+
+    pub(crate) async fn permit(&self) -> ReleasePermit<'_> {
+        let (permit, was_delayed) = match self.permits.try_acquire() {
+            Ok(permit) => (Some(permit), false),
+            Err(_) => (self.permits.acquire().await.ok(), true),
+        };
+        ReleasePermit {
+            limiter: self,
+            permit,
+            was_delayed,
+        }
+    }
+}
+
+impl ReleasePermit<'_> {
+    /// The answer to `release`, or `None` if there is none within `limit`.
+    pub(crate) async fn run<T, E>(
+        mut self,
+        limit: Duration,
+        mut release: impl Future<Output = Result<T, E>> + Unpin,
+    ) -> Option<Result<T, E>> {
+        let ReleaseLimiter {
+            started,
+            last_answered,
+            ..
+        } = self.limiter;
+        let number = started.fetch_add(1, Ordering::Relaxed).saturating_add(1);
+        let start = Moment::now();
+        loop {
+            let left = limit.saturating_sub(start.elapsed());
+            let check = self.permit.as_ref().map(|_| divide(limit, CHECKS));
+            let pause = check.unwrap_or(left).min(left);
+            let before = last_answered.load(Ordering::Relaxed);
+            let answer = timer::timeout(pause, &mut release).await;
+            if matches!(answer, Some(Ok(_))) {
+                last_answered.fetch_max(number, Ordering::Relaxed);
+            }
+            if answer.is_some() || pause == left {
+                return answer;
+            }
+            let now = last_answered.load(Ordering::Relaxed);
+            if now == before || now > number {
+                self.permit = None;
+            }
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Releases that no caller waits for.
+
+pub(crate) mod cleanup;
+pub(crate) mod limiter;
+pub(crate) mod pending;

@@ -1,0 +1,437 @@
+//! A schedule: what is due when, for one runtime of the application. One task serves all items of a
+//! backend.
+//!
+//! If the backend works on any runtime, that task runs on a thread of the library
+//! ([`background`](crate::runtime::threads)), because the application may block its own threads. It
+//! then serves the items even after the application's runtime has ended.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::engine::in_flight::{Client, InFlightCall};
+use crate::engine::release::limiter::ReleaseLimiter;
+use crate::runtime::clock::{self, Moment, Reading};
+use crate::runtime::spawner::Spawner;
+use crate::runtime::threads::{RENEWALS, ThreadUser};
+use crate::runtime::timer;
+use crate::types::owner::OwnerSource;
+
+/// The maximum number of items in one request to the backend, which may send it as one command.
+pub(crate) const MAX_BATCH: usize = 200;
+
+/// An item may be handled this much earlier, to go together with one that is due. Waking the task
+/// costs as much as renewing dozens of locks.
+const MAX_SLACK: Duration = Duration::from_millis(35);
+
+/// Items that are not due yet are added up to this number, which bounds the burst at the store.
+const MAX_BURST: usize = 4 * MAX_BATCH;
+
+/// While items come and go, the task wakes up this often, and it ends this long after the last one
+/// came. So a caller that takes and releases locks in a loop neither starts nor wakes a task each
+/// time.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The shortest pause between two looks of a [`StandBy`] task.
+const MIN_STAND_BY: Duration = Duration::from_millis(10);
+
+/// An item of a [`Schedule`].
+pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
+    /// The client of the item. Its shutdown must wait while the item is handled.
+    fn client(&self) -> &Arc<Client>;
+
+    /// Handles the items that are due. Called by the schedule's task.
+    fn handle_due(due: DueBatch<Self>);
+}
+
+/// The items of one runtime, ordered by the time when they are due. The task runs while there are
+/// any, and a little longer ([`IDLE_INTERVAL`]).
+pub(crate) struct Schedule<T: Scheduled> {
+    /// For the runtime of the application.
+    spawner: Arc<Spawner>,
+    releases: Arc<ReleaseLimiter>,
+    owners: OwnerSource,
+    entries: Mutex<Entries<T>>,
+    /// Wakes the task, and its stand-by, for an item that is due earlier than all others.
+    earlier: watch::Sender<()>,
+}
+
+struct Entries<T> {
+    items: BTreeMap<ScheduleSlot, Arc<T>>,
+    next_number: NonZeroU32,
+    /// An item was inserted since the task last woke up.
+    was_used: bool,
+    task: Option<RunningTask>,
+    /// Whether the next task may run on the thread of the library.
+    may_use_library_thread: bool,
+    /// When the task wakes up next, if it sleeps.
+    next_check: Option<Reading>,
+}
+
+/// The task that serves a schedule.
+struct RunningTask {
+    number: NonZeroU32,
+    /// `None` if it runs on the application's runtime.
+    thread: Option<ThreadUser>,
+}
+
+/// A place in a schedule. Numbers repeat after 2^32 insertions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ScheduleSlot {
+    due: Reading,
+    number: NonZeroU32,
+    /// How much earlier it may be handled, in microseconds.
+    slack: u32,
+}
+
+/// Items that are due. They are not in the schedule any more.
+pub(crate) struct DueBatch<T> {
+    pub(crate) items: BTreeMap<ScheduleSlot, Arc<T>>,
+    pub(crate) now: Moment,
+    /// A shutdown waits until the batch is dropped. `None` if nothing is due.
+    call: Option<InFlightCall>,
+}
+
+impl<T> DueBatch<T> {
+    const fn empty(now: Moment) -> Self {
+        Self {
+            items: BTreeMap::new(),
+            now,
+            call: None,
+        }
+    }
+}
+
+impl ScheduleSlot {
+    /// Whether the item must not be handled earlier.
+    pub(crate) fn is_exact(&self) -> bool {
+        self.slack == 0
+    }
+
+    fn may_be_handled(&self, now: Reading) -> bool {
+        self.due.before(Duration::from_micros(self.slack.into())) <= now
+    }
+}
+
+impl<T> Entries<T> {
+    /// Creates a place that is due `after` from `now`, or up to `slack` earlier.
+    fn new_slot(&mut self, now: Moment, after: Duration, slack: Duration) -> ScheduleSlot {
+        ScheduleSlot {
+            due: now.reading().after(after),
+            number: self.new_number(),
+            slack: u32::try_from(slack.min(MAX_SLACK).as_micros()).unwrap_or_default(),
+        }
+    }
+
+    fn new_number(&mut self) -> NonZeroU32 {
+        let next = self.next_number.checked_add(1).unwrap_or(NonZeroU32::MIN);
+        std::mem::replace(&mut self.next_number, next)
+    }
+
+    fn is_served_by(&self, task: NonZeroU32) -> bool {
+        let current = self.task.as_ref();
+        current.is_some_and(|current| current.number == task)
+    }
+
+    fn first_due(&self) -> Option<Reading> {
+        self.items.keys().next().map(|slot| slot.due)
+    }
+
+    /// Takes out the items that are due.
+    fn take_due(&mut self, now: Reading) -> BTreeMap<ScheduleSlot, Arc<T>> {
+        if self.first_due().is_none_or(|due| due > now) {
+            return BTreeMap::new();
+        }
+        let first_later = self.items.keys().enumerate().find(|(index, slot)| {
+            let fills_up = *index < MAX_BURST && slot.may_be_handled(now);
+            slot.due > now && !fills_up
+        });
+        let later = match first_later {
+            Some((_, &slot)) => self.items.split_off(&slot),
+            None => BTreeMap::new(),
+        };
+        std::mem::replace(&mut self.items, later)
+    }
+}
+
+impl<T: Scheduled> Schedule<T> {
+    /// With `may_use_library_thread`, the items may be handled on the thread of the library.
+    pub(crate) fn new(runtime: Handle, may_use_library_thread: bool) -> Arc<Self> {
+        let spawner = Spawner::new(runtime, may_use_library_thread);
+        Arc::new(Self {
+            releases: ReleaseLimiter::new(Arc::clone(&spawner)),
+            owners: OwnerSource::default(),
+            spawner,
+            entries: Mutex::new(Entries {
+                items: BTreeMap::new(),
+                next_number: NonZeroU32::MIN,
+                was_used: false,
+                task: None,
+                may_use_library_thread,
+                next_check: None,
+            }),
+            earlier: watch::Sender::new(()),
+        })
+    }
+
+    pub(crate) fn runtime(&self) -> &Handle {
+        self.spawner.runtime()
+    }
+
+    pub(crate) fn spawner(&self) -> &Arc<Spawner> {
+        &self.spawner
+    }
+
+    /// Whether there are items, but their task has ended with its runtime.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        let entries = self.entries();
+        entries.task.is_none() && !entries.items.is_empty()
+    }
+
+    /// The thread of the library, if the items are handled there and the caller has the same clock.
+    pub(crate) fn thread(&self) -> Option<ThreadUser> {
+        let thread = self.entries().task.as_ref()?.thread.clone();
+        thread.filter(|_| !clock::is_virtual())
+    }
+
+    /// The background releases of the same runtime.
+    pub(crate) fn releases(&self) -> &Arc<ReleaseLimiter> {
+        &self.releases
+    }
+
+    /// The owners of attempts on the same runtime.
+    pub(crate) fn owners(&self) -> &OwnerSource {
+        &self.owners
+    }
+
+    fn entries(&self) -> MutexGuard<'_, Entries<T>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// All items, except for those that are being handled.
+    pub(crate) fn items(&self) -> Vec<Arc<T>> {
+        self.entries().items.values().cloned().collect()
+    }
+
+    /// Schedules `item` to be handled `after` from `now`, or up to `slack` earlier. It leaves its
+    /// place `old` in the same step, so that a shutdown always finds it.
+    pub(crate) fn insert(
+        self: &Arc<Self>,
+        item: &Arc<T>,
+        old: Option<ScheduleSlot>,
+        now: Moment,
+        after: Duration,
+        slack: Duration,
+    ) -> ScheduleSlot {
+        let mut entries = self.entries();
+        let slot = entries.new_slot(now, after, slack);
+        let moved = old.and_then(|old| entries.items.remove(&old));
+        let item = moved.unwrap_or_else(|| Arc::clone(item));
+        entries.items.insert(slot, item);
+        self.wake(entries, slot, now);
+        slot
+    }
+
+    pub(crate) fn remove(&self, slot: ScheduleSlot) {
+        let removed = self.entries().items.remove(&slot);
+        // Dropped after the mutex is unlocked, because this may be the last reference to the item.
+        drop(removed);
+    }
+
+    /// Makes sure that the task runs, and wakes up in time for `slot`.
+    fn wake(
+        self: &Arc<Self>,
+        mut entries: MutexGuard<'_, Entries<T>>,
+        slot: ScheduleSlot,
+        now: Moment,
+    ) {
+        entries.was_used = true;
+        if entries.task.is_none() {
+            self.start_task(entries);
+        } else if entries.next_check.is_some_and(|check| slot.due < check) {
+            // As the task will do, so that its stand-by does not sleep for longer.
+            let soon = now.reading().after(IDLE_INTERVAL);
+            entries.next_check = Some(slot.due.min(soon));
+            drop(entries);
+            self.earlier.send_replace(());
+        }
+    }
+
+    fn start_task(self: &Arc<Self>, mut entries: MutexGuard<'_, Entries<T>>) {
+        entries.next_check = None;
+        let thread = entries
+            .may_use_library_thread
+            .then(|| RENEWALS.get())
+            .flatten();
+        let task = self.new_task(&mut entries, thread.clone());
+        drop(entries);
+        let Some(thread) = thread else {
+            self.runtime().spawn(task.run());
+            return;
+        };
+        // Not started by the stand-by, because the application's runtime may be blocked from now
+        // on.
+        let task = thread.runtime.spawn(task.run());
+        // The clock of other runtimes cannot be paused.
+        if self.runtime().runtime_flavor() == RuntimeFlavor::CurrentThread {
+            let schedule = Arc::clone(self);
+            self.runtime().spawn(StandBy { schedule, task }.run());
+        }
+    }
+
+    /// Replaces the task, which ends when it wakes up.
+    fn new_task(
+        self: &Arc<Self>,
+        entries: &mut Entries<T>,
+        thread: Option<ThreadUser>,
+    ) -> TaskGuard<T> {
+        let number = entries.new_number();
+        entries.task = Some(RunningTask { number, thread });
+        TaskGuard {
+            schedule: Arc::clone(self),
+            number,
+        }
+    }
+
+    /// Takes out the items that are due, and returns when to wake up next. If nothing is due and
+    /// there is no next time, the task with this number has ended.
+    fn take_due(&self, task: NonZeroU32) -> (DueBatch<T>, Option<Reading>) {
+        let moment = Moment::now();
+        let now = moment.reading();
+        let mut entries = self.entries();
+        if !entries.is_served_by(task) {
+            return (DueBatch::empty(moment), None);
+        }
+        let items = entries.take_due(now);
+        entries.next_check = entries.first_due();
+        if std::mem::take(&mut entries.was_used) {
+            let soon = now.after(IDLE_INTERVAL);
+            entries.next_check = Some(entries.next_check.map_or(soon, |check| check.min(soon)));
+        } else if items.is_empty() && entries.next_check.is_none() {
+            entries.task = None;
+        }
+        // Counted while the entries are locked: a shutdown finds either the items or this call.
+        let first = items.values().next();
+        let due = DueBatch {
+            call: first.map(|item| item.client().shared_call()),
+            items,
+            now: moment,
+        };
+        (due, entries.next_check)
+    }
+}
+
+/// The task of a schedule. Another one can start after it is dropped, even before its first poll.
+struct TaskGuard<T: Scheduled> {
+    schedule: Arc<Schedule<T>>,
+    number: NonZeroU32,
+}
+
+impl<T: Scheduled> TaskGuard<T> {
+    async fn run(self) {
+        let schedule = &self.schedule;
+        let mut earlier = schedule.earlier.subscribe();
+        loop {
+            earlier.mark_unchanged();
+            let (due, next_check) = schedule.take_due(self.number);
+            let is_nothing_due = due.call.is_none();
+            T::handle_due(due);
+            match next_check {
+                None if is_nothing_due => return,
+                None => {}
+                Some(check) => {
+                    let pause = Moment::now().reading().until(check);
+                    timer::timeout(pause, pin!(earlier.changed())).await;
+                }
+            }
+        }
+    }
+}
+
+impl<T: Scheduled> Drop for TaskGuard<T> {
+    fn drop(&mut self) {
+        let mut entries = self.schedule.entries();
+        if entries.is_served_by(self.number) {
+            entries.task = None;
+        }
+    }
+}
+
+/// Runs on the application's runtime while the thread of the library serves the schedule.
+/// It takes the task over if a test pauses the clock, because the thread has the real one.
+struct StandBy<T: Scheduled> {
+    schedule: Arc<Schedule<T>>,
+    task: JoinHandle<()>,
+}
+
+impl<T: Scheduled> StandBy<T> {
+    async fn run(self) {
+        let mut earlier = self.schedule.earlier.subscribe();
+        while !self.task.is_finished() {
+            if clock::is_virtual() {
+                let task = self.take_over();
+                self.task.abort();
+                if let Some(task) = task {
+                    task.run().await;
+                }
+                return;
+            }
+            earlier.mark_unchanged();
+            let next_check = self.schedule.entries().next_check;
+            let now = Moment::now().reading();
+            let pause = next_check.map_or(IDLE_INTERVAL, |check| now.until(check));
+            timer::timeout(pause.max(MIN_STAND_BY), pin!(earlier.changed())).await;
+        }
+    }
+
+    /// Returns a task that replaces the one on the thread, if that still serves the schedule.
+    fn take_over(&self) -> Option<TaskGuard<T>> {
+        let mut entries = self.schedule.entries();
+        entries.may_use_library_thread = false;
+        entries.task.as_ref()?.thread.as_ref()?;
+        Some(self.schedule.new_task(&mut entries, None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_that_are_not_due_yet_only_fill_up_a_burst() {
+        const MS: Duration = Duration::from_millis(1);
+        // Items that are due, that may be handled already, and that must not.
+        for (due, early, late, taken) in [
+            (0, 0, 0, 0),
+            (0, 3, 0, 0),
+            (1, 3, 2, 4),
+            (1, MAX_BURST, 0, MAX_BURST),
+            (MAX_BURST + 7, 3, 2, MAX_BURST + 7),
+        ] {
+            let now = Moment::now();
+            let mut entries = Entries {
+                items: BTreeMap::new(),
+                next_number: NonZeroU32::MIN,
+                was_used: false,
+                task: None,
+                may_use_library_thread: false,
+                next_check: None,
+            };
+            for (count, after, slack) in [(due, 0, 0), (early, 10, 10), (late, 10, 5)] {
+                for _ in 0..count {
+                    let slot = entries.new_slot(now, after * MS, slack * MS);
+                    entries.items.insert(slot, Arc::new(()));
+                }
+            }
+            let first = entries.take_due(now.reading());
+            assert_eq!(first.len(), taken, "{due} {early} {late}");
+            assert_eq!(entries.items.len(), due + early + late - taken);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The session of a waiter at the store: its place in the store's queue, and its subscription to
+//! wake-ups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use crate::backend::{MAX_SILENCE, Place, USUAL_SILENCE, Wakeup};
+use crate::engine::in_flight::Client;
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::types::key::LockKey;
+
+/// What the head of a wait queue has at the store. The next head inherits it, so that there is one
+/// subscription per key.
+#[derive(Default)]
+pub(crate) struct StoreSession {
+    pub(crate) place: Option<PlaceGuard>,
+    pub(crate) subscription: Subscription,
+    /// How long the last attempt took.
+    pub(crate) round_trip: Duration,
+}
+
+/// A subscription to wake-ups.
+#[derive(Default)]
+pub(crate) enum Subscription {
+    #[default]
+    NotTried,
+    /// The store refused or did not answer, at that moment.
+    Failed(Moment),
+    /// With the place in the store's queue for which it was made.
+    Active(Box<dyn Wakeup>, Option<Place>),
+}
+
+/// A place in the store's queue. Dropping it gives the place up.
+pub(crate) struct PlaceGuard {
+    place: Place,
+    client: Arc<Client>,
+    runtime: Handle,
+    key: LockKey,
+    op_timeout: Duration,
+    is_owned: bool,
+}
+
+impl StoreSession {
+    /// How long the store must keep the place after an attempt: the pause of a second, and twice
+    /// the round trip, because the next one may be slower.
+    pub(crate) fn max_silence(&self) -> Duration {
+        let travel = self.round_trip.saturating_mul(2);
+        let silence = travel.saturating_add(Duration::from_secs(1));
+        silence.clamp(USUAL_SILENCE, MAX_SILENCE)
+    }
+
+    /// Keeps the place that the store returned with a busy answer.
+    pub(crate) fn update_place(
+        &mut self,
+        returned: Option<Place>,
+        client: &Arc<Client>,
+        runtime: &Handle,
+        key: &LockKey,
+        op_timeout: Duration,
+    ) {
+        match (self.place.as_mut(), returned) {
+            (Some(kept), Some(place)) if kept.place == place => {
+                // It may come from a waiter on another runtime.
+                kept.runtime = runtime.clone();
+            }
+            (_, Some(place)) => {
+                self.place = Some(PlaceGuard {
+                    place,
+                    client: Arc::clone(client),
+                    runtime: runtime.clone(),
+                    key: key.clone(),
+                    op_timeout,
+                    is_owned: true,
+                });
+            }
+            (_, None) => self.forget_place(),
+        }
+    }
+
+    /// The store has removed the place, because it granted the lock. The next attempt gets a new
+    /// one, and the subscription was for the old one.
+    pub(crate) fn granted(&mut self) {
+        self.forget_place();
+        if matches!(&self.subscription, Subscription::Active(_, Some(_))) {
+            self.subscription = Subscription::NotTried;
+        }
+    }
+
+    /// Forgets the place, because the store has removed it.
+    fn forget_place(&mut self) {
+        if let Some(mut place) = self.place.take() {
+            place.is_owned = false;
+        }
+    }
+}
+
+impl PlaceGuard {
+    pub(crate) fn place(&self) -> &Place {
+        &self.place
+    }
+}
+
+impl Drop for PlaceGuard {
+    fn drop(&mut self) {
+        let Some(wakeups) = self.client.wakeups.as_ref().filter(|_| self.is_owned) else {
+            return;
+        };
+        let wakeups = Arc::clone(wakeups);
+        let (key, place, op_timeout) = (self.key.clone(), self.place.clone(), self.op_timeout);
+        let call = self.client.shared_call();
+        let pending = self.client.pending_releases.add(&self.key);
+        self.runtime.spawn(async move {
+            timer::timeout(op_timeout, wakeups.leave(&key, &place)).await;
+            drop((pending, call));
+        });
+    }
+}

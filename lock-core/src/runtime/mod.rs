@@ -1,0 +1,8 @@
+//! Time, threads and tasks. These modules know nothing of locks.
+
+pub(crate) mod clock;
+pub(crate) mod duration;
+pub(crate) mod shield;
+pub(crate) mod spawner;
+pub(crate) mod threads;
+pub(crate) mod timer;

@@ -1,0 +1,121 @@
+//! Warnings about lost locks: one for all locks that are lost in an outage.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::runtime::clock::Moment;
+use crate::telemetry::{self, catch_panic};
+use crate::types::error::LossReason;
+use crate::types::key::LockKey;
+
+/// An outage is over when no lock was lost for this time.
+const QUIET: Duration = Duration::from_secs(5);
+
+/// The losses through one [`Locks`](crate::Locks) and its clones that are not reported yet.
+///
+/// They are reported when the outage is over, or when no lock is left that could be lost too.
+#[derive(Default)]
+pub(crate) struct LossLog {
+    /// The number of locks that are held.
+    held: AtomicUsize,
+    /// Whether there are any losses, so that acquiring and releasing need not lock the mutex.
+    has_losses: AtomicBool,
+    /// One for each reason.
+    losses: Mutex<Vec<Losses>>,
+    /// When an entry was last left to expire because its release failed.
+    left_to_expire: Mutex<Option<Moment>>,
+}
+
+/// Locks that were lost for the same reason.
+struct Losses {
+    reason: LossReason,
+    count: u64,
+    /// How long the first one was held.
+    held: Duration,
+    last: Moment,
+}
+
+impl LossLog {
+    /// A lock was granted, or handed off by another holder.
+    pub(crate) fn granted(&self) {
+        self.held.fetch_add(1, Ordering::Relaxed);
+        telemetry::granted();
+    }
+
+    /// A lock that was granted at `granted` has ended. `names_key` allows its key in the log.
+    pub(crate) fn ended(
+        &self,
+        key: &LockKey,
+        names_key: bool,
+        granted: Moment,
+        reason: LossReason,
+    ) {
+        let is_lost = !matches!(reason, LossReason::Released | LossReason::ShutDown);
+        if is_lost || cfg!(feature = "metrics") {
+            // The clock panics where the runtime is gone.
+            catch_panic(|| {
+                let now = Moment::now();
+                let held = granted.until(&now);
+                telemetry::ended(held);
+                if is_lost {
+                    telemetry::lost_lock(key, names_key, held, reason);
+                    self.add(reason, held, now);
+                }
+            });
+        }
+        // After the loss was added, so that the last of several threads reports all losses.
+        if self.held.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.report(|_| true);
+        }
+    }
+
+    /// The entry of `key` is left to expire, because too many releases fail.
+    pub(crate) fn left_to_expire(&self, key: &LockKey) {
+        let now = Moment::now();
+        let last = self.left_to_expire.lock();
+        let last = last.unwrap_or_else(PoisonError::into_inner).replace(now);
+        let is_first = last.is_none_or(|last| last.until(&now) >= QUIET);
+        telemetry::left_to_expire(key, is_first);
+    }
+
+    /// Reports the losses of outages that are over. Called after renewals and acquisitions.
+    pub(crate) fn check(&self) {
+        self.report(|losses| losses.last.elapsed() >= QUIET);
+    }
+
+    fn report(&self, is_over: impl FnMut(&mut Losses) -> bool) {
+        if !self.has_losses.load(Ordering::Relaxed) {
+            return;
+        }
+        let over = {
+            let mut losses = self.losses();
+            let over: Vec<_> = losses.extract_if(.., is_over).collect();
+            self.has_losses.store(!losses.is_empty(), Ordering::Relaxed);
+            over
+        };
+        // Without the mutex, because a subscriber may use locks itself.
+        for losses in over {
+            telemetry::lost(losses.count, losses.reason, losses.held);
+        }
+    }
+
+    fn add(&self, reason: LossReason, held: Duration, now: Moment) {
+        let mut losses = self.losses();
+        self.has_losses.store(true, Ordering::Relaxed);
+        if let Some(known) = losses.iter_mut().find(|known| known.reason == reason) {
+            (known.count, known.last) = (known.count.saturating_add(1), now);
+            return;
+        }
+        losses.push(Losses {
+            reason,
+            count: 1,
+            held,
+            last: now,
+        });
+    }
+
+    fn losses(&self) -> MutexGuard<'_, Vec<Losses>> {
+        self.losses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

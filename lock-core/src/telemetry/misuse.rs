@@ -1,0 +1,42 @@
+//! Warnings about calls that work, but do not do what they seem to.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use crate::telemetry;
+
+/// A mistake of the application. Each is one bit.
+#[derive(Clone, Copy)]
+pub(crate) enum Misuse {
+    /// The caller gets the guard of a lock with a period, and ends the hold itself.
+    PeriodWithoutBody = 1,
+    PeriodOfReader = 2,
+    /// A forked child uses the locks of its parent.
+    Forked = 4,
+}
+
+/// Warns once of each mistake.
+#[derive(Default)]
+pub(crate) struct MisuseLog(AtomicU8);
+
+impl MisuseLog {
+    pub(crate) fn warn(&self, misuse: Misuse) {
+        let bit = misuse as u8;
+        if self.0.fetch_or(bit, Ordering::Relaxed) & bit != 0 {
+            return;
+        }
+        telemetry::misuse(match misuse {
+            Misuse::PeriodWithoutBody => {
+                "lock.keep_for(..) has no effect on acquire and try_acquire; use with, try_with or \
+                 run, or call guard.keep_for(..) after the work"
+            }
+            Misuse::PeriodOfReader => {
+                "shared().keep_for(..) keeps only writers out, and other readers repeat the work; \
+                 leave shared() out, or use at_most(..)"
+            }
+            Misuse::Forked => {
+                "these locks were created before a fork, and may report the locks of the parent as \
+                 held; create a backend and a Locks in the child"
+            }
+        });
+    }
+}

@@ -1,0 +1,282 @@
+//! Spans, events and metrics, if the features `tracing` and `metrics` are on. None of them contains
+//! an owner.
+//!
+//! Spans and events have the target `fencelock`. They contain the key only at level debug, because
+//! keys may be personal data, unless `LockOptions::with_key_in_logs` allows more. Metrics have no
+//! key, so that the number of their labels is limited.
+//!
+//! | Metric | Type | Labels |
+//! |---|---|---|
+//! | `fencelock_acquisitions_total` | counter | `outcome` |
+//! | `fencelock_wait_seconds` | histogram | `outcome` |
+//! | `fencelock_hold_seconds` | histogram | |
+//! | `fencelock_held_locks` | gauge | |
+//! | `fencelock_waiting_callers` | gauge | |
+//! | `fencelock_renewals_total` | counter | `outcome` |
+//! | `fencelock_losses_total` | counter | `reason` |
+//! | `fencelock_releases_total` | counter | `outcome` |
+//! | `fencelock_quorum_failures_total` | counter | `member` |
+#![cfg_attr(
+    not(all(feature = "tracing", feature = "metrics")),
+    allow(unused_variables, reason = "some arguments are for one feature only")
+)]
+
+pub(crate) mod loss_log;
+pub(crate) mod misuse;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use crate::runtime::clock::Moment;
+use crate::types::error::{BackendError, LockError, LossReason};
+use crate::types::key::LockKey;
+use crate::types::released::Released;
+
+/// Runs code of the application (a subscriber, a recorder, a waker) and catches its panic, because
+/// locks are renewed and guards are dropped around it.
+///
+/// Also guards reads of tokio's clock, which panics in destructors of thread-locals.
+pub(crate) fn catch_panic(code: impl FnOnce()) {
+    let _ = catch_unwind(AssertUnwindSafe(code));
+}
+
+/// Runs `acquire` in its own span.
+#[cfg(feature = "tracing")]
+pub(crate) fn in_acquire_span<F: Future>(
+    key: &LockKey,
+    acquire: F,
+) -> impl Future<Output = F::Output> {
+    use tracing::Instrument;
+    acquire.instrument(tracing::debug_span!(target: "fencelock", "acquire", %key))
+}
+
+/// Runs `acquire`.
+#[cfg(not(feature = "tracing"))]
+pub(crate) fn in_acquire_span<F: Future>(_: &LockKey, acquire: F) -> F {
+    acquire
+}
+
+/// An acquisition ended, with all its attempts.
+pub(crate) fn acquired<T>(key: &LockKey, start: Moment, result: &Result<T, LockError>) {
+    let outcome = match result {
+        Ok(_) => "acquired",
+        Err(error) => outcome_of(error),
+    };
+    catch_panic(|| record_acquisition(key, start, outcome));
+}
+
+/// The caller dropped an acquisition.
+pub(crate) fn cancelled(key: &LockKey, start: Moment) {
+    catch_panic(|| record_acquisition(key, start, "cancelled"));
+}
+
+fn record_acquisition(key: &LockKey, start: Moment, outcome: &'static str) {
+    #[cfg(any(feature = "tracing", feature = "metrics"))]
+    let waited = start.elapsed();
+    #[cfg(feature = "tracing")]
+    tracing::debug!(target: "fencelock", %key, outcome, ?waited, "acquire");
+    #[cfg(feature = "metrics")]
+    {
+        metrics::counter!("fencelock_acquisitions_total", "outcome" => outcome).increment(1);
+        metrics::histogram!("fencelock_wait_seconds", "outcome" => outcome).record(waited);
+    }
+}
+
+/// The lock is busy, and the caller waits for `pause` or a wake-up.
+pub(crate) fn waiting(key: &LockKey, pause: Duration) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::trace!(target: "fencelock", %key, ?pause, "wait");
+    });
+}
+
+/// A renewal ended, automatic or requested, with or without an answer.
+pub(crate) fn renewed(key: &LockKey, outcome: &'static str) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::trace!(target: "fencelock", %key, outcome, "renew");
+        #[cfg(feature = "metrics")]
+        metrics::counter!("fencelock_renewals_total", "outcome" => outcome).increment(1);
+    });
+}
+
+/// Counts a caller that waits for a busy lock, until it is dropped.
+pub(crate) struct WaitingCaller(());
+
+impl WaitingCaller {
+    pub(crate) fn new() -> Self {
+        catch_panic(|| {
+            #[cfg(feature = "metrics")]
+            metrics::gauge!("fencelock_waiting_callers").increment(1.0);
+        });
+        Self(())
+    }
+}
+
+impl Drop for WaitingCaller {
+    fn drop(&mut self) {
+        catch_panic(|| {
+            #[cfg(feature = "metrics")]
+            metrics::gauge!("fencelock_waiting_callers").decrement(1.0);
+        });
+    }
+}
+
+/// A lease begins.
+pub(crate) fn granted() {
+    #[cfg(feature = "metrics")]
+    catch_panic(|| metrics::gauge!("fencelock_held_locks").increment(1.0));
+}
+
+/// A lease ended after `held`.
+pub(crate) fn ended(held: Duration) {
+    catch_panic(|| {
+        #[cfg(feature = "metrics")]
+        {
+            metrics::histogram!("fencelock_hold_seconds").record(held);
+            metrics::gauge!("fencelock_held_locks").decrement(1.0);
+        }
+    });
+}
+
+/// A lock was lost after `held`. `names_key` allows the key at level info.
+pub(crate) fn lost_lock(key: &LockKey, names_key: bool, held: Duration, reason: LossReason) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        if names_key {
+            tracing::info!(target: "fencelock", %key, %reason, ?held, "lost");
+        } else {
+            tracing::debug!(target: "fencelock", %key, %reason, ?held, "lost");
+        }
+        #[cfg(feature = "metrics")]
+        metrics::counter!("fencelock_losses_total", "reason" => reason_name(reason)).increment(1);
+    });
+}
+
+/// An outage is over in which `count` locks were lost. The first one was held for `held`.
+pub(crate) fn lost(count: u64, reason: LossReason, held: Duration) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        if count == 1 {
+            tracing::warn!(target: "fencelock", %reason, ?held, "a lock was lost");
+        } else {
+            tracing::warn!(target: "fencelock", count, %reason, ?held, "locks were lost");
+        }
+    });
+}
+
+/// A lease was handed off to the next waiter of this process.
+pub(crate) fn handed_off(key: &LockKey) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::debug!(target: "fencelock", %key, outcome = "passed_on", "release");
+        #[cfg(feature = "metrics")]
+        metrics::counter!("fencelock_releases_total", "outcome" => "passed_on").increment(1);
+    });
+}
+
+/// A release failed, and too many others are failing for another retry. `is_first` in this outage.
+pub(crate) fn left_to_expire(key: &LockKey, is_first: bool) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        {
+            if is_first {
+                tracing::warn!(
+                    target: "fencelock",
+                    "too many releases fail; some locks stay busy until their ttl ends"
+                );
+            }
+            tracing::debug!(target: "fencelock", %key, "busy until its ttl ends");
+        }
+        #[cfg(feature = "metrics")]
+        metrics::counter!("fencelock_releases_total", "outcome" => "left_to_expire").increment(1);
+    });
+}
+
+/// The store failed to keep a lock after its work was done, and the caller gets no error.
+pub(crate) fn not_kept(error: &LockError) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(
+            target: "fencelock",
+            outcome = outcome_of(error),
+            "a lock was not kept for its period, so its work may run again too early"
+        );
+    });
+}
+
+/// The application uses the library in a way that does not do what it seems to.
+pub(crate) fn misuse(advice: &str) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", "{advice}");
+    });
+}
+
+/// A release ended, with or without an answer.
+pub(crate) fn released(key: &LockKey, result: &Result<Released, LockError>) {
+    let outcome = match result {
+        Ok(Released::Released) => "released",
+        Ok(Released::Expired) => "expired",
+        Ok(Released::TakenOver) => "taken_over",
+        Err(error) => outcome_of(error),
+    };
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::debug!(target: "fencelock", %key, outcome, "release");
+        #[cfg(feature = "metrics")]
+        metrics::counter!("fencelock_releases_total", "outcome" => outcome).increment(1);
+    });
+}
+
+/// A request to a member of a quorum failed. `warns` is set once in a while for each member.
+pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        {
+            if warns {
+                // Stores put keys in quotes.
+                let text = error.to_string();
+                let reason = text
+                    .split(['"', '\''])
+                    .next()
+                    .unwrap_or_default()
+                    .trim_end();
+                tracing::warn!(target: "fencelock", member, reason, "a store of the quorum fails");
+            }
+            tracing::debug!(target: "fencelock", member, %error, "a store of the quorum failed");
+        }
+        #[cfg(feature = "metrics")]
+        metrics::counter!("fencelock_quorum_failures_total", "member" => member.to_owned())
+            .increment(1);
+    });
+}
+
+fn outcome_of(error: &LockError) -> &'static str {
+    match error {
+        LockError::Invalid { .. } => "invalid",
+        LockError::Busy { .. } => "busy",
+        LockError::TimedOut { .. } => "timed_out",
+        LockError::Backend { .. } => "backend",
+        LockError::Unknown { .. } => "unknown",
+        LockError::Late { .. } => "late",
+        LockError::Lost { .. } => "lost",
+        LockError::Conflict { .. } => "conflict",
+        LockError::Unsupported { .. } => "unsupported",
+        LockError::Closed { .. } => "closed",
+        LockError::NoRuntime { .. } => "no_runtime",
+        LockError::Entropy { .. } => "entropy",
+    }
+}
+
+#[cfg(feature = "metrics")]
+fn reason_name(reason: LossReason) -> &'static str {
+    match reason {
+        LossReason::Absent => "absent",
+        LossReason::Taken => "taken",
+        LossReason::Unconfirmed => "unconfirmed",
+        LossReason::HeldTooLong => "held_too_long",
+        LossReason::NoProgress => "no_progress",
+        LossReason::ShutDown | LossReason::Released => "released",
+    }
+}

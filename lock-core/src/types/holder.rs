@@ -1,0 +1,152 @@
+//! The holder of a lock, as other callers see it.
+
+use std::fmt;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use crate::types::fencing::FencingToken;
+
+/// What others may know of the holder of a lock. It never contains the owner's secret text.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Holder {
+    /// The holder's label, if it has one.
+    pub label: Option<String>,
+    /// An upper bound of the time until the lock is free: the store's entry ends then, unless the
+    /// holder renews it. A holder that finishes its work releases the lock earlier, and one that
+    /// dies leaves it locked until then.
+    ///
+    /// Stores report it for each entry that they granted. `None` for an entry without an end, which
+    /// another program wrote, and for a busy answer without an entry.
+    pub remaining: Option<Duration>,
+    /// An upper bound of the holder's fencing token, where the store has one and reports it.
+    pub fencing: Option<FencingToken>,
+    /// How many others hold the lock too, if it is shared.
+    pub others: u32,
+    /// A number for the owner's text, which tells holders with the same label apart. It differs in
+    /// each process. `None` if the store does not report it: see
+    /// [`Owner::id_of`](crate::Owner::id_of).
+    pub id: Option<NonZeroU32>,
+}
+
+impl Holder {
+    /// A holder of which nothing is known yet.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self {
+            label: None,
+            remaining: None,
+            fencing: None,
+            others: 0,
+            id: None,
+        }
+    }
+
+    /// Sets the label.
+    #[must_use]
+    pub fn with_label(mut self, label: Option<String>) -> Self {
+        self.label = label;
+        self
+    }
+
+    /// Sets the time that the entry lasts unless it is renewed.
+    #[must_use]
+    pub const fn with_remaining(mut self, remaining: Option<Duration>) -> Self {
+        self.remaining = remaining;
+        self
+    }
+
+    /// Sets the upper bound of the fencing token.
+    #[must_use]
+    pub const fn with_fencing(mut self, fencing: Option<FencingToken>) -> Self {
+        self.fencing = fencing;
+        self
+    }
+
+    /// Sets how many others hold the lock too.
+    #[must_use]
+    pub const fn with_others(mut self, others: u32) -> Self {
+        self.others = others;
+        self
+    }
+
+    /// Sets the number that tells holders apart.
+    #[must_use]
+    pub const fn with_id(mut self, id: Option<NonZeroU32>) -> Self {
+        self.id = id;
+        self
+    }
+
+    /// Whether two stores name the same holder, as far as they tell. An empty answer names none.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        match (self.id, other.id) {
+            (Some(one), Some(other)) => one == other,
+            _ => self.label == other.label && *self != Self::new() && *other != Self::new(),
+        }
+    }
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        HeldBy(self, false).fmt(f)
+    }
+}
+
+/// Prints a holder, and whether it is in this process: the caller may be waiting for itself.
+pub(crate) struct HeldBy<'a>(pub(crate) &'a Holder, pub(crate) bool);
+
+impl fmt::Display for HeldBy<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(holder, in_this_process) = self;
+        match (&holder.label, in_this_process) {
+            (Some(label), false) => write!(f, "held by {label:?}")?,
+            (None, false) => f.write_str("held by somebody without a label")?,
+            (Some(label), true) => write!(f, "held by this process as {label:?}")?,
+            (None, true) => f.write_str("held by this process")?,
+        }
+        if holder.others > 0 {
+            write!(f, " and {} more", holder.others)?;
+        }
+        match holder.remaining {
+            Some(remaining) => write!(f, ", for {remaining:.1?} unless renewed"),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A store that has granted another attempt at the same time may not know its owner yet.
+    #[test]
+    fn an_empty_answer_names_no_holder() {
+        let holder = Holder::new().with_remaining(Some(Duration::from_secs(1)));
+        assert!(holder.is_same(&holder));
+        assert!(!holder.is_same(&Holder::new()));
+        assert!(!Holder::new().is_same(&Holder::new()));
+    }
+
+    #[test]
+    fn a_holder_is_printed_with_its_label_and_remaining_time() {
+        let unknown = Holder::new();
+        let holder = Holder::new()
+            .with_label(Some("web-1".to_owned()))
+            .with_remaining(Some(Duration::from_millis(1500)));
+        let printed = [
+            unknown.to_string(),
+            holder.to_string(),
+            HeldBy(&unknown, true).to_string(),
+            HeldBy(&holder, true).to_string(),
+        ];
+        assert_eq!(
+            printed,
+            [
+                "held by somebody without a label",
+                "held by \"web-1\", for 1.5s unless renewed",
+                "held by this process",
+                "held by this process as \"web-1\", for 1.5s unless renewed",
+            ]
+        );
+    }
+}

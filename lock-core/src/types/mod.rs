@@ -1,0 +1,9 @@
+//! Plain values: keys, owners, tokens and errors.
+
+pub(crate) mod error;
+pub mod fencing;
+pub(crate) mod holder;
+pub(crate) mod key;
+pub mod name;
+pub(crate) mod owner;
+pub(crate) mod released;

@@ -1,0 +1,48 @@
+//! The result of a release.
+
+use crate::backend::Ownership;
+use crate::types::error::{BackendError, LockError, LossReason};
+use crate::types::key::LockKey;
+
+/// The result of a release: whether the lock was held until then.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Released {
+    /// The lock was held until now, and is free or has passed to the next waiter of this process.
+    ///
+    /// If the client library may send requests again on its own
+    /// ([`Capabilities::resends`](crate::Capabilities::resends)), the lock may also have expired
+    /// before.
+    Released,
+    /// The lock had expired before.
+    Expired,
+    /// The lock had expired, and another owner has taken it since.
+    TakenOver,
+}
+
+impl Released {
+    /// Why the lock was lost before the release; `None` if it was held until then.
+    pub(crate) fn loss(self) -> Option<LossReason> {
+        match self {
+            Self::Released => None,
+            Self::Expired => Some(LossReason::Absent),
+            Self::TakenOver => Some(LossReason::Taken),
+        }
+    }
+
+    /// Interprets the store's answer to a release. `resends` is the capability of that name.
+    pub(crate) fn from_answer(
+        resends: bool,
+        key: &LockKey,
+        answer: Result<Ownership, BackendError>,
+    ) -> Result<Self, LockError> {
+        match answer {
+            Ok(Ownership::Held) => Ok(Self::Released),
+            // This may be the answer to a second copy of the request.
+            Ok(Ownership::Absent) if resends => Ok(Self::Released),
+            Ok(Ownership::Absent) => Ok(Self::Expired),
+            Ok(Ownership::Taken) => Ok(Self::TakenOver),
+            Err(error) => Err(LockError::from_backend(key, error)),
+        }
+    }
+}
