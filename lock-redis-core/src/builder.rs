@@ -5,9 +5,9 @@ use std::fmt;
 
 use lock_core::{BackendError, BackendErrorKind};
 
-use crate::backend::Backend;
+use crate::connect::settings::Settings;
 use crate::driver::Client;
-use crate::settings::Settings;
+use crate::locks::backend::Backend;
 use crate::topology::Deployment;
 
 /// The settings of a backend that is not connected yet.

@@ -8,8 +8,8 @@
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
-use crate::endpoint::Endpoint;
-use crate::failure::Failure;
+use crate::connect::endpoint::Endpoint;
+use crate::errors::failure::Failure;
 use crate::reply::Reply;
 
 /// A Redis client library, reduced to connections to single servers.

@@ -28,52 +28,32 @@
 //! | `failure`, `server_error`, `error` | what a failure means, and the errors that callers see |
 //! | `wakeups`, `subscriptions` | waking waiters |
 
-mod backend;
 mod builder;
-mod connection;
-mod credentials;
+mod connect;
 mod driver;
-mod endpoint;
-mod error;
-mod eviction;
-mod failure;
-mod force;
+mod errors;
 #[doc = include_str!("guide.md")]
 pub mod guide {}
-mod keys;
-mod list;
-mod native;
+mod locks;
 pub mod prefix;
 mod public_types;
-mod repetition;
-mod replicas;
 mod reply;
-mod resolver;
-mod role;
-mod runtimes;
-mod script_reply;
-mod scripts;
-mod server_error;
-mod server_url;
-mod settings;
-mod silence;
-mod subscriptions;
 mod topology;
 mod wakeups;
 
 pub use async_trait::async_trait;
-pub use backend::Backend;
 pub use builder::{Builder, Servers};
-pub use credentials::CredentialsSource;
-pub use driver::{ChannelKind, Client, Connection, Event, ExternalConnection, Subscriber};
-pub use endpoint::{Address, Endpoint, Protocol};
-pub use error::reports_demotion;
-pub use failure::{Failure, FailureKind, unless_all_failed};
-pub use reply::Reply;
-pub use resolver::Resolver;
-pub use settings::{
+pub use connect::credentials::CredentialsSource;
+pub use connect::endpoint::{Address, Endpoint, Protocol};
+pub use connect::resolver::Resolver;
+pub use connect::settings::{
     DEFAULT_CONNECT_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings,
     TCP_KEEPALIVE,
 };
-pub use silence::Silence;
+pub use connect::silence::Silence;
+pub use driver::{ChannelKind, Client, Connection, Event, ExternalConnection, Subscriber};
+pub use errors::failure::{Failure, FailureKind, unless_all_failed};
+pub use errors::reports_demotion;
+pub use locks::backend::Backend;
+pub use reply::Reply;
 pub use topology::Deployment;

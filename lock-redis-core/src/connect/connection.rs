@@ -13,15 +13,15 @@ use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::driver::{Client, Connection as _};
-use crate::endpoint::Protocol;
-use crate::error::reports_demotion;
-use crate::failure::{Failure, FailureKind, after_earlier_copy};
-use crate::repetition::{
+use crate::connect::endpoint::Protocol;
+use crate::connect::repetition::{
     endangered_lock, is_release, known_from_second_copy, may_be_repeated, with_source,
 };
+use crate::connect::silence::Silence;
+use crate::driver::{Client, Connection as _};
+use crate::errors::failure::{Failure, FailureKind, after_earlier_copy};
+use crate::errors::reports_demotion;
 use crate::reply::Reply;
-use crate::silence::Silence;
 use crate::topology::{Server, Switch};
 
 /// A connection that breaks before the first reply after such a pause was closed during the pause.

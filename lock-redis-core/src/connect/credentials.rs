@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 
-use crate::failure::{Failure, FailureKind};
+use crate::errors::failure::{Failure, FailureKind};
 
 /// How long the application may take. This does not count towards the connect timeout: fetching a
 /// token can take longer than connecting, and would never succeed if each attempt began anew.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use lock_core::__plaintext_password::is_local;
 
-use crate::credentials::{self, CredentialsSource};
-use crate::failure::Failure;
-use crate::resolver::Resolver;
+use crate::connect::credentials::{self, CredentialsSource};
+use crate::connect::resolver::Resolver;
+use crate::errors::failure::Failure;
 
 /// One server, and how to connect to it. `S` is what the client library needs besides: its
 /// certificates, for example.

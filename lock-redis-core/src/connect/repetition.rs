@@ -11,9 +11,9 @@
 //! | renewal that shortens | can end the entry before the holder's deadline: never repeated |
 //! | force | can take the lock from the next holder: never repeated |
 
-use crate::failure::{Failure, FailureKind};
+use crate::errors::failure::{Failure, FailureKind};
+use crate::locks::scripts;
 use crate::reply::Reply;
-use crate::scripts;
 
 /// The argument with which a renewal may shorten an entry.
 pub(crate) const SHORTENS: &str = "1";

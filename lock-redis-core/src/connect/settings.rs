@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::credentials::CredentialsSource;
-use crate::resolver::Resolver;
+use crate::connect::credentials::CredentialsSource;
+use crate::connect::resolver::Resolver;
 
 /// How long opening a connection may take, unless the builder says otherwise.
 pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

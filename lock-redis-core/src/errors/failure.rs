@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use crate::errors::server_error::{self, code};
 use crate::reply::Reply;
-use crate::server_error::{self, code};
 
 /// Why a request has no reply, or a connection was not made.
 #[derive(Debug, Clone)]

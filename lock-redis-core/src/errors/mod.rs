@@ -3,17 +3,20 @@
 //! No message has a URL, a password, or what was sent. The server's text is shown where it is known
 //! to name only commands, keys and channels.
 
+pub(crate) mod failure;
+pub(crate) mod server_error;
+
 use std::fmt;
 use std::sync::Arc;
 
 use lock_core::{BackendError, BackendErrorKind};
 
-use crate::failure::{Failure, FailureKind};
-use crate::reply::Reply;
-use crate::server_error::{
+use crate::errors::failure::{Failure, FailureKind};
+use crate::errors::server_error::{
     is_demoted, is_from_cluster, is_refusal, is_subscribers_only, kind_if_not_applied,
     without_script_position,
 };
+use crate::reply::Reply;
 
 /// How much of a server's text a message has, in characters.
 const MAX_SERVER_TEXT: usize = 200;

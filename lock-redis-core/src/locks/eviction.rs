@@ -2,11 +2,11 @@
 
 use lock_core::{BackendError, BackendErrorKind};
 
-use crate::backend::Backend;
 use crate::driver::Client;
-use crate::error::{refused_in_script, unexpected_reply};
+use crate::errors::{refused_in_script, unexpected_reply};
+use crate::locks::backend::Backend;
+use crate::locks::scripts;
 use crate::reply::Reply;
-use crate::scripts;
 
 /// What the server does to locks when its memory is used up.
 enum Eviction {

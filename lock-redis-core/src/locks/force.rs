@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use lock_core::{BackendError, BackendErrorKind, Forced, LockKey, Ownership};
 
-use crate::backend::Backend;
 use crate::driver::Client;
-use crate::error::unexpected_reply;
-use crate::script_reply::ScriptReply;
-use crate::scripts;
+use crate::errors::unexpected_reply;
+use crate::locks::backend::Backend;
+use crate::locks::script_reply::ScriptReply;
+use crate::locks::scripts;
 
 impl<C: Client> Backend<C> {
     /// See [`ForceRelease::force_release`](lock_core::ForceRelease::force_release).

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use lock_core::{BackendError, BackendErrorKind, Holder, LockKey};
 
-use crate::backend::Backend;
 use crate::driver::Client;
-use crate::error::unexpected_reply;
+use crate::errors::unexpected_reply;
+use crate::locks::backend::Backend;
 use crate::reply::Reply;
 
 /// How many keys one step of a scan looks at. The server does nothing else meanwhile, for less than

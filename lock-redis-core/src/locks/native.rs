@@ -16,10 +16,10 @@ use lock_core::{
 };
 use tokio::runtime::Handle;
 
-use crate::backend::{busy, milliseconds};
 use crate::driver::Client;
-use crate::error::unexpected_reply;
-use crate::failure::Failure;
+use crate::errors::failure::Failure;
+use crate::errors::unexpected_reply;
+use crate::locks::backend::{busy, milliseconds};
 use crate::reply::Reply;
 use crate::topology::{Deployment, Dispatch};
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 use lock_core::{BackendError, Ownership};
 
 use crate::driver::Client;
-use crate::error::unexpected_reply;
-use crate::failure::Failure;
+use crate::errors::failure::Failure;
+use crate::errors::unexpected_reply;
+use crate::locks::script_reply::ScriptReply;
+use crate::locks::scripts;
 use crate::reply::Reply;
-use crate::script_reply::ScriptReply;
-use crate::scripts;
 use crate::topology::{Deployment, Dispatch};
 
 /// How many replicas must have a grant, and separate connections to wait for them.

@@ -2,10 +2,10 @@
 
 use lock_core::{BackendError, LockKey};
 
-use crate::backend::Backend;
 use crate::driver::Client;
-use crate::error::reports_demotion;
-use crate::scripts;
+use crate::errors::reports_demotion;
+use crate::locks::backend::Backend;
+use crate::locks::scripts;
 
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::is_replica`](lock_core::LockBackend::is_replica).

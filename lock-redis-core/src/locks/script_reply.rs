@@ -7,9 +7,9 @@ use lock_core::{
     BackendError, BackendErrorKind, FencingRange, FencingToken, Holder, Owner, Ownership,
 };
 
-use crate::error;
+use crate::errors;
+use crate::errors::server_error::{code, without_script_position};
 use crate::reply::Reply;
-use crate::server_error::{code, without_script_position};
 
 /// A reply of one of our scripts, as `lua/prelude.lua` lists them. Some of them are errors.
 pub(crate) enum ScriptReply {
@@ -27,10 +27,10 @@ impl ScriptReply {
             return Ok(Self::Granted(FencingRange::new(token, token)));
         }
         let Reply::List(parts) = reply else {
-            return Err(error::unexpected_reply());
+            return Err(errors::unexpected_reply());
         };
         if !reply.is_from_script() {
-            return Err(error::unexpected_reply());
+            return Err(errors::unexpected_reply());
         }
         let text = |index: usize| match parts.get(index) {
             Some(Reply::Text(bytes)) => String::from_utf8_lossy(bytes),
@@ -43,7 +43,7 @@ impl ScriptReply {
         match &*text(0) {
             "granted" => {
                 let (Some(first), Some(last)) = (number(1), number(2)) else {
-                    return Err(error::unexpected_reply());
+                    return Err(errors::unexpected_reply());
                 };
                 Ok(Self::Granted(FencingRange::new(
                     FencingToken::new(first),
@@ -81,7 +81,7 @@ impl ScriptReply {
                 "the attempt failed, but its entry may remain until the ttl ends: {}",
                 refused(&text(1), &text(2))
             ))),
-            _ => Err(error::unexpected_reply()),
+            _ => Err(errors::unexpected_reply()),
         }
     }
 
@@ -116,7 +116,9 @@ impl ScriptReply {
     ) -> Vec<Result<Option<Self>, BackendError>> {
         let answered = usual_grant(reply).filter(|(_, letters)| letters.len() == count);
         let Some((token, letters)) = answered else {
-            return (0..count).map(|_| Err(error::unexpected_reply())).collect();
+            return (0..count)
+                .map(|_| Err(errors::unexpected_reply()))
+                .collect();
         };
         let answer = |letter| match letter {
             b'g' => Ok(Some(Self::Granted(FencingRange::new(token, token)))),
@@ -126,7 +128,7 @@ impl ScriptReply {
             b'?' => Err(BackendError::unknown(
                 "the attempt failed, but its entry may remain until the ttl ends",
             )),
-            _ => Err(error::unexpected_reply()),
+            _ => Err(errors::unexpected_reply()),
         };
         letters.bytes().map(answer).collect()
     }
@@ -156,7 +158,9 @@ impl ScriptReply {
             letters.len() == count && unusual.count() == others.len()
         });
         let Some((letters, others)) = answered else {
-            return (0..count).map(|_| Err(error::unexpected_reply())).collect();
+            return (0..count)
+                .map(|_| Err(errors::unexpected_reply()))
+                .collect();
         };
         let mut others = others.iter();
         let mut answer = |letter: &u8| match letter {
@@ -168,7 +172,7 @@ impl ScriptReply {
             b'u' => Err(BackendError::unknown(
                 "the connection failed, and the lock may have been released before",
             )),
-            _ => Err(error::unexpected_reply()),
+            _ => Err(errors::unexpected_reply()),
         };
         letters.iter().map(&mut answer).collect()
     }
@@ -176,7 +180,7 @@ impl ScriptReply {
     pub(crate) fn ownership(self) -> Result<Ownership, BackendError> {
         match self {
             Self::Owner(ownership) => Ok(ownership),
-            _ => Err(error::unexpected_reply()),
+            _ => Err(errors::unexpected_reply()),
         }
     }
 }
@@ -198,7 +202,7 @@ fn refused(command: &str, text: &str) -> BackendError {
     let text = without_script_position(text);
     let has_code = code(text).bytes().all(|byte| byte.is_ascii_uppercase());
     let missing = if has_code { "" } else { "ERR " };
-    error::refused_in_script(command, &format!("{missing}{text}"))
+    errors::refused_in_script(command, &format!("{missing}{text}"))
 }
 
 #[cfg(test)]

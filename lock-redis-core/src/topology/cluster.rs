@@ -18,11 +18,11 @@ use tokio::runtime::Handle;
 use super::resent::stop_repeated_release;
 use super::slots::{self, Range, Redirection, SlotMap};
 use super::{Dispatch, Server, no_owner};
-use crate::connection::{ManagedConnection, OpenConnection, not_sent};
+use crate::connect::connection::{ManagedConnection, OpenConnection, not_sent};
+use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::Client;
-use crate::endpoint::{Address, Endpoint};
-use crate::error::cannot_connect;
-use crate::failure::{Failure, after_earlier_copy, unless_all_failed};
+use crate::errors::cannot_connect;
+use crate::errors::failure::{Failure, after_earlier_copy, unless_all_failed};
 use crate::reply::Reply;
 
 /// How many redirections a request follows. Nodes that redirect have not applied it.

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use lock_core::{__plaintext_password as plaintext_password, BackendError};
 
-use crate::connection::{ManagedConnection, OpenConnection, no_runtime, not_sent};
+use crate::connect::connection::{ManagedConnection, OpenConnection, no_runtime, not_sent};
+use crate::connect::endpoint::{Address, Endpoint, Protocol};
+use crate::connect::runtimes::PerRuntime;
 use crate::driver::{ChannelKind, Client, Subscriber as _};
-use crate::endpoint::{Address, Endpoint, Protocol};
-use crate::error::{request_failed, request_to_single_server_failed};
-use crate::failure::{Failure, FailureKind};
+use crate::errors::failure::{Failure, FailureKind};
+use crate::errors::{request_failed, request_to_single_server_failed};
 use crate::reply::Reply;
-use crate::runtimes::PerRuntime;
 
 pub(crate) use cluster::MAX_REDIRECTIONS;
 use cluster::{Cluster, ClusterInfo};

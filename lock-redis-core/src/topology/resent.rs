@@ -1,8 +1,8 @@
 //! Commands that were sent twice, because the connection broke, and then redirected by a node of a
 //! cluster. That node may have applied the first copy.
 
-use crate::failure::{Failure, FailureKind};
-use crate::repetition::is_release;
+use crate::connect::repetition::is_release;
+use crate::errors::failure::{Failure, FailureKind};
 
 /// The failure of `command`. If it would send a repeated release to another node, it is replaced:
 /// that node would find no entry, and this would look like a lost lock.
@@ -18,7 +18,7 @@ pub(super) fn stop_repeated_release(command: &[&str], failure: Failure) -> Failu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scripts;
+    use crate::locks::scripts;
 
     #[test]
     fn only_a_release_that_was_sent_twice_is_not_redirected() {

@@ -19,9 +19,9 @@ use lock_core::__plaintext_password as plaintext_password;
 
 use super::ENCRYPTION;
 use super::server::{Connected, connect};
+use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::{Client, Connection};
-use crate::endpoint::{Address, Endpoint};
-use crate::failure::{Failure, FailureKind};
+use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;
 use question::Question;
 use votes::Votes;

@@ -8,11 +8,11 @@ use futures_util::stream::{BoxStream, StreamExt};
 use lock_core::BackendError;
 
 use super::sentinel::{Sentinels, Switch};
+use crate::connect::endpoint::Endpoint;
+use crate::connect::resolver::connect_to_any;
 use crate::driver::{ChannelKind, Client, Event};
-use crate::endpoint::Endpoint;
-use crate::error::cannot_connect;
-use crate::failure::Failure;
-use crate::resolver::connect_to_any;
+use crate::errors::cannot_connect;
+use crate::errors::failure::Failure;
 
 /// One server, or the primary that sentinels know.
 pub(crate) enum Server<C: Client> {

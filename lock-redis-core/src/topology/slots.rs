@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use lock_core::Moment;
 
-use crate::endpoint::Address;
-use crate::failure::Failure;
+use crate::connect::endpoint::Address;
+use crate::errors::failure::Failure;
 use crate::reply::Reply;
 
 const SLOTS: u16 = 16384;
@@ -17,7 +17,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The slot of `key`: of its hash tag, if it has one.
 pub(crate) fn slot(key: &str) -> u16 {
-    let hashed = crate::keys::hash_tag(key).unwrap_or(key);
+    let hashed = crate::locks::keys::hash_tag(key).unwrap_or(key);
     crc16::State::<crc16::XMODEM>::calculate(hashed.as_bytes()) % SLOTS
 }
 
@@ -156,7 +156,7 @@ pub(super) fn parse_redirection(failure: &Failure, from: &Address) -> Option<Red
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::FailureKind;
+    use crate::errors::failure::FailureKind;
 
     fn node(port: u16) -> Address {
         Address::Tcp("h".to_owned(), port)

@@ -3,11 +3,11 @@
 use lock_core::{BackendError, BackendErrorKind};
 
 use super::Deployment;
+use crate::connect::endpoint::{Address, Endpoint, Protocol};
+use crate::connect::server_url::{self, Target};
+use crate::connect::settings::Settings;
 use crate::driver::Client;
-use crate::endpoint::{Address, Endpoint, Protocol};
-use crate::error::{invalid_url, tls_is_disabled};
-use crate::server_url::{self, Target};
-use crate::settings::Settings;
+use crate::errors::{invalid_url, tls_is_disabled};
 
 impl<C: Client> Deployment<C> {
     /// The server, the primary of sentinels or the cluster that `url` names.

@@ -1,5 +1,7 @@
 //! The waiters of a backend, and how a message wakes them.
 
+mod subscriptions;
+
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -14,12 +16,12 @@ use lock_core::{BackendError, Deadline, LockKey, Moment, Wakeup};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::connection::no_runtime;
+use self::subscriptions::Subscribe;
+use crate::connect::connection::no_runtime;
+use crate::connect::endpoint::Address;
+use crate::connect::runtimes::PerRuntime;
 use crate::driver::Client;
-use crate::endpoint::Address;
-use crate::keys;
-use crate::runtimes::PerRuntime;
-use crate::subscriptions::{self, Subscribe};
+use crate::locks::keys;
 use crate::topology::{Deployment, MAX_REDIRECTIONS};
 
 /// How many wake-ups are kept for waiters that are not here yet.

@@ -20,10 +20,10 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, Sleep};
 
-use crate::connection::no_runtime;
+use crate::connect::connection::no_runtime;
+use crate::connect::endpoint::Address;
 use crate::driver::{Client, Event, Subscriber as _};
-use crate::endpoint::Address;
-use crate::failure::Failure;
+use crate::errors::failure::Failure;
 use crate::topology::Deployment;
 use crate::wakeups::WakeupRegistry;
 

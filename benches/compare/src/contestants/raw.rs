@@ -16,7 +16,7 @@ script!(DELETE_IF_OURS, DELETE);
 script!(
     ACQUIRE,
     lua!(
-        "../../../../lock-redis-core/src/lua",
+        "../../../../lock-redis-core/src/locks/lua",
         "take_free",
         "acquire_free",
         "prelude",
@@ -28,7 +28,7 @@ script!(
 script!(
     RELEASE,
     lua!(
-        "../../../../lock-redis-core/src/lua",
+        "../../../../lock-redis-core/src/locks/lua",
         "no_queues",
         "release_many",
         "release_held",

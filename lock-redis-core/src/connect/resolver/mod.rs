@@ -13,8 +13,8 @@ use futures_util::stream::FuturesUnordered;
 use lock_core::Moment;
 use tokio::sync::watch;
 
-use crate::endpoint::{Address, Endpoint};
-use crate::failure::{Failure, FailureKind};
+use crate::connect::endpoint::{Address, Endpoint};
+use crate::errors::failure::{Failure, FailureKind};
 
 /// How long a result is kept for the next attempt to connect.
 const MAX_AGE: Duration = Duration::from_secs(60);

@@ -2,8 +2,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
 use super::*;
-use crate::server_url::{self, Target};
-use crate::settings::Settings;
+use crate::connect::server_url::{self, Target};
+use crate::connect::settings::Settings;
 
 fn address(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))

@@ -10,9 +10,9 @@ use lock_core::BackendError;
 use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};
 
-use crate::endpoint::{Address, Endpoint, Protocol};
-use crate::error::invalid_url;
-use crate::settings::Settings;
+use crate::connect::endpoint::{Address, Endpoint, Protocol};
+use crate::connect::settings::Settings;
+use crate::errors::invalid_url;
 use tls_parameters::asks_for_tls;
 
 const SERVER_PORT: u16 = 6379;

@@ -25,11 +25,11 @@ use tokio::sync::oneshot;
 
 use super::renewals::BY_SLOT;
 use super::{Backend, Transport, milliseconds};
+use crate::connect::runtimes::PerRuntime;
 use crate::driver::Client;
-use crate::keys::{self, Names};
-use crate::runtimes::PerRuntime;
-use crate::script_reply::ScriptReply;
-use crate::scripts;
+use crate::locks::keys::{self, Names};
+use crate::locks::script_reply::ScriptReply;
+use crate::locks::scripts;
 
 /// For tests: with `always`, single requests are batches too, and with `never` there are none.
 static FORCED: LazyLock<Option<bool>> =

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use lock_core::{BackendError, Capabilities, LockKey, Moment, Wakeups};
 
+use crate::connect::settings::DEFAULT_SUBSCRIPTIONS_AT_MOST;
 use crate::driver::{Client, ExternalConnection};
-use crate::keys;
-use crate::native::Native;
-use crate::replicas::Replicas;
-use crate::scripts;
-use crate::settings::DEFAULT_SUBSCRIPTIONS_AT_MOST;
+use crate::locks::keys;
+use crate::locks::native::Native;
+use crate::locks::replicas::Replicas;
+use crate::locks::scripts;
 use crate::topology::Deployment;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;

@@ -12,11 +12,11 @@ use super::batches::answer_of;
 use super::queue::{QueuedWaiter, limit_of};
 use super::{Backend, argument, milliseconds};
 use crate::driver::Client;
-use crate::error::{after_unsettled_attempt, unexpected_reply};
-use crate::native::AclCheck;
-use crate::replicas::{Granted, Replicas};
-use crate::script_reply::ScriptReply;
-use crate::scripts;
+use crate::errors::{after_unsettled_attempt, unexpected_reply};
+use crate::locks::native::AclCheck;
+use crate::locks::replicas::{Granted, Replicas};
+use crate::locks::script_reply::ScriptReply;
+use crate::locks::scripts;
 
 /// When to try again if nothing is known about the holder: another library's entry without an
 /// expiry, for example.

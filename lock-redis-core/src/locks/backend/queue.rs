@@ -11,11 +11,11 @@ use tokio::runtime::Handle;
 use super::requests::after_refusal;
 use super::{Backend, argument};
 use crate::driver::Client;
-use crate::error::unexpected_reply;
-use crate::keys;
+use crate::errors::unexpected_reply;
+use crate::locks::keys;
+use crate::locks::script_reply::ScriptReply;
+use crate::locks::scripts::{self, Script};
 use crate::reply::Reply;
-use crate::script_reply::ScriptReply;
-use crate::scripts::{self, Script};
 
 /// The limit of readers in the scripts.
 const UNLIMITED: u32 = 1_000_000_000;

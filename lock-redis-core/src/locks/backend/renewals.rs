@@ -11,13 +11,13 @@ use lock_core::{
 };
 
 use super::{Backend, milliseconds};
+use crate::connect::repetition::SHORTENS;
 use crate::driver::Client;
-use crate::error::unexpected_reply;
-use crate::failure::{Failure, FailureKind};
-use crate::keys::{Names, check_prefix};
-use crate::repetition::SHORTENS;
-use crate::script_reply::ScriptReply;
-use crate::scripts;
+use crate::errors::failure::{Failure, FailureKind};
+use crate::errors::unexpected_reply;
+use crate::locks::keys::{Names, check_prefix};
+use crate::locks::script_reply::ScriptReply;
+use crate::locks::scripts;
 use crate::topology::slot;
 
 /// All locks share requests.

@@ -6,13 +6,13 @@ use futures_util::future::join_all;
 use lock_core::{AcquireRequest, BackendError};
 
 use super::{Backend, Transport, argument, milliseconds};
-use crate::connection::not_sent;
+use crate::connect::connection::not_sent;
 use crate::driver::Client;
-use crate::error::{request_failed, request_to_single_server_failed};
-use crate::failure::{Failure, after_earlier_copy};
-use crate::keys;
+use crate::errors::failure::{Failure, after_earlier_copy};
+use crate::errors::{request_failed, request_to_single_server_failed};
+use crate::locks::keys;
+use crate::locks::scripts::Script;
 use crate::reply::Reply;
-use crate::scripts::Script;
 use crate::topology::Dispatch;
 
 impl<C: Client> Backend<C> {
@@ -138,7 +138,7 @@ pub(super) fn after_refusal(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::FailureKind;
+    use crate::errors::failure::FailureKind;
 
     #[test]
     fn a_request_may_have_been_applied_if_the_refusal_answered_a_second_copy() {

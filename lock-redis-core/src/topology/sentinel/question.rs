@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::{Client, Connection};
-use crate::endpoint::{Address, Endpoint};
-use crate::failure::{Failure, FailureKind};
+use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;
 use crate::topology::server::connect;
 

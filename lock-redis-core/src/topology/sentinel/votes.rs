@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::endpoint::Address;
+use crate::connect::endpoint::Address;
 
 /// The last answer of each sentinel.
 pub(super) struct Votes {

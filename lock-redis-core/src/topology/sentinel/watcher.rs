@@ -13,9 +13,9 @@ use tokio::sync::watch;
 
 use super::question::Question;
 use super::votes::Votes;
+use crate::connect::endpoint::Address;
 use crate::driver::Client;
-use crate::endpoint::Address;
-use crate::failure::{Failure, FailureKind};
+use crate::errors::failure::{Failure, FailureKind};
 
 /// The pause between two questions to a sentinel.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -6,11 +6,11 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::connect::endpoint::Endpoint;
+use crate::connect::server_url::{Target, parse};
+use crate::connect::settings::Settings;
 use crate::driver::{ChannelKind, Connection, Event, Subscriber};
-use crate::endpoint::Endpoint;
 use crate::reply::Reply;
-use crate::server_url::{Target, parse};
-use crate::settings::Settings;
 
 /// A sentinel in memory, and the port of the primary that it names. With 0 it is silent.
 #[derive(Clone, Default)]
