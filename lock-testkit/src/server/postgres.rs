@@ -222,20 +222,14 @@ impl PostgresServer {
             .unwrap_or_else(|error| panic!("cannot start sh: {error}"));
         let state = self.directory.path().join("data/postmaster.pid");
         let id = process.id().to_string();
-        for _ in 0..6000 {
-            if !process.is_running() {
-                return false;
-            }
+        let is_up = process.wait_until(|| {
             // The file may be left from before a crash. It begins with the process id.
             let state = fs::read_to_string(&state).unwrap_or_default();
             let mut lines = state.lines();
-            if lines.next() == Some(id.as_str()) && lines.any(|line| line.trim() == "ready") {
-                self.process = Some(process);
-                return true;
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        false
+            lines.next() == Some(id.as_str()) && lines.any(|line| line.trim() == "ready")
+        });
+        self.process = is_up.then_some(process);
+        is_up
     }
 }
 

@@ -37,26 +37,60 @@ until rm -rf "$1" || [ $((tries += 1)) = 100 ]; do sleep 0.1; done"#;
 /// server. So the test process can never be killed at a moment when nothing watches the server.
 const LAUNCH: &str = r#"echo $$ && exec "$@" >output 2>&1"#;
 
-/// A process that is killed on drop. If the test process itself is killed, the watchdog ends this
-/// process.
-pub(super) struct Process {
+/// A server process that is killed on drop, and also ends if the test process is killed.
+///
+/// With [`Directory`] and [`Port`], it is the base for the test server of any store:
+///
+/// ```
+/// use std::net::TcpStream;
+/// use std::process::Command;
+///
+/// use lock_testkit::server::{Directory, Port, Process};
+///
+/// let (directory, port) = (Directory::new(), Port::free());
+/// let mut command = Command::new("redis-server");
+/// command.args(["--bind", "127.0.0.1", "--port", &port.number().to_string()]);
+/// let mut server = Process::start(&command, directory.path(), "KILL")?;
+/// let is_up = || TcpStream::connect(("127.0.0.1", port.number())).is_ok();
+/// assert!(server.wait_until(is_up), "{}", server.output());
+/// drop(server);
+/// assert!(!is_up());
+/// # Ok::<(), std::io::Error>(())
+/// ```
+#[derive(Debug)]
+pub struct Process {
     child: Child,
     watchdog: Watchdog,
+    directory: PathBuf,
 }
 
+#[derive(Debug)]
 struct Watchdog {
     shell: Child,
     input: ChildStdin,
 }
 
 impl Process {
-    /// Starts `command` in `directory`, which also gets its output. If the test process ends first,
-    /// the process gets the signal `end`, such as `KILL`, and `directory` is removed.
+    /// Starts the program of `command`, with its arguments and variables, in `directory`. The file
+    /// `output` there gets what it prints. If there is no such program, the process exits at once,
+    /// and the output says so.
     ///
-    /// If there is no such program, the process exits at once, and the output says so.
-    pub(super) fn start(command: &Command, directory: &Path, end: &str) -> io::Result<Self> {
+    /// **Warning:** if the test process ends first, `directory` is removed with all that it
+    /// contains. The process then gets the signal `end`, such as `KILL`.
+    ///
+    /// # Errors
+    ///
+    /// If `sh` cannot be started in `directory`.
+    pub fn start(command: &Command, directory: &Path, end: &str) -> io::Result<Self> {
         let mut watchdog = Watchdog::start(directory, end)?;
-        let child = Command::new("sh")
+        let mut shell = Command::new("sh");
+        for (name, value) in command.get_envs() {
+            match value {
+                Some(value) => shell.env(name, value),
+                None => shell.env_remove(name),
+            };
+        }
+        let child = shell
             .args(["-c", LAUNCH, "sh"])
             .arg(command.get_program())
             .args(command.get_args())
@@ -66,7 +100,11 @@ impl Process {
             .current_dir(directory)
             .spawn();
         match child {
-            Ok(child) => Ok(Self { child, watchdog }),
+            Ok(child) => Ok(Self {
+                child,
+                watchdog,
+                directory: directory.to_owned(),
+            }),
             Err(error) => {
                 watchdog.stop();
                 Err(error)
@@ -74,12 +112,32 @@ impl Process {
         }
     }
 
-    pub(super) fn id(&self) -> u32 {
+    /// The process id, for signals.
+    #[must_use]
+    pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    pub(super) fn is_running(&mut self) -> bool {
+    /// Whether the process has not exited.
+    pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Polls `is_ready` until it returns true. Returns false if the process exits before.
+    ///
+    /// # Panics
+    ///
+    /// If this takes a minute.
+    pub fn wait_until(&mut self, mut is_ready: impl FnMut() -> bool) -> bool {
+        super::eventually("the server is ready", || !self.is_running() || is_ready());
+        self.is_running()
+    }
+
+    /// What the process has printed so far.
+    #[must_use]
+    pub fn output(&self) -> String {
+        let output = std::fs::read(self.directory.join("output"));
+        String::from_utf8_lossy(&output.unwrap_or_default()).into_owned()
     }
 }
 
@@ -114,10 +172,18 @@ impl Watchdog {
 }
 
 /// A directory in the system's temporary directory, which is removed on drop.
-pub(super) struct Directory(PathBuf);
+#[derive(Debug)]
+pub struct Directory(PathBuf);
 
 impl Directory {
-    pub(super) fn new() -> Self {
+    /// Creates an empty directory.
+    ///
+    /// # Panics
+    ///
+    /// If it cannot be created.
+    #[must_use]
+    #[allow(clippy::new_without_default, reason = "it changes the file system")]
+    pub fn new() -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         loop {
             let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -132,7 +198,9 @@ impl Directory {
         }
     }
 
-    pub(super) fn path(&self) -> &Path {
+    /// The path of the directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
         &self.0
     }
 }
@@ -145,7 +213,8 @@ impl Drop for Directory {
 
 /// A port of 127.0.0.1 that stays reserved as long as this lives, whether a server listens on it or
 /// not. The system gives it neither to the server of another test nor to a connection.
-pub(super) struct Port {
+#[derive(Debug)]
+pub struct Port {
     number: u16,
     /// Bound but not listening. On Linux, a server that allows address reuse, as Redis does, can
     /// still bind the port.
@@ -153,7 +222,13 @@ pub(super) struct Port {
 }
 
 impl Port {
-    pub(super) fn free() -> Self {
+    /// Reserves a free port. Only Linux keeps it reserved.
+    ///
+    /// # Panics
+    ///
+    /// If no port is free.
+    #[must_use]
+    pub fn free() -> Self {
         let bound = || {
             let socket = TcpSocket::new_v4()?;
             socket.set_reuseaddr(true)?;
@@ -198,7 +273,9 @@ impl Port {
         }
     }
 
-    pub(super) const fn number(&self) -> u16 {
+    /// The number of the port.
+    #[must_use]
+    pub const fn number(&self) -> u16 {
         self.number
     }
 }
