@@ -56,8 +56,8 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 
     /// Whether the store is available here. If not, the cases are skipped. Default: `true`.
     ///
-    /// An implementation that returns `false` prints the reason to stderr. In CI it panics instead,
-    /// so that no test is skipped there.
+    /// An implementation that returns `false` names the reason with [`skip`](crate::skip()). In CI
+    /// it panics instead, so that no test is skipped there.
     fn is_here() -> bool {
         true
     }
@@ -159,7 +159,6 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 pub struct Constants {
     pub(crate) paused: bool,
     pub(crate) gaps: &'static [Gap],
-    pub(crate) also: &'static [Ability],
     pub(crate) resolution: Duration,
     pub(crate) passing_on: PassingOn,
 }
@@ -169,7 +168,6 @@ impl Constants {
         Self {
             paused: F::PAUSED,
             gaps: F::GAPS,
-            also: F::ALSO,
             resolution: F::RESOLUTION,
             passing_on: F::PASSING_ON,
         }

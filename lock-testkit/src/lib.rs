@@ -70,6 +70,7 @@
 //! | [`History`] | records holds of many tasks and processes, and checks that they do not overlap |
 //! | [`cancel_sweep`] | drops a future at each of its await points in turn |
 //! | [`LeakCheck`] | checks that no task was left behind |
+//! | [`skip()`] | marks a test that does not run, so that it is not counted as passed |
 //! | [`seed()`] | makes random tests repeatable |
 //! | [`Honest`], [`HonestStore`] | a reference model of a store, as plain data and as a backend |
 //!
@@ -181,6 +182,7 @@ mod scripted;
 mod seed;
 #[cfg(unix)]
 pub mod server;
+mod skip;
 mod sweep;
 pub mod tcp_proxy;
 
@@ -196,4 +198,5 @@ pub use report::{Case, Report};
 pub use run::{__run_test, run_case};
 pub use scripted::Scripted;
 pub use seed::seed;
+pub use skip::skip;
 pub use sweep::cancel_sweep;

@@ -1,6 +1,5 @@
 //! Runs one case with a fixture, on its own runtime.
 
-use std::io::Write as _;
 use std::pin::Pin;
 
 use lock_core::LockBackend as _;
@@ -13,6 +12,7 @@ use crate::erased::Erased;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 use crate::report::Case;
+use crate::skip::skip_as;
 
 impl Case {
     /// Runs this case with a fixture of type `F`, like [`run_case`] with the function of this case.
@@ -53,7 +53,7 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
         return;
     }
     if let Some(why) = skipped::<F>(&case) {
-        say_skipped(&case.to_string(), &why);
+        skip_as(case, why);
         return;
     }
     let run = async {
@@ -97,15 +97,14 @@ pub fn __run_test<F: Fixture>(test: &'static str) {
     child_processes::set_current_test(test);
     let is_tested = |case: &&Case| test.rsplit("::").next() == Some(case.name);
     let case = CASES.iter().find(is_tested);
-    case.unwrap_or_else(|| panic!("there is no case for {test}"))
-        .run::<F>();
-}
-
-/// Prints that `case` is skipped. The test harness would capture `println!`. The line is one write,
-/// because other tests print at the same time.
-pub(crate) fn say_skipped(case: &str, why: &str) {
-    let line = format!("SKIPPED: {case}, because {why}\n");
-    let _ = std::io::stderr().write_all(line.as_bytes());
+    let case = case.unwrap_or_else(|| panic!("there is no case for {test}"));
+    match case.ability().filter(|_| !case.is_meant_for::<F>()) {
+        Some(ability) => skip_as(
+            case,
+            format!("`Fixture::ALSO` lacks `Ability::{ability:?}`"),
+        ),
+        None => case.run::<F>(),
+    }
 }
 
 /// Why `case` is skipped, if it is.

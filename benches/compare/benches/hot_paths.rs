@@ -20,6 +20,9 @@ use tokio::runtime::{Builder, Runtime};
     reason = "only a part of it is used"
 )]
 mod server;
+#[path = "../../../lock-testkit/src/skip.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the servers use it")]
+mod skip;
 
 /// How long connecting and each answer may take. A busy machine may stop a process for seconds.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -37,6 +37,9 @@ mod contestants {
     reason = "only a part of it is used"
 )]
 mod server;
+#[path = "../../../lock-testkit/src/skip.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the servers use it")]
+mod skip;
 
 use std::time::Duration;
 

@@ -23,6 +23,9 @@ mod rotation;
     reason = "only a part of it is used"
 )]
 mod server;
+#[path = "../../../lock-testkit/src/skip.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the servers use it")]
+mod skip;
 mod suite;
 mod waiters;
 mod workloads;

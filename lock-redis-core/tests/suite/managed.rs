@@ -282,7 +282,7 @@ mod deployments {
         assert_eq!(announced.text(), "OK");
         let older = Backend::cluster([format!("redis://127.0.0.1:{port}")]);
         waiters_get_their_turn(patient(older)).await;
-        if Program::Valkey.is_here() {
+        if Program::Valkey.find().is_some() {
             let options = options.with_program(Program::Valkey);
             let cluster = RedisCluster::with(&options, 1, 0);
             let builder = patient(Backend::cluster(cluster.urls()));

@@ -19,11 +19,9 @@ use super::{
     loss, owner, refused, release, remaining, renew, renewed, resolution, sweep, take,
     take_and_let_end, unrenewed, with_all,
 };
-use crate::ability::Ability;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 use crate::leak::LeakCheck;
-use crate::run::say_skipped;
 
 /// A copy of a granted attempt gets the same grant, and does not shorten an entry that was
 /// prolonged since.
@@ -155,8 +153,7 @@ pub async fn what_is_declared_stays_and_is_there<F: Fixture>(fixture: F) {
     assert_eq!(a.wakeups().is_some(), declared.wakeups, "wake-ups");
 }
 
-/// Every declared gap is a real one, and every missing capability is declared. Prints which
-/// abilities of the store are not tested.
+/// Every declared gap is a real one, and every missing capability is declared.
 pub async fn a_declared_gap_is_one<F: Fixture>(fixture: F) {
     let declared = fixture.client().await.capabilities();
     for gap in Gap::ALL {
@@ -172,16 +169,6 @@ pub async fn a_declared_gap_is_one<F: Fixture>(fixture: F) {
             !(is_there && is_gap),
             "`Gap::{gap:?}` is declared in `Fixture::GAPS`, but nothing is missing: remove it"
         );
-    }
-    for ability in Ability::ALL {
-        let is_tested = fixture.constants().also.contains(ability);
-        if ability.is_declared_in(&declared) && !is_tested {
-            let cases = format!("{}::*", ability.promise());
-            say_skipped(
-                &cases,
-                &format!("`Fixture::ALSO` lacks `Ability::{ability:?}`"),
-            );
-        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! The server programs.
 
 use std::ffi::OsString;
-use std::io::Write as _;
+
+use crate::skip::skip;
 
 /// A server program on which tests run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -26,7 +27,7 @@ impl Program {
         }
     }
 
-    /// Whether the program is available. If not, prints to stderr what to do.
+    /// Whether the program is available. If not, marks the test as [skipped](skip()).
     ///
     /// # Panics
     ///
@@ -36,8 +37,7 @@ impl Program {
         let found = self.find().is_some();
         if !found {
             assert!(std::env::var_os("CI").is_none(), "{}", self.advice());
-            // The test harness would capture `println!`.
-            let _ = writeln!(std::io::stderr(), "SKIPPED: {}", self.advice());
+            skip(format_args!("there is {}", self.advice()));
         }
         found
     }

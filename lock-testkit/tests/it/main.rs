@@ -28,6 +28,8 @@ mod readme;
 mod scripted;
 #[cfg(unix)]
 mod server;
+#[cfg(unix)]
+mod summary;
 
 /// The example backend.
 #[cfg(unix)]

@@ -96,13 +96,8 @@ fn has_shared_memory(pid: u32) -> bool {
 /// Set in the process that is killed.
 const VICTIM: &str = "FENCELOCK_TEST_VICTIM";
 
-/// Not a test by itself: [`servers_end_with_a_test_process_that_is_killed`] starts this and kills
-/// it.
-#[test]
-fn a_victim_starts_servers_and_waits() {
-    if std::env::var_os(VICTIM).is_none() {
-        return;
-    }
+/// The part of the process that is killed.
+fn start_servers_and_wait() {
     let (running, paused) = (RedisServer::start(), RedisServer::start());
     for server in [&running, &paused] {
         println!("\nserver {} {}", server.pid(), directory(server).display());
@@ -127,9 +122,12 @@ fn a_victim_starts_servers_and_waits() {
 
 #[test]
 fn servers_end_with_a_test_process_that_is_killed() {
+    if std::env::var_os(VICTIM).is_some() {
+        return start_servers_and_wait();
+    }
     let mut victim = Command::new(std::env::current_exe().unwrap())
         .args([
-            "server::a_victim_starts_servers_and_waits",
+            "server::servers_end_with_a_test_process_that_is_killed",
             "--exact",
             "--nocapture",
         ])

@@ -35,8 +35,7 @@ impl Peer {
         if !folder.is_dir() {
             let advice = format!("{library} is not there: run scripts/interop");
             assert!(std::env::var_os("CI").is_none(), "{advice}");
-            // Not `println!`, because the test harness captures its output.
-            let _ = writeln!(std::io::stderr(), "SKIPPED: {advice}");
+            lock_testkit::skip(advice);
             return None;
         }
         let mut child = Command::new(program)
