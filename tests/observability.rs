@@ -17,8 +17,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fencelock::{
-    BackendCall, BackendError, LockBackend, LockError, LockGuard, Locks, LossReason, MemoryBackend,
-    Observed, PassingOn, RetryPolicy,
+    BackendCall, BackendError, LocalHandoff, LockBackend, LockError, LockGuard, Locks, LossReason,
+    MemoryBackend, Observed, RetryPolicy,
 };
 use lock_testkit::{Effect, Op, Scripted};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
@@ -489,9 +489,9 @@ fn a_hand_off_has_a_count_of_its_own() {
             .build()
             .unwrap();
         runtime.block_on(async {
-            let passing = PassingOn::default().within(Duration::from_secs(3600));
+            let handoff = LocalHandoff::default().within(Duration::from_secs(3600));
             let lock = Locks::new(backend.clone()).lock("k");
-            let lock = lock.with_passing_on(passing);
+            let lock = lock.with_local_handoff(handoff);
             let guard = lock.acquire().await.unwrap();
             let waits = async || lock.acquire().await.unwrap().release().await.unwrap();
             tokio::join!(waits(), waits(), async { guard.release().await.unwrap() });

@@ -39,34 +39,41 @@
 //!
 //! | Question | Answer |
 //! |---|---|
-//! | Where is a lock renewed? | `lease/renewal.rs` decides when, and applies the answers. `lease/renewal_batch.rs` sends the requests. `schedule.rs` runs both on the thread of `background.rs`, if the store supports that. |
-//! | How does a holder learn that its lock is lost? | `lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits for the end. `lease/renewal.rs` ends the lease if the store answers that the entry is gone or has another owner. `body.rs` then drops the work: `with` and `run` in `lock/with.rs`, `#[locked]` (`locked.rs`) and `election.rs` use it through their guards. For a set, `lock_set/watch.rs` does that. |
-//! | What happens when a guard is dropped? | `guard.rs` calls `Lease::release_in_background` in `lease/release.rs`. It hands the lease off to a waiter of this process (`lease/handoff.rs`), or `cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry ends with its ttl. |
-//! | What happens when a runtime ends? | If the store works on any runtime, `schedule.rs` goes on renewing the locks whose guards live on, and `spawner.rs` moves unfinished releases to the thread of the library. |
-//! | What does a shutdown do to held locks? | `Locks::shutdown` in `locks.rs` calls `Lease::shut_down` in `lease/release.rs` for each lease, which releases its entry in the background. `client.rs` rejects new requests, and knows when those in flight are answered. |
-//! | Where are readers and semaphores handled? | In the store: each attempt says how many holders it accepts ([`AcquireRequest::at_most`]). In the wait queue of this process, several of them are the head together (`queue/group.rs`). The names `Shared` and `shared_call` have nothing to do with them. |
-//! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `error.rs` decides. `acquire/wait.rs` gives up if it is false. For Redis, see `server_error.rs` in `lock-redis-core`. |
-//! | How does a waiter learn that the lock is free? | From the previous holder in the same process: `queue/`. From the store: `acquire/wait.rs` waits for a wake-up, and also tries again on a timer. `subscription.rs` keeps the subscription and the place in the store's queue, which the next waiter of this process inherits. |
-//! | How is one attempt sent? | `acquire/attempt.rs` |
-//! | What do all locks on one backend share? | `shared.rs`: the client, the wait queues, and a schedule per runtime |
+//! | Where is a lock renewed? | `engine/lease/renewal.rs` decides when, and applies the answers. `engine/lease/renewal_batch.rs` sends the requests. `engine/schedule.rs` runs both on the thread of the library (`runtime/threads.rs`), if the store supports that. |
+//! | How does a holder learn that its lock is lost? | `engine/lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits for the end. `engine/lease/renewal.rs` ends the lease if the store answers that the entry is gone or has another owner. `api/body.rs` then drops the work of `with`, `run`, `#[locked]` and elections. For a set, `api/lock_set/watch.rs` does that. |
+//! | What happens when a guard is dropped? | `api/guard.rs` calls `Lease::release_in_background` in `engine/lease/release.rs`. It hands the lease off to a waiter of this process (`engine/lease/handoff.rs`), or `engine/release/cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry ends with its ttl. |
+//! | What happens when a runtime ends? | If the store works on any runtime, `engine/schedule.rs` goes on renewing the locks whose guards live on, and `runtime/spawner.rs` moves unfinished releases to the thread of the library. |
+//! | What does a shutdown do to held locks? | `Locks::shutdown` in `api/locks.rs` calls `Lease::shut_down` in `engine/lease/release.rs` for each lease, which releases its entry in the background. `engine/store_handle.rs` rejects new requests, and knows when those in flight are answered. |
+//! | Where are readers and semaphores handled? | In the store: each attempt says how many holders it accepts ([`AcquireRequest::at_most`]). In the wait queue of this process, several of them are the head together (`engine/queue/group.rs`). |
+//! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `types/error/mod.rs` decides. `engine/acquire/wait.rs` gives up if it is false. For Redis, see `errors/server_error.rs` in `lock-redis-core`. |
+//! | How does a waiter learn that the lock is free? | From the previous holder in the same process: `engine/queue/`. From the store: `engine/acquire/wait.rs` waits for a wake-up, and also tries again on a timer. `engine/subscription.rs` keeps the subscription and the place in the store's queue, which the next waiter of this process inherits. |
+//! | How is one attempt sent? | `engine/acquire/attempt.rs` |
+//! | What do all locks on one backend have in common? | `engine/context.rs`: the handle of the store, the wait queues, and a schedule per runtime |
 //! | How does a lock over several stores work? | `quorum/` is a backend made of backends. |
-//! | Where are traces and metrics? | `observe.rs`; `loss_log.rs` decides when to warn of lost locks, and `misuse.rs` of wrong calls |
+//! | Where are traces and metrics? | `telemetry/`. There, `loss_log.rs` decides when to warn of lost locks, and `misuse.rs` of wrong calls |
 //!
-//! A module imports only modules of the same line or of lines further down:
+//! A folder imports only folders further down:
 //!
 //! ```text
-//! locked  global  blocking  mock                called by applications
-//! locks  election  lock_set  lock
-//! acquire
-//! guard
-//! lease                                         state, renewal, hand-off and release of one lock
-//! shared
-//! queue  schedule  cleanup  subscription        wait queues, timers, background releases
-//! client                                        backend, requests in flight, shutdown
-//! loss_log  misuse  pending_releases  quorum
-//! backend  force  observed  policy  observe  released  threaded  ticket
-//! body  error  key  owner  holder  name  fencing
-//! background  clock  duration  timer  shield  spawner  release_limiter  plaintext_password
+//! api/                the types that applications use
+//! engine/  quorum/    acquiring, waiting, renewing and releasing; a backend made of backends
+//! backend/            the trait that a store implements, and the kit for stores
+//! telemetry/          traces, metrics and warnings
+//! policy/             options, and when to retry, renew and hand off
+//! types/              keys, owners, fencing tokens and errors
+//! runtime/            time, threads and tasks
+//! ```
+//!
+//! In `engine/`, a module imports only modules further down:
+//!
+//! ```text
+//! acquire             attempts, and the waits between them
+//! lease               state, renewal, hand-off and release of one lock
+//! context             everything that the locks on one backend have in common
+//! queue  schedule     wait queues; timers
+//! subscription        wake-ups, and the place in the store's queue
+//! release             releases in the background
+//! store_handle        the backend, and its requests in flight
 //! ```
 //!
 //! # Features

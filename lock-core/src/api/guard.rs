@@ -438,7 +438,7 @@ impl LockGuard {
     }
 
     pub(crate) async fn hand_over(lease: &Arc<Lease>) -> Result<Ticket, LockError> {
-        if !lease.client().capabilities.hand_over {
+        if !lease.store().capabilities.hand_over {
             return Err(LockError::Unsupported {
                 key: lease.key().clone(),
                 what: "moving a lock to another process".to_owned(),

@@ -12,7 +12,7 @@ use crate::api::lock_set::LockSet;
 use crate::api::ticket::Ticket;
 use crate::backend::LockBackend;
 use crate::engine::acquire::Acquirer;
-use crate::engine::lease::Shared;
+use crate::engine::lease::Context;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
 };
@@ -41,7 +41,7 @@ pub(crate) const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 /// ```
 #[derive(Debug, Clone)]
 pub struct Locks {
-    shared: Arc<Shared>,
+    context: Arc<Context>,
     prefix: Arc<str>,
     options: LockOptions,
 }
@@ -57,7 +57,7 @@ impl Locks {
     #[must_use]
     pub fn from_arc(backend: Arc<dyn LockBackend>) -> Self {
         Self {
-            shared: Shared::new(backend),
+            context: Context::new(backend),
             prefix: "".into(),
             options: LockOptions::default(),
         }
@@ -85,7 +85,7 @@ impl Locks {
     /// ([`LockName`]). Sends nothing. An invalid name is reported when the lock is used.
     #[must_use]
     pub fn lock(&self, name: impl LockName) -> DistributedLock {
-        DistributedLock::new(&self.shared, &self.prefix, &name, self.options.clone())
+        DistributedLock::new(&self.context, &self.prefix, &name, self.options.clone())
     }
 
     /// Creates a [`LockSet`], which takes the locks called `names` together: all of them or none.
@@ -202,14 +202,14 @@ impl Locks {
     /// If the future is dropped, the lock either still belongs to the ticket or is released.
     pub async fn resume(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {
         let key = ticket.key();
-        if !self.shared.client.capabilities.hand_over {
+        if !self.context.store.capabilities.hand_over {
             let what = "handing a lock over".to_owned();
             return Err(LockError::Unsupported {
                 key: key.clone(),
                 what,
             });
         }
-        Acquirer::new(&self.shared, key, &self.options, 1)?
+        Acquirer::new(&self.context, key, &self.options, 1)?
             .resume(ticket.owner())
             .await
     }
@@ -238,11 +238,11 @@ impl Locks {
     /// # Ok(()) }
     /// ```
     pub async fn shutdown(&self) -> bool {
-        self.shared.close();
+        self.context.close();
         let start = Moment::now();
         loop {
             let mut found = false;
-            for lease in self.shared.leases() {
+            for lease in self.context.leases() {
                 found |= lease.shut_down();
             }
             let left = SHUTDOWN_LIMIT.saturating_sub(start.elapsed());
@@ -260,7 +260,7 @@ impl Locks {
 
     /// Waits until no request is in flight, at most for `limit`. Returns whether that is so.
     pub(crate) async fn idle_within(&self, limit: Duration) -> bool {
-        let idle = pin!(self.shared.client.idle());
+        let idle = pin!(self.context.store.idle());
         timer::timeout(limit, idle).await.is_some()
     }
 }

@@ -6,9 +6,9 @@ use std::sync::{Arc, PoisonError, RwLock};
 use tokio::runtime::{Handle, Id};
 
 use crate::backend::LockBackend;
-use crate::engine::in_flight::Client;
 use crate::engine::queue::{Holding, WaitQueues};
 use crate::engine::schedule::{Schedule, Scheduled};
+use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock;
 use crate::runtime::threads;
 use crate::runtime::timer;
@@ -18,8 +18,8 @@ use crate::types::key::LockKey;
 
 /// A backend with its wait queues and schedules. The clones of a [`Locks`](crate::Locks) and their
 /// leases keep it alive.
-pub(crate) struct Shared<L: Holding + Scheduled> {
-    pub(crate) client: Arc<Client>,
+pub(crate) struct Context<L: Holding + Scheduled> {
+    pub(crate) store: Arc<StoreHandle>,
     pub(crate) queues: Arc<WaitQueues<L>>,
     pub(crate) misuse: MisuseLog,
     /// The process that created these locks.
@@ -28,12 +28,12 @@ pub(crate) struct Shared<L: Holding + Scheduled> {
     schedules: RwLock<Vec<(Id, Arc<Schedule<L>>)>>,
 }
 
-impl<L: Holding + Scheduled> Shared<L> {
+impl<L: Holding + Scheduled> Context<L> {
     pub(crate) fn new(backend: Arc<dyn LockBackend>) -> Arc<Self> {
-        let client = Client::new(backend);
+        let store = StoreHandle::new(backend);
         Arc::new(Self {
-            queues: WaitQueues::new(client.yields_to_other_processes()),
-            client: Arc::new(client),
+            queues: WaitQueues::new(store.yields_to_other_processes()),
+            store: Arc::new(store),
             misuse: MisuseLog::default(),
             process: std::process::id(),
             schedules: RwLock::default(),
@@ -67,7 +67,7 @@ impl<L: Holding + Scheduled> Shared<L> {
         }
         // Runtimes come and go, mostly in tests. Forget those that nothing uses any more.
         schedules.retain(|(_, schedule)| Arc::strong_count(schedule) > 1);
-        let any_runtime = self.client.capabilities.any_runtime;
+        let any_runtime = self.store.capabilities.any_runtime;
         let may_use_library_thread = any_runtime && !threads::is_here() && !clock::is_virtual();
         let schedule = Schedule::new(runtime, may_use_library_thread);
         schedules.push((id, Arc::clone(&schedule)));
@@ -84,7 +84,7 @@ impl<L: Holding + Scheduled> Shared<L> {
 
     /// Rejects all new requests from now on, and wakes all waiters.
     pub(crate) fn close(&self) {
-        self.client.close();
+        self.store.close();
         self.queues.close();
     }
 }
@@ -94,10 +94,10 @@ fn has_timers(runtime: &Handle) -> bool {
     timer::timers_work_here()
 }
 
-impl<L: Holding + Scheduled> fmt::Debug for Shared<L> {
+impl<L: Holding + Scheduled> fmt::Debug for Context<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared")
-            .field("client", &self.client)
+        f.debug_struct("Context")
+            .field("store", &self.store)
             .finish_non_exhaustive()
     }
 }

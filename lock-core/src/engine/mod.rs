@@ -2,9 +2,9 @@
 
 pub(crate) mod acquire;
 pub(crate) mod context;
-pub(crate) mod in_flight;
 pub(crate) mod lease;
 pub(crate) mod queue;
 pub(crate) mod release;
 pub(crate) mod schedule;
+pub(crate) mod store_handle;
 pub(crate) mod subscription;

@@ -15,8 +15,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::engine::in_flight::{Client, InFlightCall};
 use crate::engine::release::limiter::ReleaseLimiter;
+use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::runtime::clock::{self, Moment, Reading};
 use crate::runtime::spawner::Spawner;
 use crate::runtime::threads::{RENEWALS, ThreadUser};
@@ -43,8 +43,8 @@ const MIN_STAND_BY: Duration = Duration::from_millis(10);
 
 /// An item of a [`Schedule`].
 pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
-    /// The client of the item. Its shutdown must wait while the item is handled.
-    fn client(&self) -> &Arc<Client>;
+    /// The store of the item. A shutdown must wait while the item is handled.
+    fn store(&self) -> &Arc<StoreHandle>;
 
     /// Handles the items that are due. Called by the schedule's task.
     fn handle_due(due: DueBatch<Self>);
@@ -319,7 +319,7 @@ impl<T: Scheduled> Schedule<T> {
         // Counted while the entries are locked: a shutdown finds either the items or this call.
         let first = items.values().next();
         let due = DueBatch {
-            call: first.map(|item| item.client().shared_call()),
+            call: first.map(|item| item.store().owned_call()),
             items,
             now: moment,
         };

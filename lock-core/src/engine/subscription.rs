@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use crate::backend::{MAX_SILENCE, Place, USUAL_SILENCE, Wakeup};
-use crate::engine::in_flight::Client;
+use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::key::LockKey;
@@ -36,7 +36,7 @@ pub(crate) enum Subscription {
 /// A place in the store's queue. Dropping it gives the place up.
 pub(crate) struct PlaceGuard {
     place: Place,
-    client: Arc<Client>,
+    store: Arc<StoreHandle>,
     runtime: Handle,
     key: LockKey,
     op_timeout: Duration,
@@ -56,7 +56,7 @@ impl StoreSession {
     pub(crate) fn update_place(
         &mut self,
         returned: Option<Place>,
-        client: &Arc<Client>,
+        store: &Arc<StoreHandle>,
         runtime: &Handle,
         key: &LockKey,
         op_timeout: Duration,
@@ -69,7 +69,7 @@ impl StoreSession {
             (_, Some(place)) => {
                 self.place = Some(PlaceGuard {
                     place,
-                    client: Arc::clone(client),
+                    store: Arc::clone(store),
                     runtime: runtime.clone(),
                     key: key.clone(),
                     op_timeout,
@@ -105,13 +105,13 @@ impl PlaceGuard {
 
 impl Drop for PlaceGuard {
     fn drop(&mut self) {
-        let Some(wakeups) = self.client.wakeups.as_ref().filter(|_| self.is_owned) else {
+        let Some(wakeups) = self.store.wakeups.as_ref().filter(|_| self.is_owned) else {
             return;
         };
         let wakeups = Arc::clone(wakeups);
         let (key, place, op_timeout) = (self.key.clone(), self.place.clone(), self.op_timeout);
-        let call = self.client.shared_call();
-        let pending = self.client.pending_releases.add(&self.key);
+        let call = self.store.owned_call();
+        let pending = self.store.pending_releases.add(&self.key);
         self.runtime.spawn(async move {
             timer::timeout(op_timeout, wakeups.leave(&key, &place)).await;
             drop((pending, call));

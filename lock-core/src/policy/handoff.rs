@@ -1,4 +1,4 @@
-//! The limits for passing a lock from task to task within one process.
+//! The limits for the hand-off of a lock from task to task within one process.
 
 use std::time::Duration;
 

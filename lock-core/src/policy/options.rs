@@ -193,7 +193,7 @@ impl LockOptions {
         self.label.as_deref()
     }
 
-    pub(crate) fn shared_label(&self) -> Option<Arc<str>> {
+    pub(crate) fn cloned_label(&self) -> Option<Arc<str>> {
         self.label.clone()
     }
 

@@ -1,4 +1,4 @@
-//! When to renew a lock. `lease/renewal.rs` does it.
+//! When to renew a lock. `engine/lease/renewal.rs` does it.
 
 use std::time::Duration;
 

@@ -44,7 +44,7 @@ enum Text {
     /// An ASCII text as long as a token, stored without an allocation.
     Bare(Token),
     /// Any other text.
-    Shared(Arc<str>),
+    Heap(Arc<str>),
 }
 
 /// Aligned to words, because it is checked word by word each time it is read as text.
@@ -56,14 +56,14 @@ impl Text {
     fn new(text: &str) -> Self {
         match <[u8; TOKEN_CHARS]>::try_from(text.as_bytes()) {
             Ok(bare) if bare.is_ascii() => Self::Bare(Token(bare)),
-            _ => Self::Shared(text.into()),
+            _ => Self::Heap(text.into()),
         }
     }
 
     fn as_str(&self) -> &str {
         match self {
             Self::Bare(Token(bare)) => std::str::from_utf8(bare).unwrap_or_default(),
-            Self::Shared(text) => text,
+            Self::Heap(text) => text,
         }
     }
 }
@@ -91,7 +91,7 @@ impl Owner {
         let mut token = Token([0; TOKEN_CHARS]);
         let text: &str = uuid.encode_lower(&mut token.0);
         Self(match label {
-            Some(label) => Text::Shared([text, ":", label].concat().into()),
+            Some(label) => Text::Heap([text, ":", label].concat().into()),
             None => Text::Bare(token),
         })
     }

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use crate::common::*;
-use lock_core::{LockError, LockGuard, PassingOn};
+use lock_core::{LocalHandoff, LockError, LockGuard};
 use lock_testkit::{Effect, LeakCheck, Op, Scripted, cancel_sweep};
 use tokio::runtime::Builder;
 use tokio::task::{JoinHandle, yield_now};
@@ -380,7 +380,7 @@ fn a_crowd_is_served_exclusively_and_completely() {
 #[tokio::test(start_paused = true)]
 async fn a_release_that_is_not_polled_delays_the_queue_by_one_op_timeout() {
     let backend = Scripted::honest();
-    let lock = lock(&backend).with_passing_on(PassingOn::never());
+    let lock = lock(&backend).with_local_handoff(LocalHandoff::never());
     let guard = lock.acquire().await.unwrap();
     let waiting = waiters(&lock, 1).await.remove(0);
     backend.on(Op::Release).next(Effect::DelayAfter(5 * MS));

@@ -113,7 +113,7 @@ pub(crate) fn owners(records: &[Record]) -> Vec<Owner> {
         .collect()
 }
 
-/// How long an offer is reserved for one waiter: `CLAIM_TIMEOUT` in `queue/mod.rs`.
+/// How long an offer is reserved for one waiter: `CLAIM_TIMEOUT` in `engine/queue/mod.rs`.
 pub(crate) const CLAIM: Duration = Duration::from_millis(250);
 
 /// A task that waits for a lock.

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use lock_core::{DistributedLock, LockGuard, PassingOn};
+use lock_core::{DistributedLock, LocalHandoff, LockGuard};
 use lock_testkit::Scripted;
 
 use crate::common::{CLAIM, acquiring, lock, poll_once};
@@ -17,7 +17,7 @@ async fn take(backend: &Scripted, lock: &DistributedLock) -> LockGuard {
     backend.pass_straight(true);
     let lock = lock
         .clone()
-        .with_passing_on(PassingOn::at_most(9).within(Duration::from_secs(3600)));
+        .with_local_handoff(LocalHandoff::at_most(9).within(Duration::from_secs(3600)));
     let owner = || {
         let entries = backend.entries();
         entries

@@ -16,7 +16,7 @@ mod world;
 
 use std::time::Duration;
 
-use lock_core::{DistributedLock, GuardPolicy, PassingOn, RenewalPolicy};
+use lock_core::{DistributedLock, GuardPolicy, LocalHandoff, RenewalPolicy};
 use lock_testkit::Op;
 use proptest::prelude::*;
 use steps::{Fault, Step, crowded_step, mixed_step, stalling_step, step};
@@ -39,8 +39,8 @@ const KINDS: [fn(DistributedLock) -> DistributedLock; 8] = [
     |lock| lock.with_renewal(RenewalPolicy::never()),
     |lock| lock.with_renewal(RenewalPolicy::default().hold_at_most(millis(40))),
     |lock| lock.with_guard(GuardPolicy::LeaveToExpire),
-    |lock| lock.with_passing_on(PassingOn::never()),
-    |lock| lock.with_passing_on(PassingOn::at_most(2)),
+    |lock| lock.with_local_handoff(LocalHandoff::never()),
+    |lock| lock.with_local_handoff(LocalHandoff::at_most(2)),
 ];
 
 fn millis(ms: u64) -> Duration {
@@ -89,9 +89,9 @@ proptest! {
     fn traces_on_a_machine_that_stalls(
         steps in prop::collection::vec(stalling_step(), 1..48),
         wakeups: bool,
-        passing: bool,
+        handoff: bool,
     ) {
-        run(steps, RenewalPolicy::default(), wakeups, passing);
+        run(steps, RenewalPolicy::default(), wakeups, handoff);
     }
 }
 
@@ -102,27 +102,27 @@ proptest! {
     fn traces_with_renewal(
         steps in prop::collection::vec(step(), 1..32),
         wakeups: bool,
-        passing: bool,
+        handoff: bool,
     ) {
-        run(steps, RenewalPolicy::default(), wakeups, passing);
+        run(steps, RenewalPolicy::default(), wakeups, handoff);
     }
 
     #[test]
     fn traces_without_renewal(
         steps in prop::collection::vec(step(), 1..32),
         wakeups: bool,
-        passing: bool,
+        handoff: bool,
     ) {
-        run(steps, RenewalPolicy::never().hold_at_most(millis(250)), wakeups, passing);
+        run(steps, RenewalPolicy::never().hold_at_most(millis(250)), wakeups, handoff);
     }
 
     #[test]
     fn traces_with_different_options(
         steps in prop::collection::vec(mixed_step(), 16..64),
         wakeups: bool,
-        passing: bool,
+        handoff: bool,
     ) {
-        run(steps, RenewalPolicy::default(), wakeups, passing);
+        run(steps, RenewalPolicy::default(), wakeups, handoff);
     }
 
     #[test]

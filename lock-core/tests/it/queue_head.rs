@@ -1,7 +1,7 @@
 //! The next head of the wait queue: when it starts, and what it inherits.
 
 use crate::common::*;
-use lock_core::{Busy, Capabilities, Holder, PassingOn, Place, Released};
+use lock_core::{Busy, Capabilities, Holder, LocalHandoff, Place, Released};
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -154,7 +154,7 @@ async fn the_subscription_ends_with_the_last_waiter() {
 async fn the_subscription_is_kept_for_the_head_after_a_holder() {
     let backend = Scripted::honest();
     backend.steal("k", HOUR);
-    let lock = patient(lock(&backend)).with_passing_on(PassingOn::never());
+    let lock = patient(lock(&backend)).with_local_handoff(LocalHandoff::never());
     let waiters = waiters(&lock, 4).await;
     for waiter in waiters {
         sleep(2 * MS).await;

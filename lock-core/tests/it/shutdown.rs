@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use crate::common::*;
 use crate::runtimes::often_renewed;
-use lock_core::{GuardPolicy, LockError, LockGuard, Locks, LossReason, PassingOn, RenewalPolicy};
+use lock_core::{
+    GuardPolicy, LocalHandoff, LockError, LockGuard, Locks, LossReason, RenewalPolicy,
+};
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::sleep;
@@ -482,10 +484,13 @@ fn a_shutdown_leaves_no_entry() {
         .enable_time()
         .build()
         .unwrap();
-    for passing in [PassingOn::never(), PassingOn::at_most(1000).within(HOUR)] {
+    for handoff in [
+        LocalHandoff::never(),
+        LocalHandoff::at_most(1000).within(HOUR),
+    ] {
         for round in 0..500 {
             let backend = Scripted::honest();
-            let locks = locks(&backend).with_passing_on(passing).with_wait(HOUR);
+            let locks = locks(&backend).with_local_handoff(handoff).with_wait(HOUR);
             let tasks: Vec<_> = (0..6)
                 .map(|n| {
                     let lock = locks.lock("k");
@@ -506,7 +511,7 @@ fn a_shutdown_leaves_no_entry() {
             // On this thread, so that nothing happens between the answer and the check.
             let ended = runtime.block_on(locks.shutdown());
             let left = backend.entries();
-            assert!(ended && left.is_empty(), "{passing:?} {round}: {left:?}");
+            assert!(ended && left.is_empty(), "{handoff:?} {round}: {left:?}");
             for task in tasks {
                 runtime.block_on(task).unwrap();
             }

@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use lock_core::{
-    BackendCall, BackendError, Capabilities, GuardPolicy, LockError, LockOptions, LossReason,
-    MockLockBackend, Observed, PassingOn, Released, RenewalPolicy, blocking,
+    BackendCall, BackendError, Capabilities, GuardPolicy, LocalHandoff, LockError, LockOptions,
+    LossReason, MockLockBackend, Observed, Released, RenewalPolicy, blocking,
 };
 use lock_memory::MemoryBackend;
 use lock_memory::lock_core;
@@ -335,9 +335,9 @@ fn hand_a_lock_off(pause: Duration) -> Scripted {
         .build()
         .unwrap();
     let backend = Scripted::honest();
-    let endless = PassingOn::at_most(1000).within(PATIENCE);
+    let endless = LocalHandoff::at_most(1000).within(PATIENCE);
     let shared = lock_core::Locks::new(backend.clone())
-        .with_passing_on(endless)
+        .with_local_handoff(endless)
         .with_wait(PATIENCE);
     let locks = blocking::Locks::new(shared.clone()).unwrap();
     let first = locks.lock("a").acquire().unwrap();

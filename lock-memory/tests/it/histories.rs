@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lock_core::{
-    AcquireRequest, Attempt, LockBackend, LockError, LockKey, LockOptions, Locks, Owner, PassingOn,
-    Released, RenewalPolicy,
+    AcquireRequest, Attempt, LocalHandoff, LockBackend, LockError, LockKey, LockOptions, Locks,
+    Owner, Released, RenewalPolicy,
 };
 use lock_memory::{MemoryBackend, lock_core};
 use lock_testkit::{History, Violation};
@@ -64,12 +64,12 @@ async fn holds_in_virtual_time_do_not_overlap_and_tokens_grow() {
 
 /// One or three processes, with default hand-off, unlimited hand-off, and none.
 fn hand_off_settings() -> impl Iterator<Item = (LockOptions, usize)> {
-    let endless = PassingOn::at_most(u16::MAX).within(Duration::from_secs(3600));
-    let each = [PassingOn::default(), endless, PassingOn::never()];
-    each.into_iter().flat_map(|passing| {
+    let endless = LocalHandoff::at_most(u16::MAX).within(Duration::from_secs(3600));
+    let each = [LocalHandoff::default(), endless, LocalHandoff::never()];
+    each.into_iter().flat_map(|handoff| {
         let options = LockOptions::default()
             .with_wait(Duration::from_secs(3600))
-            .with_passing_on(passing);
+            .with_local_handoff(handoff);
         [(options.clone(), 1), (options, 3)]
     })
 }

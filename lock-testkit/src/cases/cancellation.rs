@@ -236,7 +236,7 @@ pub async fn a_cancelled_hand_over_loses_nothing<F: Fixture>(fixture: F) {
     let ((_client, locks), keys) = (distant_locks(&fixture).await, Keys::new(&fixture).await);
     let locks = locks.with_op_timeout(ANSWER);
     let tickets = RefCell::new(None);
-    let pass_on = |_| {
+    let hand_off = |_| {
         let (lock, locks) = (locks.lock(keys.next().name()), locks.clone());
         let tickets = &tickets;
         async move {
@@ -265,7 +265,7 @@ pub async fn a_cancelled_hand_over_loses_nothing<F: Fixture>(fixture: F) {
         }
         keys.comes_free().await;
     };
-    with_cuts(9, async || cancel_sweep(&pass_on, comes_free).await).await;
+    with_cuts(9, async || cancel_sweep(&hand_off, comes_free).await).await;
     keys.are_usable().await;
 }
 

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::Shared;
+use super::Inner;
 use crate::api::guard::LossHandle;
 use crate::api::ticket::Ticket;
 use crate::runtime::timer;
@@ -25,14 +25,14 @@ use crate::types::released::Released;
 pub struct LockGuard {
     // Dropped before the thread that releases it.
     guard: crate::LockGuard,
-    shared: Arc<Shared>,
+    inner: Arc<Inner>,
 }
 
 impl LockGuard {
-    pub(super) fn new(shared: &Arc<Shared>, guard: crate::LockGuard) -> Self {
+    pub(super) fn new(inner: &Arc<Inner>, guard: crate::LockGuard) -> Self {
         Self {
             guard,
-            shared: Arc::clone(shared),
+            inner: Arc::clone(inner),
         }
     }
 
@@ -82,7 +82,7 @@ impl LockGuard {
     pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
         let loss = self.guard.loss();
         let lost = async move { timer::timeout(limit, pin!(loss.lost())).await };
-        self.shared.driver.wait(lost).ok().flatten()
+        self.inner.driver.wait(lost).ok().flatten()
     }
 
     /// Returns a handle with which other threads and tasks can wait for the loss, even after this
@@ -104,7 +104,7 @@ impl LockGuard {
     /// See [`crate::LockGuard::extend`].
     pub fn extend(&self, additional: Duration) -> Result<(), LockError> {
         let lease = self.guard.lease();
-        self.shared
+        self.inner
             .driver
             .wait(async move { lease.extend(additional).await })?
     }
@@ -116,7 +116,7 @@ impl LockGuard {
     /// See [`crate::LockGuard::renew_for`].
     pub fn renew_for(&self, ttl: Duration) -> Result<(), LockError> {
         let lease = self.guard.lease();
-        self.shared
+        self.inner
             .driver
             .wait(async move { lease.renew_for(ttl).await })?
     }
@@ -127,7 +127,7 @@ impl LockGuard {
     ///
     /// See [`crate::LockGuard::release`].
     pub fn release(self) -> Result<Released, LockError> {
-        self.shared.driver.wait(self.guard.release())?
+        self.inner.driver.wait(self.guard.release())?
     }
 
     /// Stops renewing, and keeps the lock until its ttl ends: see
@@ -143,7 +143,7 @@ impl LockGuard {
     ///
     /// See [`crate::LockGuard::keep_for`].
     pub fn keep_for(self, period: Duration) -> Result<(), LockError> {
-        self.shared.driver.wait(self.guard.keep_for(period))?
+        self.inner.driver.wait(self.guard.keep_for(period))?
     }
 
     /// Turns the lock into a ticket, with which another process can resume it. Takes at most one
@@ -156,14 +156,14 @@ impl LockGuard {
     pub fn into_ticket(self) -> Result<Ticket, (Self, LockError)> {
         let lease = self.guard.lease();
         let handed_over = async move { crate::LockGuard::hand_over(&lease).await };
-        match self.shared.driver.wait(handed_over) {
+        match self.inner.driver.wait(handed_over) {
             Ok(Ok(ticket)) => Ok(ticket),
             Ok(Err(error)) | Err(error) => Err((self, error)),
         }
     }
 
     pub(super) fn finish(self, failed: bool) -> Result<(), LockError> {
-        self.shared.driver.wait(self.guard.finish(failed, None))?
+        self.inner.driver.wait(self.guard.finish(failed, None))?
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Shared;
+use super::Inner;
 use super::guard::LockGuard;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
@@ -17,14 +17,14 @@ use crate::types::key::LockKey;
 #[derive(Clone)]
 pub struct DistributedLock {
     lock: crate::DistributedLock,
-    shared: Arc<Shared>,
+    inner: Arc<Inner>,
 }
 
 impl DistributedLock {
-    pub(super) fn new(shared: &Arc<Shared>, lock: crate::DistributedLock) -> Self {
+    pub(super) fn new(inner: &Arc<Inner>, lock: crate::DistributedLock) -> Self {
         Self {
             lock,
-            shared: Arc::clone(shared),
+            inner: Arc::clone(inner),
         }
     }
 
@@ -63,10 +63,10 @@ impl DistributedLock {
     pub fn try_acquire(&self) -> Result<LockGuard, LockError> {
         let lock = self.lock.clone();
         let guard = self
-            .shared
+            .inner
             .driver
             .wait(async move { lock.try_acquire().await })??;
-        Ok(LockGuard::new(&self.shared, guard))
+        Ok(LockGuard::new(&self.inner, guard))
     }
 
     /// Takes the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the wait
@@ -78,10 +78,10 @@ impl DistributedLock {
     pub fn acquire(&self) -> Result<LockGuard, LockError> {
         let lock = self.lock.clone();
         let guard = self
-            .shared
+            .inner
             .driver
             .wait(async move { lock.acquire().await })??;
-        Ok(LockGuard::new(&self.shared, guard))
+        Ok(LockGuard::new(&self.inner, guard))
     }
 
     /// Returns the holder of the lock; `None` if it is free. Takes at most one operation timeout.
@@ -91,9 +91,7 @@ impl DistributedLock {
     /// See [`crate::DistributedLock::status`].
     pub fn status(&self) -> Result<Option<Holder>, LockError> {
         let lock = self.lock.clone();
-        self.shared
-            .driver
-            .wait(async move { lock.status().await })?
+        self.inner.driver.wait(async move { lock.status().await })?
     }
 
     /// Takes the lock, runs `body` with its guard on this thread, and then releases the lock or

@@ -47,11 +47,11 @@ pub use lock::DistributedLock;
 /// 5 s, and ends the background thread.
 #[derive(Debug, Clone)]
 pub struct Locks {
-    shared: Arc<Shared>,
+    inner: Arc<Inner>,
 }
 
 /// Shared by all clones, locks and guards.
-struct Shared {
+struct Inner {
     locks: crate::Locks,
     driver: Driver,
 }
@@ -98,14 +98,14 @@ impl Locks {
 
     fn with_driver(locks: crate::Locks, driver: Driver) -> Self {
         Self {
-            shared: Arc::new(Shared { locks, driver }),
+            inner: Arc::new(Inner { locks, driver }),
         }
     }
 
     /// Creates the lock called `name`: see [`crate::Locks::lock`].
     #[must_use]
     pub fn lock(&self, name: impl LockName) -> DistributedLock {
-        DistributedLock::new(&self.shared, self.shared.locks.lock(name))
+        DistributedLock::new(&self.inner, self.inner.locks.lock(name))
     }
 
     /// Takes the lock called `name`, runs `body` with its guard, and releases it: see
@@ -128,27 +128,27 @@ impl Locks {
     ///
     /// See [`crate::Locks::resume`].
     pub fn resume(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {
-        let (locks, ticket) = (self.shared.locks.clone(), ticket.clone());
+        let (locks, ticket) = (self.inner.locks.clone(), ticket.clone());
         let guard = self
-            .shared
+            .inner
             .driver
             .wait(async move { locks.resume(&ticket).await })??;
-        Ok(LockGuard::new(&self.shared, guard))
+        Ok(LockGuard::new(&self.inner, guard))
     }
 
     /// Stops using the backend, for this `Locks` and all clones, including async ones: see
     /// [`crate::Locks::shutdown`]. Returns whether all requests in flight were answered within 5 s.
     pub fn shutdown(&self) -> bool {
-        let locks = self.shared.locks.clone();
+        let locks = self.inner.locks.clone();
         let done = self
-            .shared
+            .inner
             .driver
             .wait(async move { locks.shutdown().await });
         done.unwrap_or(false)
     }
 }
 
-impl Drop for Shared {
+impl Drop for Inner {
     fn drop(&mut self) {
         let locks = self.locks.clone();
         let idle = self
@@ -159,7 +159,7 @@ impl Drop for Shared {
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for Inner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.locks.fmt(f)
     }

@@ -13,8 +13,8 @@ use tokio::task::coop::consume_budget;
 use crate::api::guard::LockGuard;
 use crate::backend::UNLIMITED;
 use crate::engine::acquire::Acquirer;
-use crate::engine::in_flight::Client;
-use crate::engine::lease::Shared;
+use crate::engine::lease::Context;
+use crate::engine::store_handle::StoreHandle;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, ResolvedOptions, RetryPolicy,
     option_setters,
@@ -53,7 +53,7 @@ pub trait Lock: Debug + Send + Sync {
 /// itself.
 #[derive(Debug, Clone)]
 pub struct DistributedLock {
-    shared: Arc<Shared>,
+    context: Arc<Context>,
     key: LockKey,
     /// Why the key is invalid. Every use of the lock returns this error.
     key_error: Option<LockError>,
@@ -66,14 +66,14 @@ pub struct DistributedLock {
 
 impl DistributedLock {
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        context: &Arc<Context>,
         prefix: &str,
         name: &impl LockName,
         options: LockOptions,
     ) -> Self {
         let (key, key_error) = LockKey::checked(prefix, name);
         Self {
-            shared: Arc::clone(shared),
+            context: Arc::clone(context),
             key,
             key_error,
             options,
@@ -223,13 +223,13 @@ impl DistributedLock {
     pub async fn status(&self) -> Result<Option<Holder>, LockError> {
         self.check()?;
         let op_timeout = ResolvedOptions::new(&self.options)?.op_timeout();
-        self.shared.client.check_open(&self.key)?;
-        let schedule = self.shared.schedule(&self.key)?;
+        self.context.store.check_open(&self.key)?;
+        let schedule = self.context.schedule(&self.key)?;
         consume_budget().await;
-        let (shared, key) = (Arc::clone(&self.shared), self.key.clone());
+        let (context, key) = (Arc::clone(&self.context), self.key.clone());
         let call = async move {
-            let _call = shared.client.call();
-            match timer::timeout(op_timeout, shared.client.backend.inspect(&key)).await {
+            let _call = context.store.call();
+            match timer::timeout(op_timeout, context.store.backend.inspect(&key)).await {
                 Some(answer) => answer.map_err(|error| LockError::from_backend(&key, error)),
                 None => {
                     let error = BackendError::no_answer("inspect", op_timeout);
@@ -246,7 +246,7 @@ impl DistributedLock {
 
     /// Whether grants have fencing tokens.
     pub(crate) fn has_fencing(&self) -> bool {
-        self.shared.client.capabilities.fencing
+        self.context.store.capabilities.fencing
     }
 
     /// Fails if the key is invalid.
@@ -264,11 +264,11 @@ impl DistributedLock {
         options: &'a LockOptions,
     ) -> Result<Acquirer<'a>, LockError> {
         self.check()?;
-        Acquirer::new(&self.shared, &self.key, options, self.at_most)
+        Acquirer::new(&self.context, &self.key, options, self.at_most)
     }
 
-    pub(crate) fn client(&self) -> &Client {
-        &self.shared.client
+    pub(crate) fn store(&self) -> &StoreHandle {
+        &self.context.store
     }
 }
 

@@ -151,15 +151,15 @@ impl DistributedLock {
             return Ok(());
         }
         if self.at_most == UNLIMITED {
-            self.shared.misuse.warn(Misuse::PeriodOfReader);
+            self.context.misuse.warn(Misuse::PeriodOfReader);
         }
-        self.shared.client.check_any_ttl(&self.key, "keep_for")
+        self.context.store.check_any_ttl(&self.key, "keep_for")
     }
 
     /// Warns if the lock has a period, for a call that returns the guard and cannot apply it.
     pub(crate) fn warn_of_period(&self) {
         if self.period.is_some() {
-            self.shared.misuse.warn(Misuse::PeriodWithoutBody);
+            self.context.misuse.warn(Misuse::PeriodWithoutBody);
         }
     }
 }

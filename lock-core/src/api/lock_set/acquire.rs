@@ -68,7 +68,7 @@ impl<'a> SetAcquirer<'a> {
             };
             let delay = delay.min(retry.wait_limit().unwrap_or(Duration::MAX));
             self.retries.count_restart();
-            timer::timeout(delay, pin!(lock.client().closed())).await;
+            timer::timeout(delay, pin!(lock.store().closed())).await;
         }
     }
 

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::Acquirer;
 use crate::api::guard::LockGuard;
 use crate::backend::{AcquireRequest, Attempt, Grant, Place};
-use crate::engine::lease::{Lease, QueueHead, Schedule, Shared};
+use crate::engine::lease::{Context, Lease, QueueHead, Schedule};
 use crate::engine::queue::AttemptFailure;
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::engine::subscription::{PlaceGuard, StoreSession};
@@ -35,7 +35,7 @@ pub(super) struct FailedAttempt {
 
 /// Everything that an attempt needs. It owns its values, because it may outlive the caller.
 struct PendingAttempt {
-    shared: Arc<Shared>,
+    context: Arc<Context>,
     schedule: Arc<Schedule>,
     key: LockKey,
     options: ResolvedOptions,
@@ -65,7 +65,7 @@ impl Acquirer<'_> {
             Err(error) => return Err(FailedAttempt::error(error, None, head)),
         };
         let attempt = PendingAttempt {
-            shared: Arc::clone(self.shared),
+            context: Arc::clone(self.context),
             schedule: Arc::clone(&self.schedule),
             key: self.key.clone(),
             options: self.resolved,
@@ -88,9 +88,9 @@ fn run_attempt(
     mut head: Option<QueueHead>,
 ) -> impl Future<Output = Result<LockGuard, Box<FailedAttempt>>> + Send + 'static {
     async move {
-        let _call = attempt.shared.client.shared_call();
-        if attempt.shared.client.is_closed() {
-            // The client was closed before the call was counted, so the shutdown does not wait.
+        let _call = attempt.context.store.owned_call();
+        if attempt.context.store.is_closed() {
+            // The shutdown began before the call was counted, so it does not wait.
             let error = LockError::Closed { key: attempt.key };
             return Err(FailedAttempt::error(error, None, head));
         }
@@ -108,7 +108,7 @@ fn run_attempt(
                 let age = attempt.sent.until(&now);
                 let remaining = validity(options.ttl()).saturating_sub(age);
                 let is_late = remaining < options.min_validity() || remaining.is_zero();
-                let is_closed = attempt.shared.client.is_closed();
+                let is_closed = attempt.context.store.is_closed();
                 if !is_late && !is_closed {
                     cleanup.cancel();
                     let lease = attempt.into_lease(grant, now);
@@ -126,8 +126,8 @@ fn run_attempt(
             }
             Ok(Attempt::Busy(busy)) => {
                 cleanup.cancel();
-                if attempt.waits && attempt.shared.client.capabilities.order {
-                    attempt.shared.queues.set_order(busy.place.is_some());
+                if attempt.waits && attempt.context.store.capabilities.order {
+                    attempt.context.queues.set_order(busy.place.is_some());
                 }
                 if let Some(head) = &mut head {
                     attempt.keep_place(head, busy.place);
@@ -146,7 +146,7 @@ fn run_attempt(
             }
             Err(error) => {
                 // If the client may send requests twice, the error is about the last copy only.
-                let resends = attempt.shared.client.capabilities.resends;
+                let resends = attempt.context.store.capabilities.resends;
                 let released = if error.may_have_been_applied() || resends {
                     Some(cleanup.start())
                 } else {
@@ -179,7 +179,7 @@ impl FailedAttempt {
 impl PendingAttempt {
     fn cleanup(&self) -> CleanupGuard<'_> {
         CleanupGuard::for_attempt(
-            &self.shared.client,
+            &self.context.store,
             self.schedule.releases(),
             &self.key,
             &self.owner,
@@ -210,7 +210,7 @@ impl PendingAttempt {
             .with_at_most(self.at_most);
         request.waits = self.waits;
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
-        let answer = self.shared.client.backend.try_acquire(request);
+        let answer = self.context.store.backend.try_acquire(request);
         let timeout = options.op_timeout();
         let answer = timer::timeout_from(Some(self.sent), timeout, answer).await;
         answer.unwrap_or_else(|| Err(BackendError::no_answer("acquire", timeout)))
@@ -218,7 +218,7 @@ impl PendingAttempt {
 
     fn into_lease(self, grant: Grant, now: Moment) -> Arc<Lease> {
         Lease::new(
-            self.shared,
+            self.context,
             self.schedule,
             self.key,
             self.owner,
@@ -238,7 +238,7 @@ impl PendingAttempt {
         session.round_trip = self.sent.elapsed();
         session.update_place(
             place,
-            &self.shared.client,
+            &self.context.store,
             self.schedule.runtime(),
             &self.key,
             self.options.op_timeout(),

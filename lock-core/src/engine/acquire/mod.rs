@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use crate::api::guard::LockGuard;
-use crate::engine::lease::{QueueHead, QueuedWaiter, Schedule, Shared};
+use crate::engine::lease::{Context, QueueHead, QueuedWaiter, Schedule};
 use crate::engine::queue::{AttemptFailure, EnterError, HandoffRequirements};
 use crate::policy::{LocalHandoff, LockOptions, ResolvedOptions, RetryCounter};
 use crate::runtime::clock::Moment;
@@ -35,7 +35,7 @@ use wait::RetryLoop;
 
 /// A caller that wants a lock, after its options were checked.
 pub(crate) struct Acquirer<'a> {
-    shared: &'a Arc<Shared>,
+    context: &'a Arc<Context>,
     schedule: Arc<Schedule>,
     key: &'a LockKey,
     options: &'a LockOptions,
@@ -60,17 +60,17 @@ enum NextStep {
 impl<'a> Acquirer<'a> {
     /// Checks everything that can be checked without I/O.
     pub(crate) fn new(
-        shared: &'a Arc<Shared>,
+        context: &'a Arc<Context>,
         key: &'a LockKey,
         options: &'a LockOptions,
         at_most: u32,
     ) -> Result<Self, LockError> {
         let resolved = ResolvedOptions::new(options)?;
-        shared.client.check_limit(key, at_most)?;
-        shared.client.check_open(key)?;
-        let schedule = shared.schedule(key)?;
+        context.store.check_limit(key, at_most)?;
+        context.store.check_open(key)?;
+        let schedule = context.schedule(key)?;
         Ok(Self {
-            shared,
+            context,
             schedule,
             key,
             options,
@@ -111,7 +111,7 @@ impl<'a> Acquirer<'a> {
         // others run, such as the holder.
         consume_budget().await;
         let start = Moment::now();
-        let reporter = OutcomeReporter::new(&self.shared.client.losses, self.key, start);
+        let reporter = OutcomeReporter::new(&self.context.store.losses, self.key, start);
         let result = telemetry::in_acquire_span(self.key, acquire(start)).await;
         reporter.finish(result)
     }
@@ -127,7 +127,7 @@ impl<'a> Acquirer<'a> {
     /// process has just released the lock, waits for the answer for at most one operation timeout.
     async fn enter_once(&self, start: Moment) -> Result<(QueueHead, Moment), AttemptFailure> {
         let (mut now, timeout) = (start, self.resolved.op_timeout());
-        let (queues, releases) = (&self.shared.queues, &self.shared.client.pending_releases);
+        let (queues, releases) = (&self.context.queues, &self.context.store.pending_releases);
         // Rare futures are boxed, so that the future of a lock that is free stays small.
         if releases.is_pending(self.key) {
             Box::pin(releases.answered(self.key, timeout)).await;
@@ -157,7 +157,7 @@ impl<'a> Acquirer<'a> {
         start: Moment,
         limit: Duration,
     ) -> Result<(QueueHead, Moment), AttemptFailure> {
-        let (queues, timeout) = (&self.shared.queues, self.resolved.op_timeout());
+        let (queues, timeout) = (&self.context.queues, self.resolved.op_timeout());
         let requirements = HandoffRequirements {
             // An attempt asks the store. It does not accept a lease.
             handoff: LocalHandoff::never(),
@@ -206,7 +206,7 @@ impl<'a> Acquirer<'a> {
 
     async fn attempt_until_granted(&self, start: Moment) -> Result<LockGuard, LockError> {
         let timeout = self.resolved.op_timeout();
-        let (queues, mut now) = (&self.shared.queues, start);
+        let (queues, mut now) = (&self.context.queues, start);
         let is_single = self.options.retry().is_single();
         let entered = if is_single {
             match self.enter_once(start).await {
@@ -284,7 +284,7 @@ impl<'a> Acquirer<'a> {
     ) -> Result<LockGuard, Result<Entered, LockError>> {
         let timeout = self.resolved.op_timeout();
         // A shutdown waits for a lease that changes hands.
-        let call = self.shared.client.call();
+        let call = self.context.store.call();
         let (requirements, now) = (self.requirements(), Moment::now());
         let accepted = head.lease.as_ref().and_then(|lease| {
             // The previous holder has checked the limits, but for the waiter to which it offered
@@ -306,7 +306,7 @@ impl<'a> Acquirer<'a> {
         drop(call);
         let guard = LockGuard::new(Arc::clone(&lease));
         // After a shutdown has started, the lease was released or is about to be.
-        self.shared.client.check_open(self.key).map_err(Err)?;
+        self.context.store.check_open(self.key).map_err(Err)?;
         if lease.has_usual_validity(&now) {
             return Ok(guard);
         }
@@ -316,7 +316,7 @@ impl<'a> Acquirer<'a> {
         }
         // A new grant may still succeed. The caller gets its place in the queue back before the
         // release wakes the next waiter.
-        let queues = &self.shared.queues;
+        let queues = &self.context.queues;
         let entered = queues.reenter(self.key, rank, timeout, self.requirements());
         lease.release_on(&self.schedule, LossReason::Released);
         Err(Ok(entered))
@@ -331,7 +331,7 @@ impl<'a> Acquirer<'a> {
     fn requirements(&self) -> HandoffRequirements {
         HandoffRequirements {
             ttl: self.resolved.ttl(),
-            label: self.options.shared_label(),
+            label: self.options.cloned_label(),
             at_most: self.at_most,
             handoff: self.resolved.local_handoff(),
         }

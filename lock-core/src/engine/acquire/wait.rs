@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::Acquirer;
 use super::attempt::FailedAttempt;
-use crate::engine::in_flight::Client;
 use crate::engine::lease::{QueueHead, QueuedWaiter};
 use crate::engine::queue::AttemptFailure;
+use crate::engine::store_handle::StoreHandle;
 use crate::engine::subscription::{StoreSession, Subscription};
 use crate::policy::{Delays, MIN_DELAY};
 use crate::runtime::clock::Moment;
@@ -84,9 +84,9 @@ impl<'a> RetryLoop<'a> {
         if !pause.is_zero() && head.lease.is_none() {
             let timeout = pause.saturating_add(self.acquirer.resolved.op_timeout());
             head.heartbeat(Moment::now(), timeout, false);
-            let closed = pin!(unless_closed(self.client(), pending::<()>()));
+            let closed = pin!(unless_closed(self.store(), pending::<()>()));
             timer::timeout(pause, closed).await;
-            self.client().check_open(self.key())?;
+            self.store().check_open(self.key())?;
         }
         Ok(head)
     }
@@ -116,7 +116,7 @@ impl<'a> RetryLoop<'a> {
             let pause = pause.max(MIN_DELAY);
             match timer::timeout_from(Some(now), pause, pin!(waiter.offered())).await {
                 Some(Some(head)) => return Ok(head),
-                Some(None) => self.client().check_open(self.key())?,
+                Some(None) => self.store().check_open(self.key())?,
                 None => {}
             }
             if self.is_time_over() {
@@ -233,8 +233,8 @@ impl<'a> RetryLoop<'a> {
         self.acquirer.key
     }
 
-    fn client(&self) -> &'a Client {
-        &self.acquirer.shared.client
+    fn store(&self) -> &'a StoreHandle {
+        &self.acquirer.context.store
     }
 
     /// The time left of the wait; `None` without a limit.
@@ -275,7 +275,7 @@ impl<'a> RetryLoop<'a> {
     /// Subscribes to wake-ups, unless that was tried already for this place in the store's queue.
     /// Returns whether a new subscription is active.
     async fn subscribe(&self, session: &mut StoreSession) -> bool {
-        let Some(wakeups) = &self.client().wakeups else {
+        let Some(wakeups) = &self.store().wakeups else {
             return false;
         };
         let place = session.place.as_ref().map(|place| place.place().clone());
@@ -300,7 +300,7 @@ impl<'a> RetryLoop<'a> {
                 }
                 wakeups.subscribe(self.key(), place.as_ref()).await
             });
-            let subscribe = pin!(unless_closed(self.client(), subscribe));
+            let subscribe = pin!(unless_closed(self.store(), subscribe));
             timer::timeout(limit, subscribe).await
         };
         let is_active = matches!(answer, Some(Some(Ok(_))));
@@ -332,16 +332,16 @@ impl<'a> RetryLoop<'a> {
                 _ => pending().await,
             }
         });
-        let woken = pin!(unless_closed(self.client(), woken));
+        let woken = pin!(unless_closed(self.store(), woken));
         let woken = timer::timeout(pause, woken).await;
-        self.client().check_open(self.key())?;
+        self.store().check_open(self.key())?;
         Ok(woken.is_some())
     }
 }
 
-/// The output of `future`, or `None` if the client is closed first.
-async fn unless_closed<F: Future + Unpin>(client: &Client, mut future: F) -> Option<F::Output> {
-    let mut closed = pin!(client.closed());
+/// The output of `future`, or `None` if a shutdown begins first.
+async fn unless_closed<F: Future + Unpin>(store: &StoreHandle, mut future: F) -> Option<F::Output> {
+    let mut closed = pin!(store.closed());
     poll_fn(|context| {
         if closed.as_mut().poll(context).is_ready() {
             return Poll::Ready(None);

@@ -74,7 +74,7 @@ impl Holding for Lease {
             return;
         };
         // The waiter's runtime works, while that of the previous holder may not.
-        let here = self.shared.schedule(&self.key).ok();
+        let here = self.context.schedule(&self.key).ok();
         self.return_unclaimed(slot, here.as_ref().unwrap_or(&self.schedule));
     }
 }
@@ -86,13 +86,13 @@ impl Lease {
     /// The lease must be valid. No request may be in flight or of unknown outcome, and the entry
     /// must not last longer than the waiter's ttl.
     pub(super) fn try_hand_off(self: &Arc<Self>) -> bool {
-        if self.next_fencing().is_none() || self.shared.client.is_closed() {
+        if self.next_fencing().is_none() || self.context.store.is_closed() {
             return false;
         }
         // Before any change, because it panics where tokio's clock is gone.
         let now = Moment::now();
         // A shutdown waits for a lease that changes hands.
-        let _call = self.shared.client.call();
+        let _call = self.context.store.call();
         let after = {
             let mut state = self.state();
             if state.entry == EntryState::Offered {
@@ -134,7 +134,7 @@ impl Lease {
         };
         let generation = state.queue_generation;
         let after = self
-            .shared
+            .context
             .queues
             .offer(&self.key, generation, self, now, accepts)?;
         state.queue_generation = 0;
@@ -173,7 +173,7 @@ impl Lease {
 
     /// Takes back an offer that was not accepted in time.
     pub(super) fn withdraw_offer(self: &Arc<Self>, now: Moment) {
-        if self.shared.queues.withdraw_offer(&self.key, self) {
+        if self.context.queues.withdraw_offer(&self.key, self) {
             return;
         }
         // A waiter is about to accept the lease. Until then a shutdown must find it in the
@@ -214,7 +214,7 @@ impl Lease {
         };
         telemetry::handed_off(&self.key);
         Some(Arc::new(Self {
-            shared: Arc::clone(&self.shared),
+            context: Arc::clone(&self.context),
             schedule: Arc::clone(schedule),
             key: key.clone(),
             owner: self.owner.clone(),
@@ -250,7 +250,7 @@ impl Lease {
     fn return_unclaimed(self: &Arc<Self>, slot: HeadSlot, schedule: &Arc<Schedule>) {
         let now = Moment::now();
         // A shutdown waits for a lease that is not scheduled.
-        let _call = self.shared.client.call();
+        let _call = self.context.store.call();
         let after = {
             let mut state = self.state();
             if state.entry != EntryState::Offered {
@@ -263,7 +263,7 @@ impl Lease {
             }
             state.queue_generation = slot.into_generation();
             let is_valid = state.deadline.left(&now) > SIGNAL_LEAD;
-            let after = if is_valid && !self.shared.client.is_closed() {
+            let after = if is_valid && !self.context.store.is_closed() {
                 self.offer(&mut state, now)
             } else {
                 None

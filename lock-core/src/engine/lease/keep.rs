@@ -7,7 +7,7 @@ use super::Lease;
 use super::release::{ReleasePlan, Successor};
 use super::update::outcome_of;
 use crate::backend::{Ownership, Renew};
-use crate::engine::in_flight::InFlightCall;
+use crate::engine::store_handle::InFlightCall;
 use crate::policy::MIN_TTL;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
@@ -62,7 +62,7 @@ impl Lease {
         if end.left(&now).is_zero() {
             return Ok(None);
         }
-        self.shared.client.check_any_ttl(&self.key, "keep_for")?;
+        self.context.store.check_any_ttl(&self.key, "keep_for")?;
         match self.close(LossReason::Released) {
             ReleasePlan::Send { successor, .. } => Ok(Some(KeepEntry {
                 _successor: successor,
@@ -89,7 +89,7 @@ impl Lease {
         loop {
             let ttl = end.left(&Moment::now()).max(MIN_TTL);
             let requests = [self.renew_request(ttl, Renew::Exactly, timeout)];
-            let renew = self.shared.client.backend.renew(&requests);
+            let renew = self.context.store.backend.renew(&requests);
             let answer = timer::timeout(timeout, renew).await;
             let answer = answer.and_then(|answers| answers.into_iter().next());
             telemetry::renewed(&self.key, outcome_of(answer.as_ref()));
@@ -132,7 +132,7 @@ impl Lease {
 impl KeepCall {
     async fn run(mut self) -> Result<(), LockError> {
         let lease = Arc::clone(&self.lease);
-        lease.shared.schedule(&lease.key)?;
+        lease.context.schedule(&lease.key)?;
         let spawner = lease.schedule.spawner();
         if let Some(entry) = self.begin()? {
             return Shield::new(spawner.runtime(), spawner.task(entry)).await;

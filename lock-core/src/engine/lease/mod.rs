@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::engine::context;
-use crate::engine::in_flight::Client;
 use crate::engine::queue;
 use crate::engine::schedule;
+use crate::engine::store_handle::StoreHandle;
 use crate::policy::{ResolvedOptions, validity};
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
@@ -40,7 +40,7 @@ use handoff::HandoffChain;
 use state::{State, StateGuard};
 
 /// What all locks on one backend share. Locks with several holders are not meant.
-pub(crate) type Shared = context::Shared<Lease>;
+pub(crate) type Context = context::Context<Lease>;
 pub(crate) type Schedule = schedule::Schedule<Lease>;
 pub(crate) type QueueHead = queue::QueueHead<Lease>;
 pub(crate) type QueuedWaiter = queue::QueuedWaiter<Lease>;
@@ -60,7 +60,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(1);
 pub(crate) struct Lease {
     state: Mutex<State>,
     options: ResolvedOptions,
-    shared: Arc<Shared>,
+    context: Arc<Context>,
     /// Of the runtime on which the lock was acquired.
     schedule: Arc<Schedule>,
     key: LockKey,
@@ -74,9 +74,9 @@ pub(crate) struct Lease {
     changed: OnceLock<Box<Notify>>,
 }
 
-impl AsRef<Client> for Arc<Lease> {
-    fn as_ref(&self) -> &Client {
-        &self.shared.client
+impl AsRef<StoreHandle> for Arc<Lease> {
+    fn as_ref(&self) -> &StoreHandle {
+        &self.context.store
     }
 }
 
@@ -84,7 +84,7 @@ impl Lease {
     /// A lease that was requested at `sent` and granted at `now`. It is not scheduled yet.
     #[allow(clippy::too_many_arguments, reason = "the parts of a grant")]
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        context: Arc<Context>,
         schedule: Arc<Schedule>,
         key: LockKey,
         owner: Owner,
@@ -94,7 +94,7 @@ impl Lease {
         now: Moment,
     ) -> Arc<Self> {
         Arc::new(Self {
-            shared,
+            context,
             schedule,
             key,
             owner,
@@ -122,8 +122,8 @@ impl Lease {
         &self.options
     }
 
-    pub(crate) fn client(&self) -> &Arc<Client> {
-        &self.shared.client
+    pub(crate) fn store(&self) -> &Arc<StoreHandle> {
+        &self.context.store
     }
 
     fn state(&self) -> StateGuard<'_> {
@@ -134,7 +134,7 @@ impl Lease {
     /// Takes the position in the wait queue, which the lease keeps while it is held.
     fn take_head_slot(&self, state: &mut State) -> Option<HeadSlot> {
         let generation = std::mem::take(&mut state.queue_generation);
-        HeadSlot::restore(&self.shared.queues, &self.key, generation)
+        HeadSlot::restore(&self.context.queues, &self.key, generation)
     }
 
     // Validity
@@ -258,7 +258,7 @@ impl Drop for Lease {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         let generation = std::mem::take(&mut state.queue_generation);
         drop(HeadSlot::restore(
-            &self.shared.queues,
+            &self.context.queues,
             &self.key,
             generation,
         ));
@@ -280,14 +280,14 @@ mod tests {
     #[cfg(feature = "mock")]
     #[tokio::test(start_paused = true)]
     async fn an_end_that_the_holder_has_seen_is_final() {
-        let shared = Shared::new(Arc::new(crate::api::mock::NoStore));
+        let context = Context::new(Arc::new(crate::api::mock::NoStore));
         let key = LockKey::new("k").unwrap();
-        let schedule = shared.schedule(&key).unwrap();
+        let schedule = context.schedule(&key).unwrap();
         let owner = Owner::fresh(None).unwrap();
         let options = ResolvedOptions::new(&crate::LockOptions::default()).unwrap();
         let before = Moment::now();
-        let lease = Lease::new(shared, schedule, key, owner, None, options, before, before);
-        lease.client().losses.granted();
+        let lease = Lease::new(context, schedule, key, owner, None, options, before, before);
+        lease.store().losses.granted();
         tokio::time::advance(options.ttl()).await;
         assert!(lease.remaining().is_zero());
         let sent = Moment::now();

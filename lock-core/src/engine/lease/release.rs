@@ -1,5 +1,5 @@
 //! The end of a lease: released by its holder or a shutdown, left to expire, or moved to another
-//! process. Retries of a release run in `cleanup.rs`.
+//! process. Retries of a release run in `engine/release/cleanup.rs`.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use super::state::EntryState;
 use super::{HeadSlot, Lease, Schedule};
-use crate::engine::in_flight::InFlightCall;
 use crate::engine::queue::CLAIM_TIMEOUT;
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::engine::release::pending::PendingRelease;
+use crate::engine::store_handle::InFlightCall;
 use crate::policy::validity;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::shield::Shield;
@@ -89,7 +89,7 @@ impl Lease {
                 successor: match self.take_head_slot(&mut state) {
                     Some(_slot) => Successor::Queue { _slot },
                     None => Successor::Anyone {
-                        _pending: self.shared.client.pending_releases.add(&self.key),
+                        _pending: self.context.store.pending_releases.add(&self.key),
                     },
                 },
             },
@@ -100,7 +100,7 @@ impl Lease {
     /// have made the entry last longer than the guard, it is shortened in the background.
     pub(crate) fn leave_to_expire(self: &Arc<Self>) {
         // As in `release`, until the update is counted itself.
-        let _call = self.shared.client.call();
+        let _call = self.context.store.call();
         let (end, latest_expiry, drift) = {
             let state = self.state();
             let drift = state.ttl.saturating_sub(validity(state.ttl));
@@ -139,7 +139,7 @@ impl Lease {
             ReleasePlan::AlreadyClosed(reason) => return Err(self.lost(reason)),
         };
         if !self.schedule.spawner().is_here()
-            && let Err(error) = self.shared.schedule(&self.key)
+            && let Err(error) = self.context.schedule(&self.key)
         {
             drop(self.cleanup(&self.schedule, latest_expiry, Some(successor)));
             return Err(error);
@@ -160,18 +160,18 @@ impl Lease {
 
     /// `now` was read in the poll in which this is polled first.
     async fn send_release(&self, now: Option<Moment>) -> Result<Released, LockError> {
-        let client = &self.shared.client;
+        let store = &self.context.store;
         let timeout = self.options.op_timeout();
-        let release = client.backend.release(&self.key, &self.owner);
+        let release = store.backend.release(&self.key, &self.owner);
         let answer = timer::timeout_from(now, timeout, release).await;
         let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("release", timeout)));
-        Released::from_answer(client.capabilities.resends, &self.key, answer)
+        Released::from_answer(store.capabilities.resends, &self.key, answer)
     }
 
     /// Like [`release`](Self::release), but does not wait.
     pub(crate) fn release_in_background(self: &Arc<Self>) {
         // As in `release`.
-        let _call = self.shared.client.call();
+        let _call = self.context.store.call();
         let mut handed_off = false;
         telemetry::catch_panic(|| handed_off = self.try_hand_off());
         if !handed_off {
@@ -183,7 +183,7 @@ impl Lease {
     /// another runtime, that one releases it too: either may be about to end.
     pub(crate) fn release_on(self: &Arc<Self>, schedule: &Arc<Schedule>, reason: LossReason) {
         // As in `release`, until the release is counted itself.
-        let _call = self.shared.client.call();
+        let _call = self.context.store.call();
         if let ReleasePlan::Send {
             latest_expiry,
             successor,
@@ -201,11 +201,11 @@ impl Lease {
     /// was closed before.
     pub(crate) fn shut_down(self: &Arc<Self>) -> bool {
         // Before the lease leaves the schedule, as in `release`.
-        let _call = self.shared.client.call();
+        let _call = self.context.store.call();
         let is_open = self.state().entry != EntryState::Closed;
         // If the runtime of the lease has ended, the store may still work on that of the caller.
         let is_abandoned = self.schedule.is_abandoned();
-        let here = is_abandoned.then(|| self.shared.schedule(&self.key).ok());
+        let here = is_abandoned.then(|| self.context.schedule(&self.key).ok());
         let schedule = here.flatten().unwrap_or_else(|| Arc::clone(&self.schedule));
         self.release_on(&schedule, LossReason::ShutDown);
         is_open
@@ -220,7 +220,7 @@ impl Lease {
         successor: Option<Successor>,
     ) -> CleanupGuard<'a, (Successor, Arc<Self>)> {
         CleanupGuard::for_entry(
-            &self.shared.client,
+            &self.context.store,
             schedule.releases(),
             &self.key,
             &self.owner,

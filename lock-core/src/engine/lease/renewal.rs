@@ -35,7 +35,7 @@ impl Lease {
     /// Schedules the first renewal of a new lease, and keeps the position in the wait queue. The
     /// caller must count as a call in flight.
     pub(crate) fn activate(self: &Arc<Self>, head: Option<QueueHead>, now: Moment) {
-        self.client().losses.granted();
+        self.store().losses.granted();
         let generation = head.map_or(0, |head| head.attach_lease(self));
         {
             let mut state = self.state();
@@ -76,7 +76,7 @@ impl Lease {
 
     /// Releases the lease if a shutdown has started, which may not have seen it in the schedule.
     pub(super) fn end_if_closed(self: &Arc<Self>) {
-        if self.shared.client.is_closed() {
+        if self.context.store.is_closed() {
             self.shut_down();
         }
     }

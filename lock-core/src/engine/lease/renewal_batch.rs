@@ -9,15 +9,15 @@ use tokio::runtime::Handle;
 use super::Lease;
 use super::renewal::RenewalPlan;
 use crate::backend::Renew;
-use crate::engine::in_flight::Client;
 use crate::engine::schedule::{DueBatch, MAX_BATCH, Scheduled};
+use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::telemetry::catch_panic;
 
 impl Scheduled for Lease {
-    fn client(&self) -> &Arc<Client> {
-        &self.shared.client
+    fn store(&self) -> &Arc<StoreHandle> {
+        &self.context.store
     }
 
     /// Renews the leases that are due. Those with the same time limit go together.
@@ -53,7 +53,7 @@ fn start(renewals: Vec<Renewal>, timeout: Duration, since: Moment) {
         return;
     };
     let batch = RenewalBatch {
-        client: Arc::clone(first.lease.client()),
+        store: Arc::clone(first.lease.store()),
         renewals,
         since,
     };
@@ -64,7 +64,7 @@ fn start(renewals: Vec<Renewal>, timeout: Duration, since: Moment) {
 /// Renewals that are sent together. If it is dropped without an answer, because the backend
 /// panicked or the runtime has ended, their outcome is unknown.
 struct RenewalBatch {
-    client: Arc<Client>,
+    store: Arc<StoreHandle>,
     renewals: Vec<Renewal>,
     since: Moment,
 }
@@ -77,8 +77,8 @@ struct Renewal {
 
 impl RenewalBatch {
     async fn send(mut self, timeout: Duration) {
-        let client = &self.client;
-        let _call = client.call();
+        let store = &self.store;
+        let _call = store.call();
         let sent = Moment::now();
         // A lease that was released or lost meanwhile must not be renewed.
         self.renewals
@@ -92,7 +92,7 @@ impl RenewalBatch {
                 .iter()
                 .map(|Renewal { lease, ttl }| lease.renew_request(*ttl, Renew::AtLeast, timeout));
             let requests: Vec<_> = requests.collect();
-            timer::timeout_from(Some(sent), timeout, client.backend.renew(&requests)).await
+            timer::timeout_from(Some(sent), timeout, store.backend.renew(&requests)).await
         };
         let mut answers = answers.unwrap_or_default().into_iter();
         let now = Moment::now();
@@ -101,7 +101,7 @@ impl RenewalBatch {
             // It may wake a task. If that panics, the other leases still get their answers.
             catch_panic(|| lease.finish_renewal(now, sent, ttl, answer));
         }
-        client.losses.check();
+        store.losses.check();
     }
 }
 

@@ -35,10 +35,10 @@ impl Lease {
         target: impl FnOnce(Duration) -> Duration,
         how: Renew,
     ) -> Result<(), LockError> {
-        let client = &self.shared.client;
-        client.check_any_ttl(&self.key, "extend and renew_for")?;
+        let store = &self.context.store;
+        store.check_any_ttl(&self.key, "extend and renew_for")?;
         self.check_held()?;
-        self.shared.schedule(&self.key)?;
+        self.context.schedule(&self.key)?;
         let called = Moment::now();
         let permit = self.begin_update().await?;
         self.check_held()?;
@@ -118,10 +118,10 @@ impl Lease {
 
     /// Shortens the entry in the background so that it ends at `end`. Its guard is gone.
     pub(super) fn shorten_in_background(self: &Arc<Self>, end: Deadline) {
-        if !self.shared.client.capabilities.any_ttl {
+        if !self.context.store.capabilities.any_ttl {
             return;
         }
-        let (lease, call) = (Arc::clone(self), self.shared.client.shared_call());
+        let (lease, call) = (Arc::clone(self), self.context.store.owned_call());
         self.schedule.runtime().spawn(async move {
             if let Ok(permit) = lease.begin_update().await {
                 let start = Moment::now();
@@ -174,7 +174,7 @@ impl Lease {
 
     /// The deadline must not rise any more.
     fn deadline_capped(&self) -> LockError {
-        if !self.shared.client.capabilities.resends {
+        if !self.context.store.capabilities.resends {
             return self.unknown_outcome();
         }
         LockError::Unsupported {
@@ -211,7 +211,7 @@ impl Lease {
         let mut state = self.state();
         (state.confirmed_at, state.ttl) = (sent, ttl);
         state.deadline = state.deadline.earlier(sent.after(validity(ttl)));
-        if self.shared.client.capabilities.resends {
+        if self.context.store.capabilities.resends {
             state.deadline_capped = true;
         }
         state.notify();
@@ -244,7 +244,7 @@ impl UpdatePermit {
     /// the time that is left until the target, if the store accepts any ttl.
     async fn run(self, request: UpdateRequest) -> Result<(), LockError> {
         let lease = &self.0;
-        let _call = lease.shared.client.call();
+        let _call = lease.context.store.call();
         let UpdateRequest {
             start,
             target,
@@ -256,7 +256,7 @@ impl UpdatePermit {
         loop {
             let sent = Moment::now();
             let elapsed = start.until(&sent);
-            let ttl = if lease.shared.client.capabilities.any_ttl {
+            let ttl = if lease.context.store.capabilities.any_ttl {
                 target.saturating_sub(elapsed)
             } else {
                 // The store sets this ttl, so a late copy with less would shorten the entry.
@@ -283,14 +283,14 @@ impl UpdatePermit {
             };
             let timeout = limit.saturating_sub(elapsed);
             let requests = [lease.renew_request(ttl, how, timeout)];
-            let renew = lease.shared.client.backend.renew(&requests);
+            let renew = lease.context.store.backend.renew(&requests);
             let answer = timer::timeout(timeout, renew).await;
             let answer = answer.and_then(|answers| answers.into_iter().next());
             telemetry::renewed(&lease.key, outcome_of(answer.as_ref()));
             match answer {
                 Some(Ok(ownership)) => {
                     unknown.resolve();
-                    if how == Renew::Exactly && !lease.shared.client.capabilities.resends {
+                    if how == Renew::Exactly && !lease.context.store.capabilities.resends {
                         // The store has set the ttl, at the latest now.
                         lease.state().latest_expiry = Moment::now().after(ttl);
                     }

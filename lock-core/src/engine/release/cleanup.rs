@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::engine::in_flight::{Client, InFlightCall};
 use crate::engine::release::limiter::ReleaseLimiter;
+use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::{EndDelay, Job};
 use crate::runtime::timer;
@@ -24,7 +24,7 @@ const MAX_CALLS: usize = 1024;
 /// Releases an owner's entry in the background when it is dropped, unless it was cancelled. The
 /// runtime is that of the limiter.
 pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
-    client: &'a Arc<Client>,
+    store: &'a Arc<StoreHandle>,
     releases: &'a Arc<ReleaseLimiter>,
     key: &'a LockKey,
     owner: &'a Owner,
@@ -38,7 +38,7 @@ pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
 
 /// The task of a [`CleanupGuard`].
 struct BackgroundRelease<T> {
-    client: Arc<Client>,
+    store: Arc<StoreHandle>,
     releases: Arc<ReleaseLimiter>,
     key: LockKey,
     owner: Owner,
@@ -55,22 +55,15 @@ struct BackgroundRelease<T> {
 impl<'a> CleanupGuard<'a> {
     /// For an attempt that is about to be sent.
     pub(crate) fn for_attempt(
-        client: &'a Arc<Client>,
+        store: &'a Arc<StoreHandle>,
         releases: &'a Arc<ReleaseLimiter>,
         key: &'a LockKey,
         owner: &'a Owner,
         op_timeout: Duration,
         latest_expiry: Deadline,
     ) -> Self {
-        let mut guard = Self::for_entry(
-            client,
-            releases,
-            key,
-            owner,
-            op_timeout,
-            latest_expiry,
-            None,
-        );
+        let mut guard =
+            Self::for_entry(store, releases, key, owner, op_timeout, latest_expiry, None);
         guard.may_appear_later = true;
         guard
     }
@@ -80,7 +73,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// For an entry that exists and may last until `latest_expiry`. `keep` is dropped after the
     /// first answer.
     pub(crate) fn for_entry(
-        client: &'a Arc<Client>,
+        store: &'a Arc<StoreHandle>,
         releases: &'a Arc<ReleaseLimiter>,
         key: &'a LockKey,
         owner: &'a Owner,
@@ -89,7 +82,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
         keep: Option<K>,
     ) -> Self {
         Self {
-            client,
+            store,
             releases,
             key,
             owner,
@@ -125,7 +118,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             return;
         }
         let release = BackgroundRelease {
-            client: Arc::clone(self.client),
+            store: Arc::clone(self.store),
             releases: Arc::clone(self.releases),
             key: self.key.clone(),
             owner: self.owner.clone(),
@@ -133,7 +126,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             latest_expiry: self.latest_expiry,
             may_appear_later: self.may_appear_later,
             until_answered: Some((first_done, self.keep.take())),
-            _call: self.client.shared_call(),
+            _call: self.store.owned_call(),
         };
         self.releases.spawner().spawn(release);
     }
@@ -162,8 +155,8 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             if answered || left.is_zero() {
                 return;
             }
-            if self.client.calls() > MAX_CALLS {
-                self.client.losses.left_to_expire(&self.key);
+            if self.store.calls() > MAX_CALLS {
+                self.store.losses.left_to_expire(&self.key);
                 return;
             }
             pause = pause.saturating_mul(2).min(left);
@@ -187,11 +180,11 @@ impl<T> BackgroundRelease<T> {
         if permit.was_delayed && self.time_left().is_zero() {
             return true;
         }
-        let release = self.client.backend.release(&self.key, &self.owner);
+        let release = self.store.backend.release(&self.key, &self.owner);
         let answer = permit.run(self.op_timeout, release).await;
         let answer =
             answer.unwrap_or_else(|| Err(BackendError::no_answer("release", self.op_timeout)));
-        let resends = self.client.capabilities.resends;
+        let resends = self.store.capabilities.resends;
         let answer = Released::from_answer(resends, &self.key, answer);
         if !self.may_appear_later {
             telemetry::released(&self.key, &answer);

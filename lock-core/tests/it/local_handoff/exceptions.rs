@@ -83,7 +83,7 @@ async fn a_lock_that_is_left_to_expire_ends_with_its_deadline() {
         (Effect::DelayAfter(OP / 2), 1),
         (Effect::DelayBefore(OP / 2), 1),
     ] {
-        for passed_on in [false, true] {
+        for handed_off in [false, true] {
             for by_policy in [false, true] {
                 let backend = Scripted::honest();
                 let leaks = LeakCheck::start();
@@ -92,7 +92,7 @@ async fn a_lock_that_is_left_to_expire_ends_with_its_deadline() {
                     true => lock.clone().with_guard(GuardPolicy::LeaveToExpire),
                     false => lock.clone(),
                 };
-                let guard = if passed_on {
+                let guard = if handed_off {
                     let guard = with_spare_tokens(&lock).await;
                     let receiving = waiter(&leaving);
                     yield_now().await;
@@ -114,7 +114,7 @@ async fn a_lock_that_is_left_to_expire_ends_with_its_deadline() {
                     false => guard.leave_to_expire(),
                 }
                 sleep(OP).await;
-                let case = format!("{effect:?} {passed_on} {by_policy}");
+                let case = format!("{effect:?} {handed_off} {by_policy}");
                 assert_eq!(count(&backend, Op::Renew), renewals + trims, "{case}");
                 // The entry lasts longer by the clock drift.
                 let drift = TTL / 100 + 2 * MS;

@@ -31,30 +31,30 @@ async fn handoff_chains(lock: &DistributedLock, backend: &Scripted, hold: Durati
 #[tokio::test(start_paused = true)]
 async fn handoffs_are_limited_in_number_tokens_and_time() {
     let table = [
-        (PassingOn::at_most(9).within(HOUR), Duration::ZERO, 10),
-        (PassingOn::at_most(1).within(HOUR), Duration::ZERO, 2),
-        (PassingOn::at_most(1000).within(HOUR), Duration::ZERO, 64),
-        (PassingOn::at_most(0).within(HOUR), Duration::ZERO, 1),
+        (LocalHandoff::at_most(9).within(HOUR), Duration::ZERO, 10),
+        (LocalHandoff::at_most(1).within(HOUR), Duration::ZERO, 2),
+        (LocalHandoff::at_most(1000).within(HOUR), Duration::ZERO, 64),
+        (LocalHandoff::at_most(0).within(HOUR), Duration::ZERO, 1),
         (
-            PassingOn::at_most(64).within(Duration::ZERO),
+            LocalHandoff::at_most(64).within(Duration::ZERO),
             Duration::ZERO,
             1,
         ),
-        (PassingOn::never(), Duration::ZERO, 1),
-        (PassingOn::at_most(64).within(10 * SECOND), SECOND, 10),
+        (LocalHandoff::never(), Duration::ZERO, 1),
+        (LocalHandoff::at_most(64).within(10 * SECOND), SECOND, 10),
     ];
-    for (passing, hold, most) in table {
+    for (handoff, hold, most) in table {
         let backend = Scripted::honest();
-        let lock = lock(&backend).with_wait(HOUR).with_passing_on(passing);
+        let lock = lock(&backend).with_wait(HOUR).with_local_handoff(handoff);
         let handoff_chains = handoff_chains(&lock, &backend, hold).await;
         assert!(
             handoff_chains.iter().all(|guards| *guards <= most),
-            "{passing:?}: {handoff_chains:?}"
+            "{handoff:?}: {handoff_chains:?}"
         );
         // Virtual time is rounded up to milliseconds.
         assert!(
             handoff_chains[0] * 10 >= most * 9,
-            "{passing:?}: {handoff_chains:?}"
+            "{handoff:?}: {handoff_chains:?}"
         );
         assert_eq!(handoff_chains.iter().sum::<usize>(), 300);
     }
@@ -76,7 +76,7 @@ async fn by_default_handoffs_end_after_five_milliseconds() {
 async fn without_fencing_only_the_number_is_limited() {
     let capabilities = Capabilities::new().with_wakeups(true);
     let backend = Scripted::honest().with_capabilities(capabilities);
-    let lock = handing_off(&backend).with_passing_on(PassingOn::at_most(99).within(HOUR));
+    let lock = handing_off(&backend).with_local_handoff(LocalHandoff::at_most(99).within(HOUR));
     // The first grant needs no spare tokens here, so it is handed off too.
     let handoff_chains = handoff_chains(&lock, &backend, Duration::ZERO).await;
     assert_eq!(handoff_chains[0], 99);
@@ -88,12 +88,12 @@ async fn without_fencing_only_the_number_is_limited() {
 
 #[tokio::test(start_paused = true)]
 async fn the_limits_of_both_holders_apply() {
-    let never = PassingOn::never();
+    let never = LocalHandoff::never();
     for (giver, receiver) in [(never, endless()), (endless(), never)] {
         let backend = Scripted::honest();
         let lock = handing_off(&backend);
-        let giver = lock.clone().with_passing_on(giver);
-        let receiver = lock.with_passing_on(receiver);
+        let giver = lock.clone().with_local_handoff(giver);
+        let receiver = lock.with_local_handoff(receiver);
         let (guard, receiving) = giver_and_receiver(&giver, &receiver).await;
         guard.release().await.unwrap();
         assert_eq!(count(&backend, Op::Release), 2, "at the store");
@@ -103,7 +103,7 @@ async fn the_limits_of_both_holders_apply() {
 
 #[tokio::test(start_paused = true)]
 async fn another_process_gets_the_lock_within_the_limit() {
-    for passing in [PassingOn::default(), PassingOn::never()] {
+    for handoff in [LocalHandoff::default(), LocalHandoff::never()] {
         for hold in [2 * MS, 7 * MS, 30 * MS] {
             let backend = Scripted::honest();
             // The holder learns of the release before other processes.
@@ -111,7 +111,9 @@ async fn another_process_gets_the_lock_within_the_limit() {
                 wakes_late: true,
                 ..Odd::new(&backend)
             };
-            let greedy = Locks::new(odd.clone()).lock("k").with_passing_on(passing);
+            let greedy = Locks::new(odd.clone())
+                .lock("k")
+                .with_local_handoff(handoff);
             let tasks: Vec<_> = (0..8)
                 .map(|_| {
                     let lock = greedy.clone();
@@ -126,13 +128,13 @@ async fn another_process_gets_the_lock_within_the_limit() {
                 .collect();
             sleep(MS).await;
             let polite = Locks::new(odd).lock("k");
-            let polite = polite.with_passing_on(PassingOn::never());
+            let polite = polite.with_local_handoff(LocalHandoff::never());
             for turn in 0..50 {
                 let (guard, took) = timed(polite.acquire()).await;
                 // Four times 5 ms, or 5 ms after another holder was seen, plus the current hold,
                 // plus the rounding of timers.
                 let bound = if turn > 0 { 5 * MS } else { 20 * MS } + hold + 10 * MS;
-                assert!(took <= bound, "{passing:?}, {hold:?}, {turn}: {took:?}");
+                assert!(took <= bound, "{handoff:?}, {hold:?}, {turn}: {took:?}");
                 sleep(3 * MS).await;
                 guard.unwrap().release().await.unwrap();
                 sleep(3 * MS).await;

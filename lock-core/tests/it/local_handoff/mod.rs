@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use crate::common::*;
 use lock_core::{
-    BackendError, Capabilities, DistributedLock, Fence, GuardPolicy, LockError, LockGuard,
-    LockOptions, Locks, LossReason, Moment, PassingOn, Released, RenewalPolicy,
+    BackendError, Capabilities, DistributedLock, Fence, GuardPolicy, LocalHandoff, LockError,
+    LockGuard, LockOptions, Locks, LossReason, Moment, Released, RenewalPolicy,
 };
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::runtime::Builder;
@@ -22,14 +22,14 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 /// A limit that no test reaches.
-fn endless() -> PassingOn {
-    PassingOn::at_most(1000).within(HOUR)
+fn endless() -> LocalHandoff {
+    LocalHandoff::at_most(1000).within(HOUR)
 }
 
 /// The lock, without a limit for hand-offs.
 fn handing_off(backend: &Scripted) -> DistributedLock {
     lock(backend)
-        .with_passing_on(endless())
+        .with_local_handoff(endless())
         .with_wait(24 * HOUR)
 }
 

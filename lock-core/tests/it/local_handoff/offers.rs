@@ -166,7 +166,7 @@ fn an_offer_from_a_runtime_that_ended_is_released() {
 async fn a_shutdown_releases_an_offered_lease() {
     let backend = Scripted::honest();
     let leaks = LeakCheck::start();
-    let locks = locks(&backend).with_passing_on(endless());
+    let locks = locks(&backend).with_local_handoff(endless());
     let lock = locks.lock("k");
     let (guard, receiving) = with_idle_waiter(&lock).await;
     guard.release().await.unwrap();
@@ -231,7 +231,7 @@ fn handoffs_on_many_threads_are_exclusive_and_raise_tokens() {
         .map(|n| (n, n % 2))
         .scan(
             [
-                Locks::new(backend.clone()).with_passing_on(endless()),
+                Locks::new(backend.clone()).with_local_handoff(endless()),
                 Locks::new(backend.clone()),
             ],
             |locks, (n, which)| {

@@ -55,7 +55,7 @@ async fn spare_tokens_are_reserved_only_with_a_waiter() {
     assert_eq!(asked, [1, 1, 1, 1, 1, 1, 1, 64]);
     // At most as many as the limit needs.
     let backend = Scripted::honest();
-    let lock = handing_off(&backend).with_passing_on(PassingOn::at_most(3).within(HOUR));
+    let lock = handing_off(&backend).with_local_handoff(LocalHandoff::at_most(3).within(HOUR));
     drop(queue_of(&lock, 1).await);
     assert_eq!(backend.calls_of(Op::Acquire)[1].tokens, Some(4));
 }
@@ -71,7 +71,11 @@ async fn no_spare_tokens_are_reserved_without_a_possible_handoff() {
         (leaves, same, 1),
         (same, |lock| lock.with_ttl(TTL - MS), 1),
         (same, |lock| lock.with_label("another"), 1),
-        (same, |lock| lock.with_passing_on(PassingOn::never()), 1),
+        (
+            same,
+            |lock| lock.with_local_handoff(LocalHandoff::never()),
+            1,
+        ),
     ];
     for (asker, follower, tokens) in cases {
         let backend = Scripted::honest();
@@ -415,7 +419,7 @@ async fn the_first_head_reserves_spare_tokens_once_others_wait() {
 #[tokio::test(start_paused = true)]
 async fn a_lock_works_normally_after_a_handoff() {
     let backend = Scripted::honest();
-    let locks = locks(&backend).with_passing_on(endless());
+    let locks = locks(&backend).with_local_handoff(endless());
     let lock = locks.lock("k");
     let (guard, mut waiting) = queue_of(&lock, 1).await;
     guard.release().await.unwrap();
@@ -433,7 +437,9 @@ async fn a_lock_works_normally_after_a_handoff() {
 #[tokio::test(start_paused = true)]
 async fn with_hands_off_too() {
     let backend = Scripted::honest();
-    let locks = locks(&backend).with_passing_on(endless()).with_wait(HOUR);
+    let locks = locks(&backend)
+        .with_local_handoff(endless())
+        .with_wait(HOUR);
     let users: Vec<_> = (0..20)
         .map(|n| {
             let locks = locks.clone();

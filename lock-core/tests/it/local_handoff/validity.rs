@@ -62,7 +62,7 @@ async fn the_minimum_validity_applies_to_handoffs() {
     let options = LockOptions::default()
         .with_min_validity(TTL - SECOND)
         .with_wait(HOUR)
-        .with_passing_on(endless());
+        .with_local_handoff(endless());
     let receiver = lock.clone().with_options(options);
     let (guard, receiving) = giver_and_receiver(&lock, &receiver).await;
     sleep(2 * SECOND).await;
@@ -154,15 +154,15 @@ fn a_waiter_that_takes_over_rejects_another_label() {
 #[test]
 fn a_waiter_that_takes_over_respects_the_limit() {
     for bound in [
-        PassingOn::never(),
-        PassingOn::at_most(1),
+        LocalHandoff::never(),
+        LocalHandoff::at_most(1),
         endless().within(CLAIM),
     ] {
         let backend = Scripted::honest();
         let lock = handing_off(&backend).with_ttl(20 * SECOND);
         let (idle, stays) = (paused(), paused());
         let (guard, stopped) = idle.block_on(with_idle_waiter(&lock));
-        let bounded = lock.clone().with_passing_on(bound);
+        let bounded = lock.clone().with_local_handoff(bound);
         let other = stays.block_on(waiters(&bounded, 1)).remove(0);
         let owner = backend.entries()["k"].owner.clone();
         idle.block_on(guard.release()).unwrap();

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use lock_core::{
-    BackendError, DistributedLock, LockError, LockGuard, LockOptions, Locks, PassingOn,
+    BackendError, DistributedLock, LocalHandoff, LockError, LockGuard, LockOptions, Locks,
 };
 use lock_testkit::{Effect, Op, Scripted};
 use tokio::runtime::{Builder, Runtime};
@@ -58,11 +58,11 @@ fn locked<T>(of: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 impl Crowd {
-    fn new(passing: PassingOn) -> Self {
+    fn new(handoff: LocalHandoff) -> Self {
         let backend = Scripted::honest();
         let options = LockOptions::default()
             .with_ttl(TTL)
-            .with_passing_on(passing)
+            .with_local_handoff(handoff)
             .with_wait(millis(400));
         let process = || Locks::new(backend.clone()).with_options(options.clone());
         Self {
@@ -250,11 +250,11 @@ fn runtimes(crowd: &Arc<Crowd>, mut rng: Rng) {
     }
 }
 
-fn run(passing: PassingOn) {
+fn run(handoff: LocalHandoff) {
     let seed = fastrand::u64(..);
-    println!("{passing:?}, seed {seed}");
+    println!("{handoff:?}, seed {seed}");
     let mut rng = Rng::with_seed(seed);
-    let crowd = Arc::new(Crowd::new(passing));
+    let crowd = Arc::new(Crowd::new(handoff));
     thread::scope(|scope| {
         for _ in 0..RUNTIMES {
             let mut rng = rng.fork();
@@ -300,11 +300,11 @@ fn run(passing: PassingOn) {
 
 #[test]
 fn locks_are_exclusive_on_runtimes_that_end() {
-    let endless = PassingOn::at_most(1000).within(LONG);
+    let endless = LocalHandoff::at_most(1000).within(LONG);
     // In parallel, because they wait most of the time.
     thread::scope(|scope| {
-        for passing in [PassingOn::default(), endless, PassingOn::never()] {
-            scope.spawn(move || run(passing));
+        for handoff in [LocalHandoff::default(), endless, LocalHandoff::never()] {
+            scope.spawn(move || run(handoff));
         }
     });
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::steps::{Fault, Step};
 use super::{ACTORS, KINDS, LONGEST, MOST_ADDED, MS, OP, TTL, millis};
 use lock_core::{
-    DistributedLock, FencingToken, LockError, LockGuard, LockOptions, Locks, LossHandle, Moment,
-    PassingOn, RenewalPolicy, suspend,
+    DistributedLock, FencingToken, LocalHandoff, LockError, LockGuard, LockOptions, Locks,
+    LossHandle, Moment, RenewalPolicy, suspend,
 };
 use lock_testkit::{LeakCheck, Op, Scripted};
 use tokio::runtime::{Builder, Handle};
@@ -48,7 +48,7 @@ struct World {
     /// Waits that only some steps poll, with the process and the number of lost entries at their
     /// start.
     begun: Mutex<Vec<(Option<usize>, usize, Begun)>>,
-    passing: PassingOn,
+    handoff: LocalHandoff,
     guards: [Arc<Mutex<Option<Seen>>>; ACTORS],
     newest: Arc<Mutex<FencingToken>>,
     forgot: Arc<Mutex<DataLoss>>,
@@ -57,13 +57,13 @@ struct World {
 }
 
 impl World {
-    fn new(renewal: RenewalPolicy, wakeups: bool, passing: PassingOn) -> Self {
+    fn new(renewal: RenewalPolicy, wakeups: bool, handoff: LocalHandoff) -> Self {
         let backend = Scripted::honest().with_wakeups(wakeups);
         let options = LockOptions::default()
             .with_ttl(TTL)
             .with_op_timeout(OP)
             .with_renewal(renewal)
-            .with_passing_on(passing);
+            .with_local_handoff(handoff);
         let process = || Locks::new(backend.clone()).with_options(options.clone());
         let (locks, second) = (process(), Mutex::new((process(), 0)));
         let newest = Arc::new(Mutex::new(FencingToken::new(0)));
@@ -74,7 +74,7 @@ impl World {
             locks,
             second,
             begun: Mutex::default(),
-            passing,
+            handoff,
             guards: Default::default(),
             newest,
             forgot: Arc::default(),
@@ -133,7 +133,7 @@ impl World {
 
     /// How long a lease may be handed off after the store has lost its entry.
     fn longest(&self) -> Duration {
-        match self.passing == PassingOn::never() {
+        match self.handoff == LocalHandoff::never() {
             true => Duration::ZERO,
             false => LONGEST,
         }
@@ -478,7 +478,7 @@ impl World {
     }
 }
 
-pub(super) fn run(steps: Vec<Step>, renewal: RenewalPolicy, wakeups: bool, passing: bool) {
+pub(super) fn run(steps: Vec<Step>, renewal: RenewalPolicy, wakeups: bool, handoff: bool) {
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -487,11 +487,11 @@ pub(super) fn run(steps: Vec<Step>, renewal: RenewalPolicy, wakeups: bool, passi
     let local = tokio::task::LocalSet::new();
     local.block_on(&runtime, async {
         let leaks = LeakCheck::start();
-        let passing = match passing {
-            true => PassingOn::at_most(1000).within(LONGEST),
-            false => PassingOn::never(),
+        let handoff = match handoff {
+            true => LocalHandoff::at_most(1000).within(LONGEST),
+            false => LocalHandoff::never(),
         };
-        let world = World::new(renewal, wakeups, passing);
+        let world = World::new(renewal, wakeups, handoff);
         for step in steps {
             world.run(step).await;
             world.check();

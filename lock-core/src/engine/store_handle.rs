@@ -21,7 +21,7 @@ use crate::types::key::LockKey;
 /// A request first counts itself in `calls` and then checks `closed`. A shutdown first sets
 /// `closed` and then reads `calls`. All of these accesses are sequentially consistent, so that
 /// either the request sees the shutdown, or the shutdown sees the request and waits for it.
-pub(crate) struct Client {
+pub(crate) struct StoreHandle {
     pub(crate) backend: Arc<dyn LockBackend>,
     pub(crate) capabilities: Capabilities,
     pub(crate) wakeups: Option<Arc<dyn Wakeups>>,
@@ -36,7 +36,7 @@ pub(crate) struct Client {
     idle_waiters: AtomicUsize,
 }
 
-impl Client {
+impl StoreHandle {
     pub(crate) fn new(backend: Arc<dyn LockBackend>) -> Self {
         Self {
             capabilities: backend.capabilities(),
@@ -64,7 +64,7 @@ impl Client {
     }
 
     /// Like [`call`](Self::call), for background tasks.
-    pub(crate) fn shared_call(self: &Arc<Self>) -> InFlightCall {
+    pub(crate) fn owned_call(self: &Arc<Self>) -> InFlightCall {
         InFlightCall::new(Arc::clone(self))
     }
 
@@ -134,7 +134,7 @@ impl Client {
         })
     }
 
-    /// Waits until the client is closed.
+    /// Waits until a shutdown begins.
     pub(crate) async fn closed(&self) {
         loop {
             let closing = self.closing.notified();
@@ -146,28 +146,28 @@ impl Client {
     }
 }
 
-impl fmt::Debug for Client {
+impl fmt::Debug for StoreHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client")
+        f.debug_struct("StoreHandle")
             .field("backend", &self.backend)
             .finish_non_exhaustive()
     }
 }
 
-impl AsRef<Self> for Client {
+impl AsRef<Self> for StoreHandle {
     fn as_ref(&self) -> &Self {
         self
     }
 }
 
-/// A request that [`Client::idle`] waits for.
+/// A request that [`StoreHandle::idle`] waits for.
 #[derive(Debug)]
-pub(crate) struct InFlightCall<C: AsRef<Client> = Arc<Client>>(C);
+pub(crate) struct InFlightCall<C: AsRef<StoreHandle> = Arc<StoreHandle>>(C);
 
-impl<C: AsRef<Client>> InFlightCall<C> {
-    pub(crate) fn new(client: C) -> Self {
-        client.as_ref().calls.fetch_add(1, Ordering::SeqCst);
-        Self(client)
+impl<C: AsRef<StoreHandle>> InFlightCall<C> {
+    pub(crate) fn new(store: C) -> Self {
+        store.as_ref().calls.fetch_add(1, Ordering::SeqCst);
+        Self(store)
     }
 
     /// The value with which the call was created.
@@ -176,14 +176,14 @@ impl<C: AsRef<Client>> InFlightCall<C> {
     }
 }
 
-impl<C: AsRef<Client>> Drop for InFlightCall<C> {
+impl<C: AsRef<StoreHandle>> Drop for InFlightCall<C> {
     fn drop(&mut self) {
-        let client = self.0.as_ref();
+        let store = self.0.as_ref();
         // A waiter counts itself in `idle_waiters` before it reads `calls`.
-        if client.calls.fetch_sub(1, Ordering::SeqCst) == 1
-            && client.idle_waiters.load(Ordering::SeqCst) > 0
+        if store.calls.fetch_sub(1, Ordering::SeqCst) == 1
+            && store.idle_waiters.load(Ordering::SeqCst) > 0
         {
-            catch_panic(|| client.idle.notify_waiters());
+            catch_panic(|| store.idle.notify_waiters());
         }
     }
 }
