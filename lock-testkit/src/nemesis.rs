@@ -10,7 +10,7 @@
 //! | [`Schedule`] | the faults |
 //!
 //! [`unleash`] runs the schedule. Afterwards, [`Audit`] checks what the processes believed and
-//! wrote. `examples/nemesis` of the crate `fencelock` is a complete run.
+//! wrote. The program `nemesis` in the repository's folder `tools` is a complete run.
 //!
 //! Only faults that [lose data](Fault::loses_data) may break mutual exclusion. The schedule depends
 //! only on the seed. The operating system decides when exactly a fault hits a process.

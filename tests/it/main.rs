@@ -23,8 +23,6 @@ mod deployments;
 mod election;
 #[cfg(all(feature = "fred", feature = "redis", unix))]
 mod foreign;
-#[cfg(all(feature = "redis", target_os = "linux"))]
-mod nemesis;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod quorum;
 mod readme;

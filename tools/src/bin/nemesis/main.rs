@@ -10,8 +10,8 @@
 //! holders at a time, no holder may be refused, and no stale write may be accepted.
 //!
 //! ```sh
-//! cargo run --release --features redis --example nemesis -- --seconds 60 --processes 5
-//! cargo run --release --features redis,fred --example nemesis -- --client both
+//! cargo run --release -p tools --bin nemesis -- --seconds 60 --processes 5
+//! cargo run --release -p tools --bin nemesis -- --client both
 //! ```
 
 #[cfg(target_os = "linux")]

@@ -8,8 +8,8 @@
 //! counter is on the first one.
 //!
 //! ```sh
-//! cargo run --release --features redis --example counter -- --url redis://127.0.0.1:6379
-//! cargo run --release --features redis,fred --example counter -- --url fred+redis://127.0.0.1:6379
+//! cargo run --release -p tools --bin counter -- --url redis://127.0.0.1:6379
+//! cargo run --release -p tools --bin counter -- --url fred+redis://127.0.0.1:6379
 //! ```
 
 use std::error::Error;

@@ -56,11 +56,7 @@ impl Options {
 
     /// The command that repeats the run.
     pub(crate) fn command(&self) -> String {
-        let features = match self.client {
-            Client::Redis => "redis",
-            Client::Fred | Client::Both => "redis,fred",
-        };
-        format!("cargo run --release --features {features} --example nemesis -- {self}")
+        format!("cargo run --release -p tools --bin nemesis -- {self}")
     }
 }
 

@@ -1,13 +1,13 @@
-//! Runs the example `nemesis` for some seconds. Locks must keep their promises under faults, and
+//! Runs the nemesis for some seconds. Locks must keep their promises under faults, and
 //! workers that break a rule must be found.
 
-#[path = "../../examples/nemesis/plan.rs"]
+#[path = "../../src/bin/nemesis/plan.rs"]
 mod plan;
-#[path = "../../examples/nemesis/run.rs"]
+#[path = "../../src/bin/nemesis/run.rs"]
 mod run;
-#[path = "../../examples/nemesis/task.rs"]
+#[path = "../../src/bin/nemesis/task.rs"]
 mod task;
-#[path = "../../examples/nemesis/worker.rs"]
+#[path = "../../src/bin/nemesis/worker.rs"]
 mod worker;
 
 use std::process::Command;
