@@ -2,14 +2,14 @@
 //! your work when it is lost, and has a fencing token.
 //!
 //! ```
-//! use fencelock::{LockError, Locks, MemoryBackend};
+//! use fencelock::LockError;
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! // On Redis: `RedisBackend::connect("redis://127.0.0.1:6379").await?`
-//! let store = MemoryBackend::new();
+//! // Or "redis://127.0.0.1:6379", or "postgres://app@127.0.0.1/shop".
+//! let locks = fencelock::connect("memory://").await?;
 //! // Others see this label while a lock is held.
-//! let locks = Locks::new(store).with_label("web-1");
+//! let locks = locks.with_label("web-1");
 //!
 //! match locks.lock("invoice:7").try_acquire().await {
 //!     Ok(guard) => {
@@ -30,6 +30,7 @@
 //! | Page | Content |
 //! |---|---|
 //! | [`guide`] | recipes, readers and semaphores, choosing a store and connecting to it, managed Redis, testing, operations, guarantees, migrating |
+//! | [`connect`], [`Connector`] | the store of a URL |
 //! | [`Locks`], [`DistributedLock`], [`LockGuard`] | the API: where locks come from, how they are taken, what a holder can do |
 //! | [`LockSet`], [`Election`], [`Quorum`] | several locks, elections, several stores as one |
 //! | [`LockError`] | what can go wrong, and what it means |
@@ -67,6 +68,32 @@ pub use lock_core::{
 };
 
 pub mod backend;
+
+mod connect;
+use connect::kind::{Kind, store};
+pub use connect::{Connector, Store, connect};
+
+/// The stores that [`connect`] knows.
+const STORES: &[Kind] = &[
+    store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
+    store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
+    store!("postgres", &["postgres://", "postgresql://"], client: connect::kind::POSTGRES),
+    store!("memory", &["memory://"], client: connect::kind::MEMORY),
+];
+
+/// The store itself checks the rest of a scheme.
+const REDIS_URLS: &[&str] = &[
+    "redis://",
+    "rediss://",
+    "redis+unix://",
+    "redis-cluster://",
+    "redis-sentinel://",
+    "redis",
+    "valkey",
+    "unix:",
+    "socket:",
+    "sentinel:",
+];
 
 // The names that need a feature are exported one by one, so that the compiler can say which feature
 // is missing.

@@ -1,0 +1,250 @@
+//! The kinds of stores: which one a URL names, and how it is opened.
+#![allow(
+    dead_code,
+    unused_imports,
+    unused_macros,
+    reason = "each part is used by some stores, and a build may have none of them"
+)]
+
+use std::error::Error;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use lock_core::{BackendError, ForceRelease};
+
+use super::{invalid, urls};
+use crate::STORES;
+
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// User and password.
+type Credentials = Result<(String, String), Box<dyn Error + Send + Sync>>;
+
+/// Creates what a store needs on its server.
+pub(crate) type SetUp = dyn Fn() -> BoxFuture<'static, Result<(), BackendError>> + Send + Sync;
+
+/// The settings of a [`Connector`](super::Connector).
+#[derive(Clone, Default)]
+pub(crate) struct Settings {
+    pub(crate) credentials: Option<Arc<dyn Fn() -> BoxFuture<'static, Credentials> + Send + Sync>>,
+    pub(crate) without_wakeups: bool,
+    pub(crate) without_server_clock: bool,
+    pub(crate) for_several_processes: bool,
+}
+
+/// The store of one URL.
+#[derive(Clone)]
+pub(crate) struct Member {
+    pub(crate) backend: Arc<dyn ForceRelease>,
+    pub(crate) set_up: Option<Arc<SetUp>>,
+}
+
+/// A kind of store.
+pub(crate) struct Kind {
+    /// The feature of this crate that brings it.
+    pub(crate) feature: &'static str,
+    /// How its URLs begin. Errors list the beginnings that end with `://`.
+    pub(crate) beginnings: &'static [&'static str],
+    /// `None` in a build without the feature.
+    pub(crate) client: Option<Client>,
+}
+
+/// Opens a store.
+pub(crate) struct Client {
+    pub(crate) connect: for<'a> fn(&'a Target<'a>) -> BoxFuture<'a, Result<Member, BackendError>>,
+    pub(crate) connect_lazy: fn(&Target<'_>) -> Result<Member, BackendError>,
+}
+
+/// A [`Kind`], from its feature, the beginnings of its URLs, and its backend.
+///
+/// The backend implements [`ForceRelease`], and has the methods `builder(url)` and
+/// `without_wakeups()`. Its builder has `with_credentials(..)`, `connect()` and `connect_lazy()`.
+/// Two more methods can be named: `clock` turns the server's clock off, and `set_up` creates what
+/// the store needs on its server. A store of another shape names its own [`Client`].
+macro_rules! store {
+    ($feature:literal, $beginnings:expr, client: $client:expr) => {
+        $crate::connect::kind::Kind {
+            feature: $feature,
+            beginnings: $beginnings,
+            #[cfg(feature = $feature)]
+            client: Some($client),
+            #[cfg(not(feature = $feature))]
+            client: None,
+        }
+    };
+    ($feature:literal, $beginnings:expr, $Backend:ty $(, clock: $clock:ident)? $(, set_up: $set_up:ident)?) => {
+        store!($feature, $beginnings, client: {
+            use std::sync::Arc;
+            use $crate::connect::kind::{Client, Member, SetUp, Settings, Target};
+
+            macro_rules! builder {
+                ($target:ident) => {{
+                    let builder = <$Backend>::builder($target.url);
+                    match $target.settings.credentials.clone() {
+                        Some(ask) => builder.with_credentials(move || ask()),
+                        None => builder,
+                    }
+                }};
+            }
+
+            fn member(mut backend: $Backend, settings: &Settings) -> Member {
+                if settings.without_wakeups {
+                    backend = backend.without_wakeups();
+                }
+                $(if settings.without_server_clock {
+                    backend = backend.$clock();
+                })?
+                let backend = Arc::new(backend);
+                let set_up = None::<Arc<SetUp>>$(.or_else(|| {
+                    let backend = Arc::clone(&backend);
+                    Some(Arc::new(move || {
+                        let backend = Arc::clone(&backend);
+                        Box::pin(async move { backend.$set_up().await })
+                    }))
+                }))?;
+                Member { backend, set_up }
+            }
+
+            Client {
+                connect: |target: &Target<'_>| Box::pin(async move {
+                    Ok(member(builder!(target).connect().await?, target.settings))
+                }),
+                connect_lazy: |target| {
+                    Ok(member(builder!(target).connect_lazy()?, target.settings))
+                },
+            }
+        })
+    };
+}
+pub(crate) use store;
+
+/// A URL, and the client that opens it.
+pub(crate) struct Target<'a> {
+    pub(crate) url: &'a str,
+    pub(crate) settings: &'a Settings,
+    client: &'static Client,
+}
+
+impl<'a> Target<'a> {
+    /// No error repeats a part of the URL: even its scheme can be a password in the wrong place.
+    pub(super) fn new(url: &'a str, settings: &'a Settings) -> Result<Self, BackendError> {
+        if url.is_empty() {
+            return Err(settings.no_url());
+        }
+        if urls::scheme(url).is_none() {
+            return Err(settings.refuse("invalid URL: the scheme is missing"));
+        }
+        let begins = |beginning: &&str| url.starts_with(beginning);
+        let mut kinds = STORES.iter();
+        let Some(kind) = kinds.find(|kind| kind.beginnings.iter().any(begins)) else {
+            return Err(settings.refuse("invalid URL: the scheme is unknown"));
+        };
+        if !settings.allows(kind) {
+            return Err(settings.refuse("locks in memory do not exclude other processes"));
+        }
+        let feature = kind.feature;
+        let Some(client) = &kind.client else {
+            return Err(invalid(format!(
+                "this build has no client for such a URL: \
+                 enable the feature `{feature}` of fencelock"
+            )));
+        };
+        // In `fred+redis://`, the first word only chooses the client library.
+        let rest = url.strip_prefix(feature);
+        let has_prefix = kind.beginnings.contains(&format!("{feature}+").as_str());
+        let rest = rest.and_then(|rest| rest.strip_prefix('+'));
+        Ok(Self {
+            url: rest.filter(|_| has_prefix).unwrap_or(url),
+            settings,
+            client,
+        })
+    }
+
+    pub(super) fn connect(&self) -> BoxFuture<'_, Result<Member, BackendError>> {
+        (self.client.connect)(self)
+    }
+
+    pub(super) fn connect_lazy(&self) -> Result<Member, BackendError> {
+        (self.client.connect_lazy)(self)
+    }
+}
+
+impl Settings {
+    pub(super) fn no_url(&self) -> BackendError {
+        self.refuse("the store's URL is empty")
+    }
+
+    fn allows(&self, kind: &Kind) -> bool {
+        !self.for_several_processes || kind.feature != "memory"
+    }
+
+    /// An error that lists the schemes of this build.
+    fn refuse(&self, why: &str) -> BackendError {
+        let kinds = || STORES.iter().filter(|kind| self.allows(kind));
+        let built = kinds().filter(|kind| kind.client.is_some());
+        let beginnings = built.flat_map(|kind| kind.beginnings).copied();
+        let schemes: Vec<_> = beginnings.filter(|it| it.ends_with("://")).collect();
+        if schemes.is_empty() {
+            let features: Vec<_> = kinds().map(|kind| kind.feature).collect();
+            let features = features.join(", ");
+            return invalid(format!(
+                "{why}, and this build has no store: enable one of the features {features}"
+            ));
+        }
+        invalid(format!("{why}: use {}", schemes.join(", ")))
+    }
+}
+
+/// `memory://NAME`. As on a server, all clients of one URL share their locks.
+#[cfg(feature = "memory")]
+pub(crate) const MEMORY: Client = {
+    use std::collections::BTreeMap;
+    use std::sync::{Mutex, PoisonError};
+
+    use lock_memory::MemoryBackend;
+
+    static BY_NAME: Mutex<BTreeMap<String, MemoryBackend>> = Mutex::new(BTreeMap::new());
+
+    fn open(target: &Target<'_>) -> Result<Member, BackendError> {
+        let name = target.url.trim_end_matches('/').to_owned();
+        let mut stores = BY_NAME.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(Member {
+            backend: Arc::new(stores.entry(name).or_default().client()),
+            set_up: None,
+        })
+    }
+
+    Client {
+        connect: |target| Box::pin(async move { open(target) }),
+        connect_lazy: open,
+    }
+};
+
+/// PostgreSQL, which has no credentials on demand.
+#[cfg(feature = "postgres")]
+pub(crate) const POSTGRES: Client = {
+    use lock_postgres::PostgresBackend;
+
+    fn member(mut backend: PostgresBackend, settings: &Settings) -> Result<Member, BackendError> {
+        if settings.credentials.is_some() {
+            return Err(invalid("PostgreSQL needs its password in the URL"));
+        }
+        if settings.without_wakeups {
+            backend = backend.without_wakeups();
+        }
+        Ok(Member {
+            backend: Arc::new(backend.clone()),
+            set_up: Some(Arc::new(move || {
+                let backend = backend.clone();
+                Box::pin(async move { backend.create_table().await })
+            })),
+        })
+    }
+
+    Client {
+        connect: |it| {
+            Box::pin(async move { member(PostgresBackend::connect(it.url).await?, it.settings) })
+        },
+        connect_lazy: |it| member(PostgresBackend::connect_lazy(it.url)?, it.settings),
+    }
+};

@@ -1,0 +1,86 @@
+//! The result of connecting.
+
+use std::fmt;
+use std::sync::Arc;
+
+use lock_core::{BackendError, ForceRelease, LockBackend, Locks, Quorum};
+
+use super::invalid;
+use super::kind::Member;
+
+/// The store of a URL, or a quorum of several. Created by [`Connector`](super::Connector). Clones
+/// share their connections.
+#[derive(Clone)]
+pub struct Store {
+    members: Vec<Member>,
+    backend: Arc<dyn LockBackend>,
+    locks: Locks,
+}
+
+impl Store {
+    pub(super) fn new(members: Vec<Member>) -> Result<Self, BackendError> {
+        let as_backend = |member: &Member| Arc::clone(&member.backend) as Arc<dyn LockBackend>;
+        let backend = match members.as_slice() {
+            [member] => as_backend(member),
+            members => {
+                let quorum = Quorum::new(members.iter().map(as_backend));
+                Arc::new(quorum.map_err(|error| invalid(error.to_string()))?)
+            }
+        };
+        Ok(Self {
+            members,
+            locks: Locks::from_arc(Arc::clone(&backend)),
+            backend,
+        })
+    }
+
+    /// The locks in this store. Each call returns a clone of the same [`Locks`].
+    #[must_use]
+    pub fn locks(&self) -> Locks {
+        self.locks.clone()
+    }
+
+    /// The backend, which has the [capabilities](LockBackend::capabilities) of the store.
+    #[must_use]
+    pub fn backend(&self) -> Arc<dyn LockBackend> {
+        Arc::clone(&self.backend)
+    }
+
+    /// For operators: the backend of each URL, in their order. It can list locks, and take one from
+    /// its holder.
+    ///
+    /// **Warning:** On a quorum, delete the entries of a majority at the same time. The holder sets
+    /// a single missing entry again.
+    #[must_use]
+    pub fn members(&self) -> Vec<Arc<dyn ForceRelease>> {
+        let members = self.members.iter();
+        members.map(|member| Arc::clone(&member.backend)).collect()
+    }
+
+    /// Creates what the store needs and does not have yet, such as the table on PostgreSQL. For
+    /// development and tests. In production a migration does this, so that the application needs no
+    /// right to it.
+    ///
+    /// # Errors
+    ///
+    /// If a server refuses it or does not answer. The other stores of a quorum are still set up.
+    ///
+    /// # Cancel safety
+    ///
+    /// Each store may or may not have been set up. You may call it again.
+    pub async fn set_up(&self) -> Result<(), BackendError> {
+        let mut result = Ok(());
+        for member in &self.members {
+            if let Some(set_up) = &member.set_up {
+                result = result.and(set_up().await);
+            }
+        }
+        result
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Store").field(&self.backend).finish()
+    }
+}

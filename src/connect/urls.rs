@@ -1,0 +1,139 @@
+//! Finds the URLs in a text from an environment variable, a file or a command line.
+
+/// Opening and closing quotes. Word processors and chat programs write the curved ones.
+const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
+
+/// The URLs in `text`, without blanks and quotes around them, and with their schemes in lower case.
+/// An empty text is one empty URL.
+pub(super) fn split(text: &str) -> Vec<String> {
+    let text = trim(text);
+    // In `"a" "b"`, the first and the last quote are no pair.
+    let text = match quoted(text) {
+        Some((inner, quote)) if !inner.contains(quote) => inner,
+        _ => text,
+    };
+    let mut urls: Vec<String> = Vec::new();
+    for line in text.split(['\n', '\r']).map(trim) {
+        for (index, word) in line.split_inclusive(is_blank).enumerate() {
+            // The path of a socket can have blanks too.
+            match urls.last_mut() {
+                Some(url) if index > 0 && !begins_url(word) => url.push_str(word),
+                _ => urls.push(word.to_owned()),
+            }
+        }
+    }
+    if urls.is_empty() {
+        urls.push(String::new());
+    }
+    urls.iter().map(|url| clean(url)).collect()
+}
+
+/// The scheme of `url`, if it has one. `unix:/path` is a URL.
+pub(super) fn scheme(url: &str) -> Option<&str> {
+    let (scheme, _) = url.split_once(":/")?;
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.');
+    (!scheme.is_empty() && scheme.chars().all(is_allowed)).then_some(scheme)
+}
+
+/// Whether another URL follows a comma or a semicolon. A store would take it for the name of a
+/// database, and print it with its password.
+pub(super) fn is_list(url: &str) -> bool {
+    // Celery writes `sentinel://a;sentinel://b` for one deployment.
+    let is_sentinel = scheme(url).is_some_and(|scheme| scheme.ends_with("sentinel"));
+    let is_separator = |c| c == ',' || c == ';' && !is_sentinel;
+    url.split(is_separator).skip(1).any(begins_url)
+}
+
+/// Whether `url` ends like an item of a list.
+pub(super) fn ends_with_separator(url: &str) -> bool {
+    url.ends_with([',', ';'])
+}
+
+fn begins_url(word: &str) -> bool {
+    scheme(word.trim_start_matches(QUOTES.map(|(opening, _)| opening))).is_some()
+}
+
+fn clean(url: &str) -> String {
+    let url = trim(url);
+    let mut url = quoted(url).map_or(url, |(inner, _)| trim(inner)).to_owned();
+    let length = scheme(&url).map_or(0, str::len);
+    if let Some(scheme) = url.get_mut(..length) {
+        scheme.make_ascii_lowercase();
+    }
+    url
+}
+
+/// The text between a pair of quotes, and the closing one.
+fn quoted(text: &str) -> Option<(&str, char)> {
+    QUOTES.iter().find_map(|&(opening, closing)| {
+        Some((text.strip_prefix(opening)?.strip_suffix(closing)?, closing))
+    })
+}
+
+fn trim(text: &str) -> &str {
+    text.trim_matches(is_blank)
+}
+
+/// A byte order mark and a space of zero width are as invisible as a blank.
+const fn is_blank(c: char) -> bool {
+    c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_stands_around_a_url_is_removed() {
+        for text in [
+            "redis://:Pw@Host",
+            " redis://:Pw@Host\t\r\n\r\n",
+            "\u{feff}redis://:Pw@Host\u{a0}\u{200b}",
+            "\u{feff}\"redis://:Pw@Host\"\r\n",
+            "' REDIS://:Pw@Host '",
+            "“Redis://:Pw@Host”",
+        ] {
+            assert_eq!(split(text), ["redis://:Pw@Host"], "{text:?}");
+        }
+    }
+
+    #[test]
+    fn blanks_and_line_ends_separate_urls() {
+        for text in [
+            "redis://a unix:/b postgres://c",
+            "redis://a  \t unix:/b\r\n\r\nPostgres://c\n",
+            "\"redis://a unix:/b postgres://c\"",
+            "\"redis://a\" 'unix:/b' \"postgres://c\"",
+        ] {
+            let urls = ["redis://a", "unix:/b", "postgres://c"];
+            assert_eq!(split(text), urls, "{text:?}");
+        }
+        // A parser of URLs would drop the line end, and connect to the host `ab`.
+        assert_eq!(split("redis://a\nb"), ["redis://a", "b"]);
+    }
+
+    #[test]
+    fn blanks_and_quotes_inside_a_url_stay() {
+        let socket = "redis+unix:///my  files/redis";
+        assert_eq!(split(socket), [socket]);
+        let several = format!("\"{socket}\" redis://a");
+        assert_eq!(split(&several), [socket, "redis://a"]);
+        assert_eq!(split("redis://h?pass=a'"), ["redis://h?pass=a'"]);
+        assert_eq!(split("'redis://h?pass=a''"), ["redis://h?pass=a'"]);
+    }
+
+    #[test]
+    fn an_empty_text_is_one_empty_url() {
+        for text in ["", " \n", "\"\"", "\u{feff}' '"] {
+            assert_eq!(split(text), [""], "{text:?}");
+        }
+    }
+
+    #[test]
+    fn hosts_with_commas_are_no_list_of_urls() {
+        assert!(is_list("postgres://a/db,postgres://app:secret@b/db"));
+        assert!(is_list("redis://a;redis://b"));
+        assert!(!is_list("redis-cluster://a:1,b:2/0"));
+        assert!(!is_list("sentinel://a;sentinel://b"));
+    }
+}
