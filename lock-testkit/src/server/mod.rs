@@ -2,8 +2,8 @@
 //! standalone, with replicas, as a cluster, behind Sentinel, or with TLS.
 //!
 //! Each server has its own directory and its own ports. It ends when its value is dropped, also if
-//! the test panics, and when the test process is killed. [`Process`] does the same for the server of
-//! any other store.
+//! the test panics, and when the test process is killed. [`Process`] does the same for the server
+//! of any other store.
 //!
 //! [`RedisServer::cli`] and [`PostgresServer::sql`] send single commands. They share no code with
 //! the clients that are tested.

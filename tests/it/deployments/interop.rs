@@ -1,7 +1,6 @@
 //! Locks of other libraries exclude ours, and ours exclude theirs. `scripts/interop` fetches the
 //! libraries, which run as child processes.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::process::Stdio;
 
