@@ -3,6 +3,7 @@
 //! - A store implements [`LockBackend`], and [`Wakeups`] if it can wake waiters. The crate
 //!   `lock-testkit` tests it.
 //! - [`BlockingBackend`] is for a client that blocks. [`Threaded`] runs it on threads of its own.
+//! - [`kit`] has connections, addresses, credentials and subscribers for a store with a server.
 //! - [`SharedRuntime`] is a thread for connections.
 //! - [`AcquireRequest::at_most`] is the number of holders that a caller tolerates: 1, or
 //!   [`UNLIMITED`] for a reader.
@@ -11,7 +12,7 @@
 //! - [`LockName`] makes a type of yours the name of a lock.
 
 #[doc(inline)]
-pub use lock_core::backend::{SharedRuntime, UNLIMITED};
+pub use lock_core::backend::{SharedRuntime, UNLIMITED, kit};
 #[doc(inline)]
 pub use lock_core::{
     AcquireRequest, Attempt, BackendCall, BackendError, BackendErrorKind, BlockingBackend, Busy,

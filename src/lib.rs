@@ -119,7 +119,7 @@ pub use lock_memory::MemoryBackend;
 
 #[cfg(feature = "postgres")]
 #[doc(inline)]
-pub use lock_postgres::PostgresBackend;
+pub use lock_postgres::{PostgresBackend, PostgresBackendBuilder};
 
 #[cfg(feature = "redis")]
 #[doc(inline)]

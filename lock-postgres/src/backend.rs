@@ -10,7 +10,7 @@ use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Row, Socket};
 
 use crate::argument::Argument;
-use crate::connections::{CLEANING_INTERVAL, Connections};
+use crate::connections::{CLEANING_INTERVAL, Connections, Subject};
 #[cfg(feature = "deadpool")]
 use crate::error::connect_failed;
 use crate::error::{Failure, request_failed};
@@ -37,14 +37,6 @@ pub(crate) enum Transport {
     Client(Arc<Client>),
     #[cfg(feature = "deadpool")]
     Pool(deadpool_postgres::Pool),
-}
-
-/// What a request is about, which decides over which connection it goes.
-pub(crate) enum Subject<'a> {
-    /// The key of a lock.
-    Key(&'a str),
-    Renewals,
-    List,
 }
 
 impl PostgresBackend {
@@ -100,11 +92,7 @@ impl PostgresBackend {
     ///
     /// Nothing is lost but the connection.
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, BackendError> {
-        let backend = Self::connect_lazy(url)?;
-        if let Transport::Own(connections) = &backend.transport {
-            connections.for_renewals().await?;
-        }
-        Ok(backend)
+        Self::builder(url).connect().await
     }
 
     /// Like [`connect`](Self::connect), but connects at the first call. For a service that starts
@@ -114,7 +102,7 @@ impl PostgresBackend {
     ///
     /// If the URL is invalid.
     pub fn connect_lazy(url: impl AsRef<str>) -> Result<Self, BackendError> {
-        Self::own(Server::from_url(url.as_ref())?)
+        Self::builder(url).connect_lazy()
     }
 
     /// Like [`connect_lazy`](Self::connect_lazy), with settings and a TLS library of the
@@ -133,12 +121,12 @@ impl PostgresBackend {
         T::TlsConnect: Send + Sync,
         <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
     {
-        Self::own(Server::new(config, tls))
+        Self::own(Server::new(config, tls, None))
     }
 
-    fn own(server: Server) -> Result<Self, BackendError> {
+    pub(crate) fn own(server: Arc<Server>) -> Result<Self, BackendError> {
         let runtime = runtime()?;
-        let connections = Connections::new(server.clone(), runtime.clone(), CLEANING_INTERVAL);
+        let connections = Connections::new(Arc::clone(&server), &runtime, CLEANING_INTERVAL);
         Ok(Self {
             transport: Transport::Own(Arc::new(connections)),
             listener: Some(Listener::new(server, runtime)),
@@ -178,13 +166,17 @@ impl PostgresBackend {
 
     /// Wakes waiters over a connection to `url`. For a client or a pool of the application's, and
     /// for a backend that connects to a pooler, which does not pass messages on: `url` leads to the
-    /// server itself.
+    /// server itself. The function of `with_credentials` is asked for this connection too.
     ///
     /// # Errors
     ///
     /// If the URL is invalid.
     pub fn with_listener(mut self, url: impl AsRef<str>) -> Result<Self, BackendError> {
-        let server = Server::from_url(url.as_ref())?;
+        let credentials = match &self.transport {
+            Transport::Own(connections) => connections.server.credentials(),
+            _ => None,
+        };
+        let server = Server::from_url(url.as_ref(), credentials)?;
         self.listener = Some(Listener::new(server, runtime()?));
         Ok(self)
     }
@@ -250,15 +242,7 @@ impl PostgresBackend {
     ) -> Result<Vec<Row>, Failure> {
         let rows = match &self.transport {
             Transport::Own(connections) => {
-                let session = match subject {
-                    Subject::Key(key) => connections.for_lock(key).await,
-                    Subject::Renewals => connections.for_renewals().await,
-                    Subject::List => connections.for_lists().await,
-                };
-                session
-                    .map_err(Failure::Other)?
-                    .run(statement, arguments)
-                    .await
+                return connections.run(subject, statement, arguments).await;
             }
             Transport::Client(client) => statement.run(client, arguments).await,
             #[cfg(feature = "deadpool")]
@@ -279,7 +263,9 @@ fn runtime() -> Result<SharedRuntime, BackendError> {
 #[cfg(feature = "deadpool")]
 async fn pooled(pool: &deadpool_postgres::Pool) -> Result<deadpool_postgres::Client, BackendError> {
     pool.get().await.map_err(|error| match error {
-        deadpool_postgres::PoolError::Backend(error) => connect_failed("the pool's server", error),
+        deadpool_postgres::PoolError::Backend(error) => {
+            connect_failed("the pool's server", error, false)
+        }
         error => BackendError::transient("the pool has no connection").with_source(error),
     })
 }

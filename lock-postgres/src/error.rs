@@ -36,9 +36,18 @@ pub(crate) fn request_failed(error: Error) -> Failure {
     }
 }
 
-/// The error of a connection that was not opened. `servers` are hosts and ports.
-pub(crate) fn connect_failed(servers: &str, error: Error) -> BackendError {
+/// The error of a connection that was not opened. `servers` are hosts and ports. With
+/// `has_new_credentials`, the next attempt asks the application for them again.
+pub(crate) fn connect_failed(
+    servers: &str,
+    error: Error,
+    has_new_credentials: bool,
+) -> BackendError {
     let (kind, cause) = match (error.as_db_error(), error.source()) {
+        // The class "invalid authorization".
+        (Some(answer), _) if has_new_credentials && answer.code().code().starts_with("28") => {
+            (BackendErrorKind::Transient, answer.message().to_owned())
+        }
         (Some(answer), _) => (kind(answer), answer.message().to_owned()),
         (None, Some(cause)) => {
             let text = cause.to_string();
@@ -61,6 +70,12 @@ pub(crate) fn connect_failed(servers: &str, error: Error) -> BackendError {
         kind => BackendError::new(kind, text),
     }
     .with_source(error)
+}
+
+/// Whether an error of [`connect_failed`] is about the password. No other host is sent it then.
+pub(crate) fn is_wrong_password(error: &BackendError) -> bool {
+    let cause = error.source().and_then(|it| it.downcast_ref::<Error>());
+    cause.and_then(Error::code) == Some(&SqlState::INVALID_PASSWORD)
 }
 
 /// An answer of the server. Its details may contain an owner, so only the message is kept.

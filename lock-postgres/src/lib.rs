@@ -26,23 +26,25 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `backend` | the public type, and what it is connected to |
+//! | `backend`, `builder` | the public types, and what a backend is connected to |
 //! | `operations` | the lock operations |
 //! | `statement`, `sql/`, `argument` | the statements, and how they are sent through a pooler |
 //! | `session`, `pooler` | how they are sent without a pooler, and how one is recognized |
 //! | `found` | rows of answers |
 //! | `error` | what an error means for a request |
-//! | `server`, `tls` | URLs, and opening a connection |
+//! | `url`, `hosts`, `server`, `tls` | URLs, and opening a connection to one of their hosts |
 //! | `connections` | the connections for requests, and the deletion of old rows |
 //! | `listener` | waking waiters |
 
 mod argument;
 mod backend;
+mod builder;
 mod connections;
 mod error;
 mod found;
 #[doc = include_str!("guide.md")]
 pub mod guide {}
+mod hosts;
 mod listener;
 mod operations;
 mod pooler;
@@ -51,8 +53,10 @@ mod session;
 mod statement;
 #[cfg(feature = "tls")]
 mod tls;
+mod url;
 
 pub use backend::PostgresBackend;
+pub use builder::PostgresBackendBuilder;
 #[cfg(feature = "deadpool")]
 pub use deadpool_postgres;
 pub use lock_core;

@@ -1,26 +1,25 @@
 //! Waking waiters. A process has one connection for that, which its first wait opens.
 
-use std::collections::HashMap;
 use std::fmt;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::{Backoff, Subscribers};
 use lock_core::{BackendError, LockKey, Place, Wakeup, Wakeups};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::{AsyncMessage, Client};
 
 use crate::error::request_failed;
 use crate::server::{Messages, Server};
 use crate::statement::hash;
 
-/// The pause before connecting again. It doubles each time, with jitter.
-const FIRST_DELAY: Duration = Duration::from_millis(50);
-const LONGEST_DELAY: Duration = Duration::from_secs(5);
+/// How often the connection is checked while there are waiters, and how long the answer may take.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The payload of the messages for `key`. Keys with the same one wake each other, which is
 /// harmless.
@@ -30,30 +29,28 @@ pub(crate) fn payload(key: &LockKey) -> String {
 
 /// The waiters of a backend.
 #[derive(Clone)]
-pub(crate) struct Listener(Arc<Shared>);
+pub(crate) struct Listener(Arc<Waiters>);
 
-struct Shared {
-    server: Server,
+struct Waiters {
+    server: Arc<Server>,
     runtime: SharedRuntime,
-    state: Mutex<State>,
-    /// Whether releases are heard. `None` while connecting.
-    listening: watch::Sender<Option<Result<(), BackendError>>>,
+    /// By payload. A subscription keeps the listener, and so the task, alive.
+    subscribers: Subscribers<Listener>,
+    /// The task that has the connection.
+    task: Mutex<Option<JoinHandle<()>>>,
+    listening: watch::Sender<Listening>,
 }
 
-#[derive(Default)]
-struct State {
-    /// Wakes the waiters of a payload.
-    waiters: HashMap<String, watch::Sender<()>>,
-    /// The task that has the connection.
-    task: Option<JoinHandle<()>>,
-}
+/// Whether releases are heard. `None` while connecting.
+type Listening = Option<Result<(), BackendError>>;
 
 impl Listener {
-    pub(crate) fn new(server: Server, runtime: SharedRuntime) -> Self {
-        Self(Arc::new(Shared {
+    pub(crate) fn new(server: Arc<Server>, runtime: SharedRuntime) -> Self {
+        Self(Arc::new(Waiters {
             server,
             runtime,
-            state: Mutex::default(),
+            subscribers: Subscribers::default(),
+            task: Mutex::default(),
             listening: watch::Sender::new(None),
         }))
     }
@@ -73,7 +70,8 @@ impl Wakeups for Listener {
         _: Option<&Place>,
     ) -> Result<Box<dyn Wakeup>, BackendError> {
         // Registered first, so that no release is missed from here on.
-        let subscription = self.0.register(payload(key));
+        let subscription = self.0.subscribers.subscribe([payload(key)], self.clone());
+        self.0.start_task();
         let mut listening = self.0.listening.subscribe();
         match listening.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(Err(error))) => Err(error.clone()),
@@ -87,164 +85,117 @@ impl Wakeups for Listener {
     }
 }
 
-impl Shared {
-    /// Adds a waiter, and starts the task if it does not run.
-    fn register(self: &Arc<Self>, payload: String) -> Subscription {
-        let mut state = self.state();
-        let waiters = state.waiters.entry(payload.clone());
-        let changes = waiters
-            .or_insert_with(|| watch::Sender::new(()))
-            .subscribe();
-        if state.task.as_ref().is_none_or(JoinHandle::is_finished) {
-            let listen = listen(Arc::downgrade(self), self.server.clone());
-            state.task = Some(self.runtime.handle().spawn(listen));
-        }
-        drop(state);
-        Subscription {
-            shared: Arc::clone(self),
-            payload,
-            changes: Some(changes),
-        }
-    }
-
-    fn wake(&self, payload: &str) {
-        let waiters = self.state().waiters.get(payload).cloned();
-        // No mutex is locked, because this runs the wakers of other code.
-        if let Some(waiters) = waiters {
-            waiters.send_replace(());
-        }
-    }
-
-    /// Wakes all waiters, because messages may have been lost.
-    fn wake_all(&self) {
-        let all: Vec<_> = self.state().waiters.values().cloned().collect();
-        for waiters in all {
-            waiters.send_replace(());
+impl Waiters {
+    /// Starts the task if it does not run.
+    fn start_task(self: &Arc<Self>) {
+        let mut task = self.task();
+        if task.as_ref().is_none_or(JoinHandle::is_finished) {
+            let new = Task {
+                waiters: Arc::downgrade(self),
+                server: Arc::clone(&self.server),
+                subscribers: self.subscribers.clone(),
+                listening: self.listening.clone(),
+                backoff: Backoff::default(),
+            };
+            *task = Some(self.runtime.handle().spawn(new.run()));
         }
     }
 
     /// Forgets the task if there are no waiters, so that the next one starts another.
     fn forget_idle_task(&self) -> bool {
-        let mut state = self.state();
-        let is_idle = state.waiters.is_empty();
+        let mut task = self.task();
+        let is_idle = self.subscribers.is_empty();
         if is_idle {
-            state.task = None;
+            *task = None;
             self.listening.send_replace(None);
         }
         is_idle
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn task(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Shared {
+impl Drop for Waiters {
     fn drop(&mut self) {
-        if let Some(task) = self.state().task.take() {
+        if let Some(task) = self.task().take() {
             task.abort();
         }
     }
 }
 
-/// Keeps a connection as long as there are waiters, and while it works.
-async fn listen(shared: Weak<Shared>, server: Server) {
-    let mut delay = FIRST_DELAY;
-    loop {
-        match server.open().await {
-            Ok((client, messages)) => {
-                if receive(&shared, &client, messages).await {
-                    delay = FIRST_DELAY;
-                }
+/// Keeps a connection while it works, and replaces it as long as there are waiters.
+struct Task {
+    waiters: Weak<Waiters>,
+    server: Arc<Server>,
+    subscribers: Subscribers<Listener>,
+    listening: watch::Sender<Listening>,
+    backoff: Backoff,
+}
+
+impl Task {
+    async fn run(mut self) {
+        loop {
+            let failure = self.listen().await.err();
+            if let Some(Ok(())) = self.listening.send_replace(failure.map(Err)) {
+                self.backoff.reset();
             }
-            Err(error) => {
-                let Some(shared) = shared.upgrade() else {
-                    return;
-                };
-                shared.listening.send_replace(Some(Err(error)));
+            self.subscribers.wake_all();
+            let waiters = self.waiters.upgrade();
+            if waiters.is_none_or(|waiters| waiters.forget_idle_task()) {
+                return;
             }
+            sleep(self.backoff.next_pause()).await;
         }
-        let is_over = match shared.upgrade() {
-            Some(shared) => {
-                shared.wake_all();
-                shared.forget_idle_task()
+    }
+
+    /// Wakes waiters over one connection, until it is closed, silent or demoted.
+    async fn listen(&self) -> Result<(), BackendError> {
+        let epoch = self.server.epoch();
+        let (client, messages) = self.server.open().await?;
+        let requests = async {
+            let listen = client.batch_execute("LISTEN fencelock");
+            let listen = async { Ok(listen.await.map_err(request_failed)?) };
+            self.server.in_time(listen).await?;
+            self.listening.send_replace(Some(Ok(())));
+            // Releases before this moment were not heard.
+            self.subscribers.wake_all();
+            if self.until_silent_or_demoted(&client).await == Some(Demoted) {
+                self.server.end_epoch(epoch);
             }
-            None => true,
+            Ok(())
         };
-        if is_over {
-            return;
-        }
-        tokio::time::sleep(delay.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
-        delay = delay.saturating_mul(2).min(LONGEST_DELAY);
-    }
-}
-
-/// Wakes waiters until the connection ends. Returns whether it has worked.
-async fn receive(shared: &Weak<Shared>, client: &Client, mut messages: Messages) -> bool {
-    let mut listening = pin!(client.batch_execute("LISTEN fencelock"));
-    let mut is_listening = false;
-    loop {
         tokio::select! {
-            answer = &mut listening, if !is_listening => {
-                let Some(shared) = shared.upgrade() else {
-                    return false;
-                };
-                is_listening = answer.is_ok();
-                let answer = answer.map_err(|error| request_failed(error).into());
-                shared.listening.send_replace(Some(answer));
-                if !is_listening {
-                    return false;
-                }
-                // What was released before is not heard.
-                shared.wake_all();
+            result = requests => result,
+            () = self.receive(messages) => Ok(()),
+            () = self.server.epoch_ended(epoch) => Ok(()),
+        }
+    }
+
+    async fn receive(&self, mut messages: Messages) {
+        while let Some(Ok(message)) = messages.next().await {
+            if let AsyncMessage::Notification(message) = message {
+                self.subscribers.wake(message.payload());
             }
-            message = messages.next() => match (message, shared.upgrade()) {
-                (Some(Ok(AsyncMessage::Notification(message))), Some(shared)) => {
-                    shared.wake(message.payload());
-                }
-                (Some(Ok(_)), Some(_)) => {}
-                (_, shared) => {
-                    if let Some(shared) = shared {
-                        shared.listening.send_replace(None);
-                    }
-                    return is_listening;
-                }
-            },
+        }
+    }
+
+    async fn until_silent_or_demoted(&self, client: &Client) -> Option<Demoted> {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if self.subscribers.is_empty() {
+                continue;
+            }
+            let rows = client.query_typed("SHOW transaction_read_only", &[]);
+            let rows = timeout(CHECK_INTERVAL, rows).await.ok()?.ok()?;
+            if rows.first()?.try_get::<_, &str>(0).ok()? == "on" {
+                return Some(Demoted);
+            }
         }
     }
 }
 
-struct Subscription {
-    shared: Arc<Shared>,
-    payload: String,
-    /// `None` once it is dropped.
-    changes: Option<watch::Receiver<()>>,
-}
-
-impl fmt::Debug for Subscription {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscription").finish_non_exhaustive()
-    }
-}
-
-#[async_trait]
-impl Wakeup for Subscription {
-    async fn notified(&mut self) {
-        // The sender lives as long as its last subscription, so this is never an error.
-        if let Some(changes) = &mut self.changes {
-            let _ = changes.changed().await;
-        }
-    }
-}
-
-impl Drop for Subscription {
-    fn drop(&mut self) {
-        let mut state = self.shared.state();
-        // Under the mutex, so that the last one removes the sender.
-        self.changes = None;
-        let waiters = state.waiters.get(&self.payload);
-        if waiters.is_some_and(|waiters| waiters.receiver_count() == 0) {
-            state.waiters.remove(&self.payload);
-        }
-    }
-}
+/// The server refuses writes.
+#[derive(PartialEq)]
+struct Demoted;

@@ -12,7 +12,8 @@ use lock_core::{
 use tokio_postgres::Row;
 
 use crate::argument::Argument::{self, Array, Bytes, Flag, Number, Word};
-use crate::backend::{PostgresBackend, Subject, Transport};
+use crate::backend::{PostgresBackend, Transport};
+use crate::connections::Subject;
 use crate::error::{Failure, request_failed, row_is_locked};
 use crate::found::Found;
 use crate::listener::payload;
@@ -174,7 +175,7 @@ impl LockBackend for PostgresBackend {
         let Transport::Own(connections) = &self.transport else {
             return None;
         };
-        Some(connections.address())
+        Some(connections.server.to_string())
     }
 
     async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {

@@ -1,40 +1,63 @@
 //! An open connection of our own, with its prepared statements.
 
+use std::convert::Infallible;
 use std::sync::OnceLock;
+use std::time::Duration;
 
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use lock_core::BackendError;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio_postgres::{Client, Error, Row};
 
 use crate::argument::Argument;
 use crate::pooler;
-use crate::server::Server;
+use crate::server::{Epoch, Server};
 use crate::statement::{self, Statement};
 
 /// How statements limit their wait for a row. A direct session has this setting for good.
 const LIMIT_WAIT: &str = "set_config('lock_timeout', '50ms', true)";
 const LIMIT_ALL_WAITS: &str = "SET lock_timeout = '50ms'";
 
+/// How long the connection of a dropped session waits for its last replies. It may be silent.
+const CLOSING: Duration = Duration::from_secs(3);
+
 pub(crate) struct Session {
     pub(crate) client: Client,
+    pub(crate) epoch: Epoch,
     /// Behind a pooler, the client must not prepare statements: it numbers them, and another
     /// session may have another statement with that number.
-    is_direct: OnceLock<bool>,
+    is_direct: bool,
     /// In the order of [`statement::ALL`].
     prepared: [OnceLock<tokio_postgres::Statement>; statement::ALL.len()],
+    /// Tells the task of the connection that the session is dropped.
+    _alive: oneshot::Sender<Infallible>,
 }
 
 impl Session {
     /// Opens a connection on the current runtime.
     pub(crate) async fn open(server: &Server) -> Result<Self, BackendError> {
+        let epoch = server.epoch();
         let (client, mut messages) = server.open().await?;
-        // Ends when the client is dropped or the connection has failed.
-        Handle::current().spawn(async move { while let Some(Ok(_)) = messages.next().await {} });
+        let (alive, dropped) = oneshot::channel();
+        Handle::current().spawn(async move {
+            tokio::select! {
+                // The messages end when the client is dropped or the connection has failed.
+                () = async { while let Some(Ok(_)) = messages.next().await {} } => {}
+                () = dropped.then(|_| tokio::time::sleep(CLOSING)) => {}
+            }
+        });
+        let is_direct = server.in_time(async {
+            Ok(pooler::is_direct(&client).await
+                && client.batch_execute(LIMIT_ALL_WAITS).await.is_ok())
+        });
+        let is_direct = is_direct.await?;
         Ok(Self {
             client,
-            is_direct: OnceLock::new(),
+            epoch,
+            is_direct,
             prepared: Default::default(),
+            _alive: alive,
         })
     }
 
@@ -45,14 +68,9 @@ impl Session {
         arguments: &[Argument<'_>],
     ) -> Result<Vec<Row>, Error> {
         let client = &self.client;
-        let check = || async {
-            Ok(pooler::is_direct(client).await
-                && client.batch_execute(LIMIT_ALL_WAITS).await.is_ok())
-        };
-        let is_direct = *cached(&self.is_direct, check).await?;
         let mut all = statement::ALL.iter().zip(&self.prepared);
         let found = all.find(|(known, _)| known.name == statement.name);
-        let Some((_, prepared)) = found.filter(|_| is_direct) else {
+        let Some((_, prepared)) = found.filter(|_| self.is_direct) else {
             return Box::pin(statement.run(client, arguments)).await;
         };
         let prepare = || async {
@@ -82,9 +100,6 @@ where
 #[cfg(test)]
 #[cfg(unix)]
 mod tests {
-    use std::time::Duration;
-
-    use futures_util::FutureExt as _;
     use lock_testkit::server::{PgBouncer, PostgresServer};
 
     use super::*;
@@ -92,7 +107,7 @@ mod tests {
     /// How many statements the client has prepared after running one twice.
     async fn prepared_at(server: &PostgresServer, url: &str) -> usize {
         server.sql(include_str!("sql/table.sql"));
-        let server = Server::from_url(url).unwrap();
+        let server = Server::from_url(url, None).unwrap();
         let session = Session::open(&server).await.unwrap();
         for _ in 0..2 {
             let rows = session.run(&statement::INSPECT, &[Argument::Bytes("k")]);
@@ -116,11 +131,11 @@ mod tests {
     async fn a_caller_that_is_not_polled_delays_no_other_one() {
         let server = PostgresServer::start();
         server.sql(include_str!("sql/table.sql"));
-        let session = Session::open(&Server::from_url(&server.url()).unwrap())
+        let session = Session::open(&Server::from_url(&server.url(), None).unwrap())
             .await
             .unwrap();
         let arguments = [Argument::Bytes("k"), Argument::Number(1)];
-        // It stops while it looks for a pooler, and then while it prepares a statement.
+        // It stops while it prepares a statement.
         for statement in [&statement::INSPECT, &statement::LIST] {
             let run = || session.run(statement, &arguments[..statement.types.len()]);
             let mut stopped = Box::pin(run());

@@ -43,17 +43,15 @@ mod wakeups;
 
 pub use async_trait::async_trait;
 pub use builder::{Builder, Servers};
-pub use connect::credentials::CredentialsSource;
 pub use connect::endpoint::{Address, Endpoint, Protocol};
-pub use connect::resolver::Resolver;
 pub use connect::settings::{
     DEFAULT_CONNECT_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings,
     TCP_KEEPALIVE,
 };
-pub use connect::silence::Silence;
 pub use driver::{ChannelKind, Client, Connection, Event, ExternalConnection, Subscriber};
 pub use errors::failure::{Failure, FailureKind, unless_all_failed};
 pub use errors::reports_demotion;
+pub use lock_core::backend::kit::{CredentialsSource, Resolver, Silence};
 pub use locks::backend::Backend;
 pub use reply::Reply;
 pub use topology::Deployment;

@@ -1,9 +1,13 @@
 //! For authors of backends: the interface between this crate and a store.
 //!
-//! Implement [`LockBackend`], and [`Wakeups`] if the store can wake waiters. The module
-//! [`threaded`] is for clients that block, [`force`] has an
-//! optional trait for operators, and [`observed`] a wrapper that reports every
-//! call.
+//! Implement [`LockBackend`], and [`Wakeups`] if the store can wake waiters.
+//!
+//! | Module | Content |
+//! |---|---|
+//! | [`kit`] | connections, addresses, credentials and subscribers, for a store with a server |
+//! | [`threaded`] | an adapter for a client that blocks |
+//! | [`force`] | an optional trait for operators |
+//! | [`observed`] | a wrapper that reports every call |
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;
@@ -22,6 +26,7 @@ pub use crate::types::owner::{MAX_LABEL_BYTES, Owner};
 
 mod capabilities;
 pub mod force;
+pub mod kit;
 pub mod observed;
 #[doc(hidden)]
 pub mod plaintext_password;
@@ -32,12 +37,25 @@ pub mod threaded;
 ///
 /// # Contract
 ///
-/// A backend translates these methods into the store's commands. It does not retry, wait, log,
-/// spawn tasks or decide anything, because lock-core does that once for all stores. For each key
-/// the store has at most one *entry*: an owner, and the instant at which the entry ends. Only locks
-/// with several holders have more.
+/// A backend translates these methods into the store's commands. lock-core decides when to try
+/// again, when to renew and when a lock is lost, and it limits the time of each call. So a backend
+/// never waits for a holder, and starts no request that lock-core has not asked for, except to keep
+/// its own connections and data in order.
 ///
-/// 1. Every method is one atomic step at the store. Never read first and write later.
+/// The connections are the backend's job, and the [`kit`] does most of it: it opens them in tasks,
+/// replaces them, and keeps the subscribers. A backend may send a request again if the first copy
+/// was not applied, or if a late copy cannot end a holder's entry. If its client library may repeat
+/// other requests, it declares [`Capabilities::resends`]. Any request can reach the store long
+/// after its connection broke.
+///
+/// A backend reports failures as errors. It logs only warnings about the deployment that no error
+/// would show, such as a password that is sent without encryption.
+///
+/// For each key the store has at most one *entry*: an owner, and the instant at which the entry
+/// ends. Only locks with several holders have more.
+///
+/// 1. A request checks and changes an entry in one atomic step at the store. Never read first and
+///    write later. A further command may read the details of a refusal.
 ///    `exclusion::of_many_concurrent_attempts_one_is_granted`,
 ///    `exclusion::small_histories_are_linearizable`
 /// 2. An entry always has an end, which is set in the same step as the entry.

@@ -5,6 +5,7 @@
 //! ended. A future of this crate may be polled on one runtime first and on another later, so these
 //! timers notice the change and create a new `Sleep`.
 
+use std::cell::Cell;
 use std::future::{Future, pending, poll_fn};
 use std::panic::catch_unwind;
 use std::pin::{Pin, pin};
@@ -15,6 +16,10 @@ use tokio::runtime::{Handle, Id};
 use tokio::time::{Sleep, sleep_until};
 
 use crate::runtime::clock::{Moment, Reading};
+
+thread_local! {
+    static IS_LAST_POLL: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Whether the current runtime has a time driver.
 pub(crate) fn timers_work_here() -> bool {
@@ -87,6 +92,47 @@ pub(crate) fn timeout_from<F: Future + Unpin>(
             }
         })
         .await
+    }
+}
+
+/// Like [`timeout_from`], for a call to a backend. When the time is over, the call is polled once
+/// more, and [`is_last_poll`] is true. So a call that still waits for its connection can answer
+/// that nothing was sent.
+#[allow(
+    clippy::manual_async_fn,
+    reason = "an async fn would store its arguments twice"
+)]
+pub(crate) fn request_timeout<F: Future + Unpin>(
+    now: Option<Moment>,
+    limit: Duration,
+    mut call: F,
+) -> impl Future<Output = Option<F::Output>> {
+    async move {
+        if let Some(answer) = timeout_from(now, limit, &mut call).await {
+            return Some(answer);
+        }
+        poll_fn(|context| {
+            let _restore = RestoreLastPoll(IS_LAST_POLL.replace(true));
+            Poll::Ready(match Pin::new(&mut call).poll(context) {
+                Poll::Ready(answer) => Some(answer),
+                Poll::Pending => None,
+            })
+        })
+        .await
+    }
+}
+
+/// Whether [`request_timeout`] drops the current future after this poll.
+pub(crate) fn is_last_poll() -> bool {
+    IS_LAST_POLL.get()
+}
+
+/// Also works if the backend panics.
+struct RestoreLastPoll(bool);
+
+impl Drop for RestoreLastPoll {
+    fn drop(&mut self) {
+        IS_LAST_POLL.set(self.0);
     }
 }
 

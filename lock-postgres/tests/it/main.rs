@@ -19,6 +19,7 @@ mod databases;
 mod deployments;
 mod disk;
 mod fixture;
+mod hosts;
 mod late_copies;
 mod processes;
 mod support;

@@ -4,20 +4,18 @@
 //! A request that finds its connection closed or logged out is sent again over a new one, if
 //! [`may_be_repeated`] allows that.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
+use lock_core::backend::kit::{self, Connector, Open, Reconnecting};
 use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 
 use crate::connect::endpoint::Protocol;
 use crate::connect::repetition::{
     endangered_lock, is_release, known_from_second_copy, may_be_repeated, with_source,
 };
-use crate::connect::silence::Silence;
 use crate::driver::{Client, Connection as _};
 use crate::errors::failure::{Failure, FailureKind, after_earlier_copy};
 use crate::errors::reports_demotion;
@@ -28,14 +26,12 @@ use crate::topology::{Server, Switch};
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
 /// The connection of one runtime to one server.
-pub(crate) struct ManagedConnection<C: Client> {
-    server: Server<C>,
-    current: ArcSwapOption<OpenConnection<C>>,
-    opening: Mutex<Option<Opening<C>>>,
-}
+pub(crate) struct ManagedConnection<C: Client>(Reconnecting<Server<C>>);
 
-/// An open connection.
-pub(crate) struct OpenConnection<C: Client> {
+pub(crate) type OpenConnection<C> = Open<Session<C>>;
+
+/// A connection of the client library, and what is known about it.
+pub(crate) struct Session<C: Client> {
     connection: C::Connection,
     protocol: Protocol,
     /// `None` without sentinels.
@@ -45,14 +41,13 @@ pub(crate) struct OpenConnection<C: Client> {
     last_request: AtomicU64,
     /// Whether there was no reply since a [`LONG_PAUSE`].
     after_pause: AtomicBool,
-    silence: Silence,
     /// Whether the server was asked for the ID of this connection, and the answer is not lost.
     is_asked_for_id: AtomicBool,
     /// Whether it has returned one.
     has_id: AtomicBool,
 }
 
-impl<C: Client> OpenConnection<C> {
+impl<C: Client> Session<C> {
     /// Notes that a request is sent now. Returns whether there was no reply since a long pause:
     /// requests at the same time all meet a connection that was closed in it.
     fn begin_request(&self, now: &Moment) -> bool {
@@ -73,20 +68,35 @@ impl<C: Client> OpenConnection<C> {
     }
 }
 
-/// The result of a task that opens a connection. Several requests can wait for it.
-type Opening<C> = watch::Receiver<Option<Result<Arc<OpenConnection<C>>, BackendError>>>;
+impl<C: Client> Connector for Server<C> {
+    type Connection = Session<C>;
 
-impl<C: Client> ManagedConnection<C> {
-    pub(crate) fn new(server: Server<C>) -> Arc<Self> {
-        Arc::new(Self {
-            server,
-            current: ArcSwapOption::empty(),
-            opening: Mutex::new(None),
+    async fn connect(&self) -> Result<Session<C>, BackendError> {
+        let ((connection, server), switch) = Self::connect(self).await?;
+        Ok(Session {
+            connection,
+            protocol: server.protocol,
+            switch,
+            opened: Moment::now(),
+            last_request: AtomicU64::new(0),
+            after_pause: AtomicBool::new(false),
+            is_asked_for_id: AtomicBool::new(false),
+            has_id: AtomicBool::new(false),
         })
     }
 
-    pub(crate) const fn server(&self) -> &Server<C> {
-        &self.server
+    fn is_usable(&self, session: &Session<C>) -> bool {
+        !session.switch.as_ref().is_some_and(Switch::has_happened)
+    }
+}
+
+impl<C: Client> ManagedConnection<C> {
+    pub(crate) fn new(server: Server<C>) -> Arc<Self> {
+        Arc::new(Self(Reconnecting::new(server)))
+    }
+
+    pub(crate) fn server(&self) -> &Server<C> {
+        self.0.connector()
     }
 
     /// Whether there is an open connection that is known to lead to one server, and not to a proxy
@@ -97,8 +107,7 @@ impl<C: Client> ManagedConnection<C> {
     /// answer. If that is lost, a later call asks again. Only over RESP3, because twemproxy, which
     /// has no `HELLO`, closes a connection on which an unknown command comes.
     pub(crate) fn leads_to_one_server(&self) -> bool {
-        let current = self.current.load();
-        let Some(open) = current.as_ref() else {
+        let Some(open) = self.0.current() else {
             return false;
         };
         if open.protocol == Protocol::Resp3
@@ -106,7 +115,7 @@ impl<C: Client> ManagedConnection<C> {
             && let Ok(runtime) = Handle::try_current()
             && !open.is_asked_for_id.swap(true, Ordering::Relaxed)
         {
-            let open = Arc::clone(open);
+            let open = Arc::clone(&open);
             runtime.spawn(async move {
                 // Without the version, Dragonfly would change to RESP2.
                 let hello = open.connection.send(&["HELLO", "3"]).await;
@@ -121,72 +130,14 @@ impl<C: Client> ManagedConnection<C> {
     }
 
     /// The open connection, or a new one. If this fails, nothing was sent.
-    pub(crate) async fn open(self: &Arc<Self>) -> Result<Arc<OpenConnection<C>>, BackendError> {
-        if let Some(open) = self.current.load_full() {
-            if !open.switch.as_ref().is_some_and(Switch::has_happened) {
-                return Ok(open);
-            }
-            self.discard(&open);
-        }
-        let mut opening = self.join_opening()?;
-        match opening.wait_for(Option::is_some).await.as_deref() {
-            Ok(Some(result)) => result.clone(),
-            _ => Err(BackendError::transient(
-                "connecting was cut off: the runtime has ended, or has no timers or no I/O (`enable_all`)",
-            )),
-        }
-    }
-
-    /// Joins the task that opens a connection, or starts one. It is a task because a caller may
-    /// give up before the connection is open, and the next caller should not have to begin again.
-    fn join_opening(self: &Arc<Self>) -> Result<Opening<C>, BackendError> {
-        let runtime = Handle::try_current().map_err(|_| no_runtime())?;
-        let mut slot = self.slot();
-        if let Some(open) = self.current.load_full() {
-            // Another task has opened it since the first check.
-            return Ok(watch::channel(Some(Ok(open))).1);
-        }
-        // If the task was dropped unfinished, its sender is gone.
-        if let Some(opening) = slot.as_ref().filter(|it| it.has_changed().is_ok()) {
-            return Ok(opening.clone());
-        }
-        let (sender, opening) = watch::channel(None);
-        *slot = Some(opening.clone());
-        drop(slot);
-        let managed = Arc::clone(self);
-        runtime.spawn(async move {
-            let result = managed.connect().await;
-            *managed.slot() = None;
-            sender.send_replace(Some(result));
-        });
-        Ok(opening)
-    }
-
-    fn slot(&self) -> MutexGuard<'_, Option<Opening<C>>> {
-        self.opening.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    async fn connect(&self) -> Result<Arc<OpenConnection<C>>, BackendError> {
-        let ((connection, server), switch) = self.server.connect().await?;
-        let open = Arc::new(OpenConnection {
-            connection,
-            protocol: server.protocol,
-            switch,
-            opened: Moment::now(),
-            last_request: AtomicU64::new(0),
-            after_pause: AtomicBool::new(false),
-            silence: Silence::default(),
-            is_asked_for_id: AtomicBool::new(false),
-            has_id: AtomicBool::new(false),
-        });
-        self.current.store(Some(Arc::clone(&open)));
-        Ok(open)
+    pub(crate) async fn open(&self) -> Result<Arc<OpenConnection<C>>, BackendError> {
+        self.0.get().await
     }
 
     /// Sends a command to which any server can reply. The caller sets `is_answered` when another
     /// one has done so. A missing reply then says nothing about this connection.
     pub(crate) async fn send_optional(
-        self: &Arc<Self>,
+        &self,
         open: &Arc<OpenConnection<C>>,
         command: &[&str],
         is_answered: &AtomicBool,
@@ -200,7 +151,7 @@ impl<C: Client> ManagedConnection<C> {
     /// Sends one of our scripts over `open`. Replies carry no number, so one that is no script's
     /// may be followed by others that belong to other requests: the connection is replaced then.
     pub(crate) async fn send_script(
-        self: &Arc<Self>,
+        &self,
         open: &Arc<OpenConnection<C>>,
         command: &[&str],
     ) -> Result<Reply, Failure> {
@@ -227,7 +178,7 @@ impl<C: Client> ManagedConnection<C> {
         if let Ok(reply) = &result
             && (!reply.is_from_script() || reports_demotion(reply))
         {
-            self.discard(open);
+            self.0.discard(open);
         }
         result
     }
@@ -235,7 +186,7 @@ impl<C: Client> ManagedConnection<C> {
     /// Returns `open` if it still works after a pause, or else a new connection. This is for a
     /// request about `key` that cannot be repeated.
     async fn tested(
-        self: &Arc<Self>,
+        &self,
         open: &Arc<OpenConnection<C>>,
         key: &str,
     ) -> Result<Arc<OpenConnection<C>>, Failure> {
@@ -248,7 +199,7 @@ impl<C: Client> ManagedConnection<C> {
 
     /// Sends commands over `open`, directly one after the other.
     pub(crate) async fn send_all(
-        self: &Arc<Self>,
+        &self,
         open: &Arc<OpenConnection<C>>,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
@@ -285,7 +236,7 @@ impl<C: Client> ManagedConnection<C> {
                 Err(failure) => failure.ends_connection(),
             };
             if replies.len() != commands.len() || replies.iter().any(ends) {
-                self.discard(open);
+                self.0.discard(open);
             }
         }
         result
@@ -294,7 +245,7 @@ impl<C: Client> ManagedConnection<C> {
     /// Sends commands over a new connection, because the first one was closed or logged out: `lost`
     /// is its failure. The first copy may have been applied. The same owner may ask twice.
     async fn repeat(
-        self: &Arc<Self>,
+        &self,
         commands: &[Vec<&str>],
         lost: &Failure,
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
@@ -322,12 +273,6 @@ impl<C: Client> ManagedConnection<C> {
             });
         Ok(replies.collect())
     }
-
-    /// Makes the next request open a new connection. Requests under way keep the old one until they
-    /// end.
-    fn discard(&self, open: &Arc<OpenConnection<C>>) {
-        self.current.compare_and_swap(open, None);
-    }
 }
 
 /// Whether a reply to `HELLO` has the ID that a server gives to each connection.
@@ -341,17 +286,13 @@ fn has_connection_id(hello: &Reply) -> bool {
     })
 }
 
-/// The error of a request outside a tokio runtime.
-pub(crate) fn no_runtime() -> BackendError {
-    BackendError::transient("call this inside a tokio runtime: connections need one")
-}
-
 /// A request that has no reply yet. Dropping it, also because the caller gave up, counts as
 /// unanswered.
 struct PendingReply<'a, C: Client> {
     managed: &'a ManagedConnection<C>,
     open: &'a Arc<OpenConnection<C>>,
-    since: Moment,
+    /// `None` once the request is finished.
+    reply: Option<kit::PendingReply<'a, Server<C>>>,
     /// Whether there was no reply since a long pause.
     after_pause: bool,
     /// Whether another server has answered, if that would do.
@@ -369,30 +310,30 @@ impl<'a, C: Client> PendingReply<'a, C> {
             managed,
             open,
             after_pause: open.begin_request(&since),
-            since,
+            reply: Some(managed.0.pending_reply(open, since)),
             is_answered,
         }
     }
 
-    fn finish(self, failure: Option<&Failure>) {
+    fn finish(mut self, failure: Option<&Failure>) {
         match failure {
-            Some(failure) if failure.ends_connection() => self.managed.discard(self.open),
+            Some(failure) if failure.ends_connection() => self.managed.0.discard(self.open),
             Some(failure) if failure.kind() != FailureKind::ServerError => return,
             _ => self.open.end_pause(),
         }
-        self.open.silence.end();
-        std::mem::forget(self);
+        if let Some(reply) = self.reply.take() {
+            reply.finish();
+        }
     }
 }
 
 impl<C: Client> Drop for PendingReply<'_, C> {
     fn drop(&mut self) {
         let is_answered = self.is_answered;
-        if is_answered.is_some_and(|is_answered| is_answered.load(Ordering::Relaxed)) {
-            return;
-        }
-        if self.open.silence.continues(&self.since) {
-            self.managed.discard(self.open);
+        if is_answered.is_some_and(|is_answered| is_answered.load(Ordering::Relaxed))
+            && let Some(reply) = self.reply.take()
+        {
+            reply.ignore();
         }
     }
 }

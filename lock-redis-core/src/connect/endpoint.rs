@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lock_core::__plaintext_password::is_local;
+use lock_core::BackendError;
+use lock_core::backend::kit::{CredentialsSource, Resolver};
 
-use crate::connect::credentials::{self, CredentialsSource};
-use crate::connect::resolver::Resolver;
-use crate::errors::failure::Failure;
+use crate::errors::failure::{Failure, FailureKind};
 
 /// One server, and how to connect to it. `S` is what the client library needs besides: its
 /// certificates, for example.
@@ -102,7 +102,9 @@ impl<S: Clone> Endpoint<S> {
     pub(crate) async fn authenticated(&self) -> Result<Self, Failure> {
         let mut endpoint = self.clone();
         if let Some(credentials) = &self.credentials {
-            let (username, password) = credentials.ask().await?;
+            let not_sent =
+                |error: BackendError| Failure::new(FailureKind::NotSent, error.to_string());
+            let (username, password) = credentials.ask().await.map_err(not_sent)?;
             if !username.is_empty() {
                 endpoint.username = Some(username);
             }
@@ -114,7 +116,7 @@ impl<S: Clone> Endpoint<S> {
     /// How long the application may take to return credentials.
     pub(crate) const fn credentials_timeout(&self) -> Duration {
         if self.credentials.is_some() {
-            credentials::TIMEOUT
+            CredentialsSource::TIMEOUT
         } else {
             Duration::ZERO
         }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use crate::connect::credentials::CredentialsSource;
-use crate::connect::resolver::Resolver;
+use lock_core::backend::kit::{CredentialsSource, Resolver};
 
 /// How long opening a connection may take, unless the builder says otherwise.
 pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,11 +11,11 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::backend::kit::PerRuntime;
 use lock_core::{__plaintext_password as plaintext_password, BackendError};
 
-use crate::connect::connection::{ManagedConnection, OpenConnection, no_runtime, not_sent};
+use crate::connect::connection::{ManagedConnection, OpenConnection, not_sent};
 use crate::connect::endpoint::{Address, Endpoint, Protocol};
-use crate::connect::runtimes::PerRuntime;
 use crate::driver::{ChannelKind, Client, Subscriber as _};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{request_failed, request_to_single_server_failed};
@@ -135,7 +135,7 @@ impl<C: Client> Deployment<C> {
             name,
             connect_timeout,
             response_timeout,
-            links: PerRuntime::new(),
+            links: PerRuntime::default(),
         }
     }
 
@@ -148,7 +148,7 @@ impl<C: Client> Deployment<C> {
         Self {
             topology,
             name: self.name.clone(),
-            links: PerRuntime::new(),
+            links: PerRuntime::default(),
             ..*self
         }
     }
@@ -164,7 +164,7 @@ impl<C: Client> Deployment<C> {
             .map(|node| Self {
                 name: node.address.to_string(),
                 topology: Topology::Server(Server::Endpoint(Box::new(node))),
-                links: PerRuntime::new(),
+                links: PerRuntime::default(),
                 ..*self
             })
             .collect())
@@ -204,11 +204,10 @@ impl<C: Client> Deployment<C> {
 
     /// The connections of the current runtime.
     fn link(&self) -> Result<Arc<Link<C>>, BackendError> {
-        let link = self.links.get(|| match &self.topology {
+        self.links.get(|| match &self.topology {
             Topology::Server(server) => Link::Server(ManagedConnection::new(server.clone())),
             Topology::Cluster(info) => Link::Cluster(Cluster::new(Arc::clone(info))),
-        });
-        link.ok_or_else(no_runtime)
+        })
     }
 
     /// Connects now, to learn whether that works.

@@ -8,8 +8,8 @@ use futures_util::stream::{BoxStream, StreamExt};
 use lock_core::BackendError;
 
 use super::sentinel::{Sentinels, Switch};
+use crate::connect::addresses::connect_to_any;
 use crate::connect::endpoint::Endpoint;
-use crate::connect::resolver::connect_to_any;
 use crate::driver::{ChannelKind, Client, Event};
 use crate::errors::cannot_connect;
 use crate::errors::failure::Failure;

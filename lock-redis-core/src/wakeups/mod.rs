@@ -12,14 +12,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
+use lock_core::backend::kit::{PerRuntime, Subscribers, Subscription};
 use lock_core::{BackendError, Deadline, LockKey, Moment, Wakeup};
-use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
 use self::subscriptions::Subscribe;
-use crate::connect::connection::no_runtime;
 use crate::connect::endpoint::Address;
-use crate::connect::runtimes::PerRuntime;
 use crate::driver::Client;
 use crate::locks::keys;
 use crate::topology::{Deployment, MAX_REDIRECTIONS};
@@ -60,7 +58,7 @@ impl<C: Client> Registries<C> {
     /// The current runtime's registry for the server that has `channel`.
     async fn current(&self, channel: &str) -> Result<Arc<WakeupRegistry<C>>, BackendError> {
         let node = self.deployment.node_of(channel).await?;
-        let nodes = self.nodes.get(Mutex::default).ok_or_else(no_runtime)?;
+        let nodes = self.nodes.get(Mutex::default)?;
         let mut nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(registry) = nodes.get(&node) {
             return Ok(Arc::clone(registry));
@@ -72,6 +70,7 @@ impl<C: Client> Registries<C> {
         let registry = Arc::new(WakeupRegistry {
             deployment: Arc::clone(&self.deployment),
             node: node.clone(),
+            waiters: Subscribers::default(),
             state: Mutex::default(),
             left: Weak::clone(&self.left),
         });
@@ -83,12 +82,12 @@ impl<C: Client> Registries<C> {
     async fn subscribe(
         &self,
         channels: &Channels,
-        signal: &Arc<Signal>,
+        number: Option<u64>,
     ) -> Result<Registration<C>, BackendError> {
         let mut redirections = 0..MAX_REDIRECTIONS;
         loop {
             let registry = self.current(&channels.all).await?;
-            let registration = Registration::new(&registry, channels, signal);
+            let registration = Registration::new(&registry, channels, number);
             let result = registration.confirm().await.map(|()| registration);
             // A node that refuses the channel because its slot has moved says where it is.
             if result.is_ok()
@@ -106,13 +105,14 @@ pub(crate) struct WakeupRegistry<C: Client> {
     pub(crate) deployment: Arc<Deployment<C>>,
     /// The node of a cluster.
     pub(crate) node: Option<Address>,
+    /// By channel. A waiter is added only under the mutex of `state`.
+    pub(crate) waiters: Subscribers<Turn>,
     state: Mutex<State>,
     left: Weak<LeftWaiters>,
 }
 
 #[derive(Default)]
 struct State {
-    waiters: HashMap<String, Vec<Arc<Signal>>>,
     /// The channels with a subscription that is in force. Some have no waiters: another wait for
     /// the same lock often follows.
     active: HashSet<String>,
@@ -138,21 +138,12 @@ impl Channels {
     }
 }
 
-/// Wakes one waiter. A wake-up between two calls of `notified` is kept, because `Notify` stores
-/// one.
-struct Signal {
-    notify: Notify,
+/// What a waiter's wake-ups say about its turn.
+pub(crate) struct Turn {
     /// The number of a waiter that is in the lock's queue.
     number: Option<u64>,
-    /// How many milliseconds the waiter lets others try first.
+    /// How many milliseconds the waiter lets others try first after its next wake-up.
     delay: AtomicU64,
-}
-
-impl Signal {
-    fn wake(&self, delay: u64) {
-        self.delay.store(delay, Ordering::Relaxed);
-        self.notify.notify_one();
-    }
 }
 
 impl<C: Client> WakeupRegistry<C> {
@@ -162,23 +153,25 @@ impl<C: Client> WakeupRegistry<C> {
 
     /// Wakes the waiters of `channel` that this message is for: see `lua/queue.lua`.
     pub(crate) fn wake(&self, channel: &str, message: &str) {
-        let mut state = self.state();
-        let waiters = state.waiters.get(channel).map_or(&[][..], Vec::as_slice);
         let Some((number, delay)) = message.split_once(' ') else {
-            // Waiters in the queue have their turn, and leave this one to the others.
-            let is_window = message == "window";
-            let waiters = waiters.iter();
-            waiters
-                .filter(|waiter| !is_window || waiter.number.is_none())
-                .for_each(|waiter| waiter.wake(0));
+            // Waiters in the queue have their turn, and leave a window to the others.
+            let is_meant = |turn: &Turn| message != "window" || turn.number.is_none();
+            self.waiters.wake_if(channel, is_meant);
             return;
         };
         // A `ping` has no delay. It only asks whether there is a subscriber.
         let (Ok(number), Ok(delay)) = (number.parse(), delay.parse()) else {
             return;
         };
-        if let Some(waiter) = waiters.iter().find(|waiter| waiter.number == Some(number)) {
-            waiter.wake(delay);
+        let mut state = self.state();
+        let is_meant = |turn: &Turn| {
+            let is_meant = turn.number == Some(number);
+            if is_meant {
+                turn.delay.store(delay, Ordering::Relaxed);
+            }
+            is_meant
+        };
+        if self.waiters.wake_if(channel, is_meant) {
             return;
         }
         state.early.truncate(MAX_EARLY);
@@ -192,13 +185,6 @@ impl<C: Client> WakeupRegistry<C> {
         });
         if let Some((_, leave_again)) = left {
             leave_again();
-        }
-    }
-
-    /// Wakes all waiters, because messages may have been lost.
-    pub(crate) fn wake_all(&self) {
-        for waiter in self.state().waiters.values().flatten() {
-            waiter.wake(0);
         }
     }
 
@@ -219,19 +205,16 @@ impl<C: Client> WakeupRegistry<C> {
     /// Forgets those of `channels` that have no waiters, and returns them.
     pub(crate) fn take_unused(&self, channels: &HashSet<String>) -> Vec<String> {
         let mut state = self.state();
-        let State {
-            waiters, active, ..
-        } = &mut *state;
-        active
-            .extract_if(|channel| channels.contains(channel) && !waiters.contains_key(channel))
-            .collect()
+        let is_unused =
+            |channel: &String| channels.contains(channel) && !self.waiters.contains(channel);
+        state.active.extract_if(is_unused).collect()
     }
 
     /// The subscriptions without waiters.
     pub(crate) fn unused(&self) -> HashSet<String> {
         let state = self.state();
         let unused = state.active.iter();
-        let unused = unused.filter(|channel| !state.waiters.contains_key(*channel));
+        let unused = unused.filter(|channel| !self.waiters.contains(channel));
         unused.cloned().collect()
     }
 
@@ -239,26 +222,12 @@ impl<C: Client> WakeupRegistry<C> {
     /// number of waiters, but counts too few while subscriptions are being made.
     pub(crate) fn has_unused(&self, most: usize) -> bool {
         let state = self.state();
-        state.active.len().saturating_sub(state.waiters.len()) > most
-    }
-
-    /// The channels that have waiters.
-    pub(crate) fn channels(&self) -> Vec<String> {
-        self.state().waiters.keys().cloned().collect()
-    }
-
-    pub(crate) fn has_no_waiters(&self) -> bool {
-        self.state().waiters.is_empty()
-    }
-
-    /// Whether `channel` has waiters.
-    pub(crate) fn has_waiters(&self, channel: &str) -> bool {
-        self.state().waiters.contains_key(channel)
+        state.active.len().saturating_sub(self.waiters.len()) > most
     }
 
     /// Whether there is a subscription to `channel`, or will be one.
     fn is_used(&self, channel: &str) -> bool {
-        self.is_active(channel) || self.has_waiters(channel)
+        self.is_active(channel) || self.waiters.contains(channel)
     }
 
     /// Sends a command to the task. `start` makes the channel of a new task if there is none.
@@ -277,7 +246,7 @@ impl<C: Client> WakeupRegistry<C> {
     /// Forgets the task if there are no waiters, so that the next command starts a new one.
     pub(crate) fn forget_idle_task(&self) -> bool {
         let mut state = self.state();
-        let is_idle = state.waiters.is_empty();
+        let is_idle = self.waiters.is_empty();
         if is_idle {
             state.task = None;
         }
@@ -291,7 +260,7 @@ impl<C: Client> RedisWakeups<C> {
         Arc::new(Self {
             registries: Arc::new(Registries {
                 deployment: deployment.for_subscriptions(),
-                nodes: PerRuntime::new(),
+                nodes: PerRuntime::default(),
                 left: Arc::downgrade(&left),
             }),
             left,
@@ -338,7 +307,7 @@ impl<C: Client> RedisWakeups<C> {
         channels: &Channels,
         condition: impl Fn(&WakeupRegistry<C>, &str) -> bool,
     ) -> bool {
-        let Some(nodes) = self.registries.nodes.get(Mutex::default) else {
+        let Ok(nodes) = self.registries.nodes.get(Mutex::default) else {
             return false;
         };
         let nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -370,13 +339,8 @@ impl<C: Client> RedisWakeups<C> {
             Err(_) if number.is_some() && self.each_has(&channels, WakeupRegistry::is_used) => None,
             Err(error) => return Err(error),
         };
-        let signal = Arc::new(Signal {
-            notify: Notify::new(),
-            number,
-            delay: AtomicU64::new(0),
-        });
         Ok(Box::new(Waiter {
-            registration: self.registries.subscribe(&channels, &signal).await?,
+            registration: self.registries.subscribe(&channels, number).await?,
             registries: Arc::clone(&self.registries),
             resumes: None,
             _permit: permit,
@@ -435,19 +399,20 @@ impl<C: Client> Wakeup for Waiter<C> {
         let Registration {
             registry,
             channels,
-            signal,
+            subscription,
         } = &self.registration;
+        let turn = subscription.data();
         if let Ok(current) = self.registries.current(&channels.all).await
             && !Arc::ptr_eq(&current, registry)
-            && let Ok(moved) = self.registries.subscribe(channels, signal).await
+            && let Ok(moved) = self.registries.subscribe(channels, turn.number).await
         {
             self.registration = moved;
             return;
         }
         // Kept, in case the caller drops this future during the delay.
         if self.resumes.is_none() {
-            signal.notify.notified().await;
-            let delay = Duration::from_millis(signal.delay.load(Ordering::Relaxed));
+            subscription.woken().await;
+            let delay = Duration::from_millis(turn.delay.swap(0, Ordering::Relaxed));
             self.resumes = Some(Moment::now().after(delay));
         }
         let left = self
@@ -471,27 +436,27 @@ impl<C: Client> fmt::Debug for Waiter<C> {
 struct Registration<C: Client> {
     registry: Arc<WakeupRegistry<C>>,
     channels: Channels,
-    signal: Arc<Signal>,
+    subscription: Subscription<Turn>,
 }
 
 impl<C: Client> Registration<C> {
-    fn new(registry: &Arc<WakeupRegistry<C>>, channels: &Channels, signal: &Arc<Signal>) -> Self {
+    fn new(registry: &Arc<WakeupRegistry<C>>, channels: &Channels, number: Option<u64>) -> Self {
         let mut state = registry.state();
-        for channel in channels.iter() {
-            let waiters = state.waiters.entry(channel.clone()).or_default();
-            waiters.push(Arc::clone(signal));
-        }
-        if let Some(number) = signal.number
-            && let Some(index) = state.early.iter().position(|early| *early == number)
-        {
+        let delay = AtomicU64::new(0);
+        let subscription = registry
+            .waiters
+            .subscribe(channels.iter(), Turn { number, delay });
+        if let Some(index) = state.early.iter().position(|early| Some(*early) == number) {
             state.early.remove(index);
-            signal.wake(0);
+            registry
+                .waiters
+                .wake_if(&channels.all, |turn| turn.number == number);
         }
         drop(state);
         Self {
             registry: Arc::clone(registry),
             channels: channels.clone(),
-            signal: Arc::clone(signal),
+            subscription,
         }
     }
 
@@ -500,30 +465,10 @@ impl<C: Client> Registration<C> {
         let confirmed = self.channels.iter();
         let confirmed = confirmed.map(|channel| subscriptions::confirm(&self.registry, channel));
         try_join_all(confirmed).await?;
-        if self.signal.number.is_none() {
+        if self.subscription.data().number.is_none() {
             // The caller tries to take the lock after that, so earlier wake-ups do not count.
-            let _ = self.signal.notify.notified().now_or_never();
+            let _ = self.subscription.woken().now_or_never();
         }
         Ok(())
-    }
-}
-
-impl<C: Client> Drop for Registration<C> {
-    fn drop(&mut self) {
-        let mut state = self.registry.state();
-        for channel in self.channels.iter() {
-            let Some(waiters) = state.waiters.get_mut(channel) else {
-                continue;
-            };
-            if let Some(index) = waiters
-                .iter()
-                .position(|waiter| Arc::ptr_eq(waiter, &self.signal))
-            {
-                waiters.swap_remove(index);
-            }
-            if waiters.is_empty() {
-                state.waiters.remove(channel);
-            }
-        }
     }
 }

@@ -15,12 +15,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use lock_core::BackendError;
-use tokio::runtime::Handle;
+use lock_core::backend::kit::{Backoff, current_runtime};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, Sleep};
 
-use crate::connect::connection::no_runtime;
 use crate::connect::endpoint::Address;
 use crate::driver::{Client, Event, Subscriber as _};
 use crate::errors::failure::Failure;
@@ -29,10 +28,6 @@ use crate::wakeups::WakeupRegistry;
 
 /// How often the connection is pinged. After two of these intervals without waiters it is closed.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// The delay before a failed connection or subscription is tried again. It doubles each time, with
-/// jitter.
-const FIRST_DELAY: Duration = Duration::from_millis(50);
-const LONGEST_DELAY: Duration = Duration::from_secs(2);
 /// How many channels one command subscribes to.
 const MAX_CHANNELS: usize = 256;
 /// How many subscriptions are kept without waiters.
@@ -49,7 +44,7 @@ pub(crate) async fn confirm<C: Client>(
     registry: &Arc<WakeupRegistry<C>>,
     channel: &str,
 ) -> Result<(), BackendError> {
-    let runtime = Handle::try_current().map_err(|_| no_runtime())?;
+    let runtime = current_runtime()?;
     let (answer, answered) = oneshot::channel();
     let mut new_task = None;
     let subscribe = Subscribe(channel.to_owned(), answer);
@@ -60,7 +55,7 @@ pub(crate) async fn confirm<C: Client>(
             deployment: Arc::clone(&registry.deployment),
             node: registry.node.clone(),
             commands: receiver,
-            delay: FIRST_DELAY,
+            backoff: Backoff::default(),
         });
         commands
     });
@@ -89,8 +84,8 @@ struct Task<C: Client> {
     deployment: Arc<Deployment<C>>,
     node: Option<Address>,
     commands: UnboundedReceiver<Subscribe>,
-    /// The next delay. Short again after a connection has lasted for a while.
-    delay: Duration,
+    /// The pauses before a failed connection or subscription is tried again.
+    backoff: Backoff,
 }
 
 /// However the task ends, also with its runtime: its waiters must not rely on it any more.
@@ -99,7 +94,7 @@ impl<C: Client> Drop for Task<C> {
         self.commands.close();
         if let Some(registry) = self.registry.upgrade() {
             drop(registry.take_active());
-            registry.wake_all();
+            registry.waiters.wake_all();
         }
     }
 }
@@ -125,16 +120,10 @@ impl<C: Client> Task<C> {
         }
     }
 
-    fn next_delay(&mut self) -> Duration {
-        let delay = self.delay.mul_f64(0.5 + fastrand::f64() / 2.0);
-        self.delay = self.delay.saturating_mul(2).min(LONGEST_DELAY);
-        delay
-    }
-
     /// Answers all commands with `error` until the next attempt to connect. Ends the task if there
     /// are no waiters.
     async fn reject_while_disconnected(&mut self, error: &BackendError) -> ControlFlow<()> {
-        let sleep = tokio::time::sleep(self.next_delay());
+        let sleep = tokio::time::sleep(self.backoff.next_pause());
         tokio::pin!(sleep);
         loop {
             tokio::select! {
@@ -149,7 +138,7 @@ impl<C: Client> Task<C> {
             Some(registry) if !registry.forget_idle_task() => {
                 if self.node.is_some() {
                     // Another node may have taken over. Waiters that are woken find out.
-                    registry.wake_all();
+                    registry.waiters.wake_all();
                 }
                 Continue(())
             }
@@ -189,12 +178,12 @@ impl<C: Client> Session<'_, C> {
         };
         if let Some(registry) = registry.upgrade() {
             drop(registry.take_active());
-            registry.wake_all();
+            registry.waiters.wake_all();
         }
         match next {
             Ok(next) => next,
             Err(Disconnected) => {
-                tokio::time::sleep(self.task.next_delay()).await;
+                tokio::time::sleep(self.task.backoff.next_pause()).await;
                 Continue(())
             }
         }
@@ -218,12 +207,12 @@ impl<C: Client> Session<'_, C> {
                 () = ended(&mut self.retry) => self.subscribe_missing().await?,
                 _ = ticks.tick() => {
                     if self.retry.is_none() {
-                        self.task.delay = FIRST_DELAY;
+                        self.task.backoff.reset();
                     }
                     let Some(registry) = self.task.registry.upgrade() else {
                         return Ok(Break(()));
                     };
-                    let is_idle = registry.has_no_waiters();
+                    let is_idle = registry.waiters.is_empty();
                     if is_idle && was_idle && registry.forget_idle_task() {
                         return Ok(Break(()));
                     }
@@ -268,11 +257,11 @@ impl<C: Client> Session<'_, C> {
         let Some(registry) = self.task.registry.upgrade() else {
             return Ok(());
         };
-        let mut missing = registry.channels();
+        let mut missing = registry.waiters.keys();
         missing.retain(|channel| !registry.is_active(channel));
         self.subscribe_all(&missing).await?;
         for channel in &missing {
-            registry.wake(channel, "");
+            registry.waiters.wake(channel);
         }
         Ok(())
     }
@@ -298,7 +287,7 @@ impl<C: Client> Session<'_, C> {
             }
         }
         // Waiters may have gone since the command was sent.
-        wanted.retain(|channel, _| registry.has_waiters(channel));
+        wanted.retain(|channel, _| registry.waiters.contains(channel));
         if !wanted.is_empty() {
             self.subscribe(wanted).await?;
         }
@@ -332,7 +321,7 @@ impl<C: Client> Session<'_, C> {
                 drop(answer.send(result.clone()));
             }
             if result.is_err() && self.retry.is_none() {
-                self.retry = Some(Box::pin(tokio::time::sleep(self.task.next_delay())));
+                self.retry = Some(Box::pin(tokio::time::sleep(self.task.backoff.next_pause())));
             }
         }
         Ok(())
@@ -347,7 +336,7 @@ async fn wake_waiters<C: Client>(
     while let Some(event) = events.next().await {
         match (event, registry.upgrade()) {
             (Event::Message(channel, text), Some(registry)) => registry.wake(&channel, &text),
-            (Event::Missed, Some(registry)) => registry.wake_all(),
+            (Event::Missed, Some(registry)) => registry.waiters.wake_all(),
             (_, None) => {}
         }
     }

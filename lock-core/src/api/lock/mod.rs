@@ -229,7 +229,9 @@ impl DistributedLock {
         let (context, key) = (Arc::clone(&self.context), self.key.clone());
         let call = async move {
             let _call = context.store.call();
-            match timer::timeout(op_timeout, context.store.backend.inspect(&key)).await {
+            match timer::request_timeout(None, op_timeout, context.store.backend.inspect(&key))
+                .await
+            {
                 Some(answer) => answer.map_err(|error| LockError::from_backend(&key, error)),
                 None => {
                     let error = BackendError::no_answer("inspect", op_timeout);

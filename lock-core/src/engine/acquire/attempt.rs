@@ -212,7 +212,7 @@ impl PendingAttempt {
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
         let answer = self.context.store.backend.try_acquire(request);
         let timeout = options.op_timeout();
-        let answer = timer::timeout_from(Some(self.sent), timeout, answer).await;
+        let answer = timer::request_timeout(Some(self.sent), timeout, answer).await;
         answer.unwrap_or_else(|| Err(BackendError::no_answer("acquire", timeout)))
     }
 

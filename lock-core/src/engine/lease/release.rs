@@ -163,7 +163,7 @@ impl Lease {
         let store = &self.context.store;
         let timeout = self.options.op_timeout();
         let release = store.backend.release(&self.key, &self.owner);
-        let answer = timer::timeout_from(now, timeout, release).await;
+        let answer = timer::request_timeout(now, timeout, release).await;
         let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("release", timeout)));
         Released::from_answer(store.capabilities.resends, &self.key, answer)
     }

@@ -19,13 +19,13 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
+use lock_core::backend::kit::PerRuntime;
 use lock_core::{AcquireRequest, BackendError, BackendErrorKind, LockKey, Owner};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::renewals::BY_SLOT;
 use super::{Backend, Transport, milliseconds};
-use crate::connect::runtimes::PerRuntime;
 use crate::driver::Client;
 use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::ScriptReply;
@@ -102,7 +102,7 @@ impl Batches {
             pending: AtomicUsize::new(0),
             opened: AtomicUsize::new(0),
             is_refused: AtomicBool::new(false),
-            open: PerRuntime::new(),
+            open: PerRuntime::default(),
         }
     }
 }
@@ -199,7 +199,7 @@ impl<C: Client> Backend<C> {
         let Some(slot) = pending.and_then(|_| self.slot_for_batch(key)) else {
             return Ok(None);
         };
-        let Some(batches) = self.batches.open.get(OpenBatches::default) else {
+        let Ok(batches) = self.batches.open.get(OpenBatches::default) else {
             return Ok(None);
         };
         self.check_key(key)?;

@@ -1,27 +1,36 @@
 //! One value for each tokio runtime.
-//!
-//! A socket works only while the runtime that opened it is alive and polled. A backend in a
-//! `static` outlives runtimes, for example those of several `#[tokio::test]` functions, so each
-//! runtime gets connections of its own.
 
 use std::convert::Infallible;
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
-use arc_swap::ArcSwap;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 
-/// Values that belong to a runtime each. A value is dropped when its runtime ends.
-pub(crate) struct PerRuntime<T: Send + Sync + 'static> {
-    shared: Arc<Shared<T>>,
+use super::lock;
+use crate::types::error::BackendError;
+
+/// The runtime of the caller.
+///
+/// # Errors
+///
+/// A transient error outside a tokio runtime.
+pub fn current_runtime() -> Result<Handle, BackendError> {
+    let text = "call this inside a tokio runtime: connections need one";
+    Handle::try_current().map_err(|_| BackendError::transient(text))
 }
 
-struct Shared<T> {
-    entries: ArcSwap<Vec<Arc<Entry<T>>>>,
-    /// Taken to change the entries. Reading them takes no lock.
-    changing: Mutex<()>,
-}
+/// One value for each tokio runtime. A value is dropped when its runtime ends.
+///
+/// A socket works only while the runtime that opened it is alive and polled. A backend in a
+/// `static` outlives runtimes, for example those of several `#[tokio::test]` functions. So each
+/// runtime gets connections of its own.
+///
+/// One task on each runtime notices its end. That task ends with the last value.
+pub struct PerRuntime<T>(Arc<Entries<T>>);
+
+type Entries<T> = Mutex<Vec<Entry<T>>>;
 
 struct Entry<T> {
     runtime: Arc<Runtime>,
@@ -29,63 +38,48 @@ struct Entry<T> {
 }
 
 impl<T: Send + Sync + 'static> PerRuntime<T> {
-    pub(crate) fn new() -> Self {
-        Self {
-            shared: Arc::new(Shared {
-                entries: ArcSwap::default(),
-                changing: Mutex::default(),
-            }),
-        }
-    }
-
-    /// The value of the current runtime, made by `make` if there is none yet. `None` outside a
-    /// runtime.
-    pub(crate) fn get(&self, make: impl FnOnce() -> T) -> Option<Arc<T>> {
-        let handle = Handle::try_current().ok()?;
-        let id = handle.id();
-        if let Some(value) = self.shared.find(id) {
-            return Some(value);
+    /// The value of the current runtime. If there is none yet, `make` creates it, under a mutex.
+    ///
+    /// # Errors
+    ///
+    /// A transient error outside a tokio runtime.
+    pub fn get(&self, make: impl FnOnce() -> T) -> Result<Arc<T>, BackendError> {
+        let handle = current_runtime()?;
+        let find = |entries: &[Entry<T>]| {
+            let found = entries.iter().find(|entry| entry.runtime.is(handle.id()));
+            found.map(|entry| Arc::clone(&entry.value))
+        };
+        if let Some(value) = find(&lock(&self.0)) {
+            return Ok(value);
         }
         let runtime = Runtime::watch(&handle);
-        let changing = lock(&self.shared.changing);
-        if let Some(value) = self.shared.find(id) {
-            return Some(value);
+        let mut entries = lock(&self.0);
+        if let Some(value) = find(&entries) {
+            return Ok(value);
         }
         let value = Arc::new(make());
-        let entry = Entry {
+        entries.push(Entry {
             runtime: Arc::clone(&runtime),
             value: Arc::clone(&value),
-        };
-        let old = self.shared.replace_entries(Some(entry));
-        drop(changing);
-        // Not under the lock: these may be the last references to values of ended runtimes.
-        drop(old);
-        let shared: Weak<Shared<T>> = Arc::downgrade(&self.shared);
-        runtime.on_end(shared);
-        if !runtime.is_alive() {
-            // The runtime has ended since, perhaps before `on_end` registered the value.
-            self.shared.runtime_ended();
-        }
-        Some(value)
+        });
+        drop(entries);
+        let entries: Weak<Entries<T>> = Arc::downgrade(&self.0);
+        runtime.on_end(entries);
+        // The runtime may have ended before `on_end` registered the value.
+        self.0.runtime_ended();
+        Ok(value)
     }
 }
 
-impl<T> Shared<T> {
-    fn find(&self, runtime: Id) -> Option<Arc<T>> {
-        let entries = self.entries.load();
-        let is_current = |entry: &&Arc<Entry<T>>| entry.runtime.is(runtime);
-        entries
-            .iter()
-            .find(is_current)
-            .map(|entry| Arc::clone(&entry.value))
+impl<T> Default for PerRuntime<T> {
+    fn default() -> Self {
+        Self(Arc::default())
     }
+}
 
-    /// Keeps the entries of living runtimes, and returns the old list.
-    fn replace_entries(&self, new: Option<Entry<T>>) -> Arc<Vec<Arc<Entry<T>>>> {
-        let entries = self.entries.load_full();
-        let living = entries.iter().filter(|entry| entry.runtime.is_alive());
-        let entries = living.cloned().chain(new.map(Arc::new)).collect();
-        self.entries.swap(Arc::new(entries))
+impl<T> fmt::Debug for PerRuntime<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PerRuntime")
     }
 }
 
@@ -94,12 +88,12 @@ trait OnEnd: Send + Sync {
     fn runtime_ended(&self);
 }
 
-impl<T: Send + Sync> OnEnd for Shared<T> {
+impl<T: Send + Sync> OnEnd for Entries<T> {
     fn runtime_ended(&self) {
-        let changing = lock(&self.changing);
-        let old = self.replace_entries(None);
-        drop(changing);
-        drop(old);
+        let has_ended = |entry: &mut Entry<T>| !entry.runtime.is_alive();
+        let ended: Vec<_> = lock(self).extract_if(.., has_ended).collect();
+        // Not under the mutex: this runs the destructors of the store.
+        drop(ended);
     }
 }
 
@@ -173,10 +167,6 @@ impl Drop for Watch {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -191,8 +181,8 @@ mod tests {
 
     #[test]
     fn each_runtime_has_a_value_until_it_ends() {
-        let values = PerRuntime::new();
-        assert!(values.get(|| 0).is_none(), "outside a runtime");
+        let values = PerRuntime::default();
+        assert!(values.get(|| 0).is_err(), "outside a runtime");
         let (first, second) = (runtime(), runtime());
         let get = |runtime: &tokio::runtime::Runtime, new| {
             runtime.block_on(async { values.get(|| new).unwrap() })
@@ -207,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_value_of_an_ended_runtime_is_not_used_for_another_with_the_same_id() {
-        let (values, new) = (PerRuntime::new(), runtime());
+        let (values, new) = (PerRuntime::default(), runtime());
         let ended = Runtime {
             id: new.handle().id(),
             state: Arc::default(),
@@ -218,16 +208,16 @@ mod tests {
             runtime: Arc::new(ended),
             value: Arc::new(1),
         };
-        values.shared.entries.store(Arc::new(vec![Arc::new(stale)]));
+        lock(&values.0).push(stale);
         assert_eq!(*new.block_on(async { values.get(|| 2).unwrap() }), 2);
-        assert_eq!(values.shared.entries.load().len(), 1);
+        assert_eq!(lock(&values.0).len(), 1);
     }
 
     #[test]
     fn one_task_watches_a_runtime_until_it_has_no_values() {
         runtime().block_on(async {
             let tasks = || Handle::current().metrics().num_alive_tasks();
-            let (some, others) = (PerRuntime::new(), PerRuntime::new());
+            let (some, others) = (PerRuntime::default(), PerRuntime::default());
             some.get(|| 1).unwrap();
             others.get(|| 1).unwrap();
             assert_eq!(tasks(), 1);

@@ -1,20 +1,20 @@
-//! Host names: looking up their addresses, and connecting to one that answers.
+//! Looking up the addresses of host names.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::pin::pin;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use lock_core::Moment;
 use tokio::sync::watch;
 
-use crate::connect::endpoint::{Address, Endpoint};
-use crate::errors::failure::{Failure, FailureKind};
+use super::lock;
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::types::error::BackendError;
 
 /// How long a result is kept for the next attempt to connect.
 const MAX_AGE: Duration = Duration::from_secs(60);
@@ -24,12 +24,6 @@ const LOOKUP_PATIENCE: Duration = Duration::from_millis(200);
 
 /// How many names have their last addresses kept.
 const MAX_NAMES: usize = 1000;
-
-/// The next address is tried after this part of the connect timeout, or sooner if there are many.
-const PATIENCE: f64 = 0.2;
-
-/// The last address is tried after this part of the connect timeout at the latest.
-const LATEST_START: f64 = 0.5;
 
 /// Looks up host names. A lookup can take longer than an attempt to connect, for example while the
 /// first name server is down. It continues then, and the next attempt uses its result.
@@ -52,7 +46,7 @@ type Lookup =
     dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync + UnwindSafe + RefUnwindSafe;
 
 /// The result of a lookup, and when it came.
-type Pending = watch::Receiver<Option<(Result<Vec<SocketAddr>, Failure>, Moment)>>;
+type Pending = watch::Receiver<Option<(Result<Vec<SocketAddr>, BackendError>, Moment)>>;
 
 impl fmt::Debug for Resolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -88,14 +82,22 @@ impl Resolver {
         }
     }
 
-    /// The addresses of a host. If a new lookup fails or takes longer than `patience`, they are the
-    /// last ones.
-    async fn resolve(
+    /// The addresses of a host: at least one. If the name was looked up before, and the new lookup
+    /// fails or takes longer than 200 ms or a fifth of `connect_timeout`, they are the last ones.
+    ///
+    /// # Errors
+    ///
+    /// A transient error if the name has no address.
+    ///
+    /// # Cancel safety
+    ///
+    /// The lookup goes on, and the next call uses its result.
+    pub async fn resolve(
         &self,
         host: &str,
         port: u16,
-        patience: Duration,
-    ) -> Result<Vec<SocketAddr>, Failure> {
+        connect_timeout: Duration,
+    ) -> Result<Vec<SocketAddr>, BackendError> {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
@@ -104,18 +106,19 @@ impl Resolver {
         let Some(last) = last else {
             return self.look_up(&name).await;
         };
-        match tokio::time::timeout(patience, self.look_up(&name)).await {
-            Ok(Ok(addresses)) => Ok(addresses),
+        let patience = LOOKUP_PATIENCE.min(connect_timeout.mul_f64(0.2));
+        match timer::timeout(patience, pin!(self.look_up(&name))).await {
+            Some(Ok(addresses)) => Ok(addresses),
             _ => Ok(last),
         }
     }
 
     /// Waits for the result of a lookup. If this is dropped, the lookup goes on.
-    async fn look_up(&self, name: &Name) -> Result<Vec<SocketAddr>, Failure> {
+    async fn look_up(&self, name: &Name) -> Result<Vec<SocketAddr>, BackendError> {
         let mut lookup = self.join(name)?;
         let found = match lookup.wait_for(Option::is_some).await.as_deref() {
             Ok(Some((found, _))) => found.clone(),
-            _ => Err(not_found("looking up the host has panicked")),
+            _ => Err(BackendError::transient("looking up the host has panicked")),
         };
         // By the next time, the name may have another address.
         let mut pending = self.pending();
@@ -142,7 +145,7 @@ impl Resolver {
     }
 
     /// Joins the lookup of this name, or starts one.
-    fn join(&self, name: &Name) -> Result<Pending, Failure> {
+    fn join(&self, name: &Name) -> Result<Pending, BackendError> {
         let mut pending = self.pending();
         // All of them, because some names are never asked for again.
         pending.retain(|_, lookup| match &*lookup.borrow() {
@@ -158,81 +161,26 @@ impl Resolver {
         let thread = std::thread::Builder::new().name("fencelock-lookup".to_owned());
         let started = thread.spawn(move || {
             let found = match lookup(&host, port) {
-                Ok(addresses) if addresses.is_empty() => Err(not_found(NO_ADDRESS)),
+                Ok(addresses) if addresses.is_empty() => {
+                    Err(BackendError::transient("the host has no address"))
+                }
                 Ok(addresses) => Ok(addresses),
-                Err(error) => Err(not_found(&error.to_string()).with_source(error)),
+                Err(error) => Err(BackendError::transient(error.to_string()).with_source(error)),
             };
             sender.send_replace(Some((found, Moment::now())));
         });
-        started.map_err(|error| not_found(&error.to_string()))?;
+        started.map_err(|error| BackendError::transient(error.to_string()))?;
         pending.insert(name.clone(), receiver.clone());
         Ok(receiver)
     }
 
     fn pending(&self) -> MutexGuard<'_, HashMap<Name, Pending>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pending)
     }
 
     fn last(&self) -> MutexGuard<'_, HashMap<Name, Vec<SocketAddr>>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.last)
     }
-}
-
-const NO_ADDRESS: &str = "the host has no address";
-
-fn not_found(text: &str) -> Failure {
-    Failure::new(FailureKind::NotSent, text)
-}
-
-/// Connects to a server with `connect`. If its host has several addresses, they are tried in order.
-/// One that does not answer soon does not delay the next.
-pub(crate) async fn connect_to_any<S: Clone, T, F>(
-    server: &Endpoint<S>,
-    connect: impl Fn(Endpoint<S>) -> F,
-) -> Result<T, Failure>
-where
-    F: Future<Output = Result<T, Failure>>,
-{
-    let Address::Tcp(host, port) = &server.address else {
-        return connect(server.clone()).await;
-    };
-    let timeout = server.connect_timeout;
-    let patience = LOOKUP_PATIENCE.min(timeout.mul_f64(PATIENCE));
-    let addresses = server.resolver.resolve(host, *port, patience).await?;
-    let interval = timeout.mul_f64(interval(addresses.len()));
-    let mut addresses = addresses.into_iter();
-    let mut attempts = FuturesUnordered::new();
-    let mut last = not_found(NO_ADDRESS);
-    loop {
-        if let Some(address) = addresses.next() {
-            attempts.push(connect(server.resolved(host, address)));
-        }
-        let pause = async {
-            if addresses.as_slice().is_empty() {
-                std::future::pending::<()>().await;
-            }
-            tokio::time::sleep(interval).await;
-        };
-        tokio::select! {
-            biased;
-            attempt = attempts.next() => match attempt {
-                None => return Err(last),
-                // The server has answered.
-                Some(Err(failure)) if failure.is_answer() || failure.is_lasting() => {
-                    return Err(failure);
-                }
-                Some(Err(failure)) => last = failure,
-                Some(connected) => return connected,
-            },
-            () = pause => {}
-        }
-    }
-}
-
-/// After which part of the connect timeout the next of so many addresses is tried.
-fn interval(addresses: usize) -> f64 {
-    let intervals = u32::try_from(addresses.saturating_sub(1)).unwrap_or(u32::MAX);
-    PATIENCE.min(LATEST_START / f64::from(intervals.max(1)))
 }
 
 #[cfg(test)]

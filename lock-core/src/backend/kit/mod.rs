@@ -1,0 +1,39 @@
+//! The kit for stores: parts that every store with a server needs. All are optional.
+//!
+//! | Part | What it does for the store |
+//! |---|---|
+//! | [`Reconnecting`] | opens a connection once for all callers, and replaces it when it is closed, silent or demoted |
+//! | [`PerRuntime`] | keeps a value, such as a connection, for each tokio runtime |
+//! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
+//! | [`Resolver`] | looks up host names, and copes with a slow name server |
+//! | [`CredentialsSource`] | asks the application for user and password for each new connection |
+//! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
+//! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
+//! | [`Silence`] | decides when a connection that the application owns counts as lost |
+//!
+//! `lock-postgres` is a short example of how they fit together.
+
+mod addresses;
+mod backoff;
+mod credentials;
+mod per_runtime;
+mod reconnecting;
+mod resolver;
+mod silence;
+mod subscribers;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use self::addresses::first_to_answer;
+pub use self::backoff::Backoff;
+pub use self::credentials::CredentialsSource;
+pub use self::per_runtime::{PerRuntime, current_runtime};
+pub use self::reconnecting::{Connector, Open, PendingReply, Reconnecting};
+pub use self::resolver::Resolver;
+pub use self::silence::Silence;
+pub use self::subscribers::{Subscribers, Subscription};
+
+/// No code that can panic runs under the mutexes of the kit.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

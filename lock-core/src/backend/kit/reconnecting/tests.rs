@@ -1,0 +1,126 @@
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use tokio::runtime::Builder;
+use tokio::time::{sleep, timeout};
+
+use super::*;
+use crate::types::error::BackendErrorKind;
+
+const OPENING: Duration = Duration::from_millis(100);
+
+/// Its connections are numbered from 1.
+#[derive(Default)]
+struct Server {
+    attempts: AtomicU32,
+    refuses: AtomicBool,
+    /// The connections up to this one are closed.
+    closed: AtomicU32,
+}
+
+impl Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("db:1")
+    }
+}
+
+impl Connector for Server {
+    type Connection = u32;
+
+    async fn connect(&self) -> Result<u32, BackendError> {
+        let number = self.attempts.fetch_add(1, Ordering::SeqCst) + 1;
+        sleep(OPENING).await;
+        if self.refuses.load(Ordering::SeqCst) {
+            return Err(BackendError::transient("refused"));
+        }
+        Ok(number)
+    }
+
+    fn is_usable(&self, number: &u32) -> bool {
+        *number > self.closed.load(Ordering::SeqCst)
+    }
+}
+
+async fn number(connection: &Reconnecting<Server>) -> u32 {
+    **connection.get().await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_share_one_attempt_to_connect_also_if_the_first_gives_up() {
+    let connection = Reconnecting::new(Server::default());
+    timeout(OPENING / 2, connection.get()).await.unwrap_err();
+    assert!(connection.current().is_none());
+    assert_eq!(
+        tokio::join!(number(&connection), number(&connection)),
+        (1, 1)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_reaches_all_callers_and_the_next_one_tries_again() {
+    let connection = Reconnecting::new(Server::default());
+    let refuses = &connection.connector().refuses;
+    refuses.store(true, Ordering::SeqCst);
+    let (first, second) = tokio::join!(connection.get(), connection.get());
+    assert!(first.is_err() && second.is_err());
+    refuses.store(false, Ordering::SeqCst);
+    assert_eq!(number(&connection).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_is_closed_or_discarded_is_replaced_once() {
+    let connection = Reconnecting::new(Server::default());
+    assert_eq!(number(&connection).await, 1);
+    connection.connector().closed.store(1, Ordering::SeqCst);
+    let second = connection.get().await.unwrap();
+    assert_eq!(**second, 2);
+    for _ in 0..2 {
+        connection.discard(&second);
+        assert_eq!(number(&connection).await, 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_request_that_is_dropped_unfinished_makes_a_connection_silent() {
+    let connection = Reconnecting::new(Server::default());
+    let open = connection.get().await.unwrap();
+    let [slow, ignored, unanswered] =
+        [(); 3].map(|()| connection.pending_reply(&open, Moment::now()));
+    sleep(10 * OPENING).await;
+    slow.finish();
+    ignored.ignore();
+    assert_eq!(number(&connection).await, 1);
+    drop(unanswered);
+    assert_eq!(number(&connection).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_times_out_without_a_connection_was_not_applied() {
+    let connection = Reconnecting::new(Server::default());
+    let answer = timer::request_timeout(None, OPENING / 2, pin!(connection.get())).await;
+    let error = answer.unwrap().unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Transient);
+    assert!(error.to_string().starts_with("cannot connect to db:1: "));
+    assert_eq!(number(&connection).await, 1);
+}
+
+#[test]
+fn an_attempt_that_ended_with_its_runtime_is_made_again() {
+    let runtime = || {
+        Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+    };
+    let connection = Reconnecting::new(Server::default());
+    let gives_up = async { timeout(OPENING / 2, connection.get()).await };
+    runtime().unwrap().block_on(gives_up).unwrap_err();
+    assert_eq!(runtime().unwrap().block_on(number(&connection)), 2);
+}
+
+#[test]
+fn a_connection_on_the_thread_of_the_library_needs_no_timers_of_the_caller() {
+    let connection = Reconnecting::on(SharedRuntime::get().unwrap(), Server::default());
+    let bare = Builder::new_current_thread().build().unwrap();
+    assert_eq!(bare.block_on(number(&connection)), 1);
+}
