@@ -40,7 +40,7 @@ use crate::types::released::Released;
 /// library takes over when the runtime of a guard ends:
 ///
 /// - The lock of a guard that is dropped, as when `main` returns, is released there. The end of the
-///   runtime waits for the store's answer, at most 2 s.
+///   runtime waits for the store's answer, at most 5 s.
 /// - The lock of a guard that lives on is renewed there until the guard is dropped.
 ///
 /// On other stores the lock ends with its ttl. So call [`Locks::shutdown`](crate::Locks::shutdown)

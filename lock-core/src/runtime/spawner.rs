@@ -13,8 +13,9 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::runtime::threads::{RENEWALS, caught};
 
-/// How long the end of a runtime waits for its jobs. They may have to connect first.
-const END_LIMIT: Duration = Duration::from_secs(2);
+/// How long the end of a runtime waits for its jobs. They may have to connect first, which takes
+/// up to ten round trips.
+pub(crate) const END_LIMIT: Duration = Duration::from_secs(5);
 
 thread_local! {
     /// Delays the exit of a thread of a runtime, which the end of that runtime waits for.

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use crate::engine::release::limiter::ReleaseLimiter;
 use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::runtime::clock::{Deadline, Moment};
-use crate::runtime::spawner::{EndDelay, Job};
+use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::BackendError;
@@ -20,6 +20,10 @@ use crate::types::released::Released;
 /// With more requests in flight than this, a release is not retried after two failures. The entry
 /// then ends with its ttl.
 const MAX_CALLS: usize = 1024;
+
+/// A release that fails sooner was refused. One that fails later may have waited for a connection
+/// that is still being opened.
+const SLOW_FAILURE: Duration = Duration::from_millis(100);
 
 /// Releases an owner's entry in the background when it is dropped, unless it was cancelled. The
 /// runtime is that of the limiter.
@@ -142,7 +146,10 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
     type Output = ();
 
     async fn run(&mut self, delay: Option<EndDelay>) {
-        let answered = self.release().await;
+        let answered = match delay {
+            Some(_) => self.release_before_exit().await,
+            None => self.release().await,
+        };
         drop((self.until_answered.take(), delay));
         if answered && !self.may_appear_later {
             return;
@@ -172,6 +179,19 @@ impl<T> BackgroundRelease<T> {
         let past = self.latest_expiry.past(&now);
         let extra = self.op_timeout.saturating_sub(past);
         self.latest_expiry.left(&now).saturating_add(extra)
+    }
+
+    /// As [`release`](Self::release), while the end of a runtime waits. The process may exit
+    /// afterwards, so a release that fails slowly is sent again at once.
+    async fn release_before_exit(&self) -> bool {
+        let start = Moment::now();
+        loop {
+            let sent = Moment::now();
+            let answered = self.release().await;
+            if answered || sent.elapsed() < SLOW_FAILURE || start.elapsed() >= END_LIMIT {
+                return answered;
+            }
+        }
     }
 
     /// Returns whether the store answered, or need not be asked any more.
