@@ -11,8 +11,9 @@ use fred::types::config::{
 };
 use futures_util::stream::BoxStream;
 use lock_redis_core::{
-    Address, ChannelKind, Client, DEFAULT_CONNECT_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Deployment,
-    Endpoint, Event, Failure, FailureKind, Protocol, Resolver, TCP_KEEPALIVE,
+    Address, ChannelKind, Client, DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT,
+    DEFAULT_RESPONSE_TIMEOUT, Deployment, Endpoint, Event, Failure, FailureKind, Protocol,
+    Resolver, TCP_KEEPALIVE,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -142,6 +143,7 @@ fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
         may_fall_back: false,
         tls,
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
+        connection_wait: DEFAULT_CONNECTION_WAIT,
         response_timeout: DEFAULT_RESPONSE_TIMEOUT,
         library: Settings {
             #[cfg(feature = "tls")]

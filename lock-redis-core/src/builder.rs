@@ -89,7 +89,7 @@ impl<C: Client> Builder<C> {
         backend.connect().await?;
         #[cfg(feature = "tracing")]
         backend
-            .warn_of_eviction(self.settings.connect_timeout)
+            .warn_of_eviction(self.settings.connection_wait)
             .await;
         Ok(backend)
     }

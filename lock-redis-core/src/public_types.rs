@@ -177,11 +177,16 @@ macro_rules! public_types {
         }
 
         impl $Builder {
-            /// How long opening a connection may take. Default:
-            /// [`DEFAULT_CONNECT_TIMEOUT`](crate::DEFAULT_CONNECT_TIMEOUT). Behind Sentinel this
-            /// includes finding the primary. In a cluster one node may take a part of it.
+            /// How long opening a connection may take, and how long a request waits for that.
+            /// Behind Sentinel this includes finding the primary, for which the sentinels have half
+            /// of the time.
+            ///
+            /// By default, opening may take
+            /// [`DEFAULT_CONNECT_TIMEOUT`](crate::DEFAULT_CONNECT_TIMEOUT). A request fails after
+            /// one second then, and opening goes on for the next request.
             pub const fn with_connect_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.connect_timeout = timeout;
+                self.0.settings.connection_wait = timeout;
                 self
             }
 

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::stream::BoxStream;
 use lock_redis_core::{
     Address, ChannelKind, Client, Connection as _, DEFAULT_CONNECT_TIMEOUT,
-    DEFAULT_RESPONSE_TIMEOUT, Endpoint, Event, Failure, Protocol, Resolver, TCP_KEEPALIVE,
+    DEFAULT_CONNECTION_WAIT, DEFAULT_RESPONSE_TIMEOUT, Endpoint, Event, Failure, Protocol,
+    Resolver, TCP_KEEPALIVE,
 };
 use redis::aio::MultiplexedConnection;
 use redis::io::AsyncDNSResolver;
@@ -134,6 +135,7 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
         may_fall_back: false,
         tls,
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
+        connection_wait: DEFAULT_CONNECTION_WAIT,
         response_timeout: DEFAULT_RESPONSE_TIMEOUT,
         library: Settings {
             #[cfg(feature = "tls")]

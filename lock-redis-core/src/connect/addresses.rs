@@ -17,7 +17,7 @@ where
     let Address::Tcp(host, port) = &server.address else {
         return connect(server.clone()).await;
     };
-    let timeout = server.connect_timeout;
+    let timeout = server.connection_wait;
     let not_found = |why: String| Failure::new(FailureKind::NotSent, why);
     let addresses = server.resolver.resolve(host, *port, timeout).await;
     let addresses = addresses.map_err(|error| not_found(error.to_string()).with_source(error))?;

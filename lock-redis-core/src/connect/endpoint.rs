@@ -39,6 +39,8 @@ pub struct Endpoint<S> {
     pub tls: bool,
     /// How long connecting may take.
     pub connect_timeout: Duration,
+    /// How long a request waits for a connection that is being opened.
+    pub connection_wait: Duration,
     /// How long a reply may take.
     pub response_timeout: Duration,
     /// The client library's own settings.
@@ -120,6 +122,12 @@ impl<S: Clone> Endpoint<S> {
         } else {
             Duration::ZERO
         }
+    }
+
+    /// How long a request waits for the credentials and for a connection together.
+    pub(crate) const fn request_wait(&self) -> Duration {
+        self.connection_wait
+            .saturating_add(self.credentials_timeout())
     }
 
     /// The same with the protocol that every server speaks.

@@ -4,8 +4,13 @@ use std::time::Duration;
 
 use lock_core::backend::kit::{CredentialsSource, Resolver};
 
-/// How long opening a connection may take, unless the builder says otherwise.
-pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long opening a connection may take, unless the builder says otherwise. This is enough at a
+/// round trip of 400 ms, also with TLS and behind Sentinel.
+pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a request waits for a connection, unless the builder sets a connect timeout. The wait
+/// ends before the operation timeout, so that the error can say that nothing was sent.
+pub const DEFAULT_CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
 /// How long a reply may take, unless the builder says otherwise. This is just below the longest
 /// timeout that `lock-core` gives an operation by default (2 s).
@@ -23,6 +28,8 @@ pub const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 pub struct Settings<S> {
     /// How long opening a connection may take.
     pub connect_timeout: Duration,
+    /// How long a request waits for a connection that is being opened.
+    pub connection_wait: Duration,
     /// How long a reply may take.
     pub response_timeout: Duration,
     /// How many subscriptions there may be at once.
@@ -39,6 +46,7 @@ impl<S: Default> Default for Settings<S> {
     fn default() -> Self {
         Self {
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
+            connection_wait: DEFAULT_CONNECTION_WAIT,
             response_timeout: DEFAULT_RESPONSE_TIMEOUT,
             max_subscriptions: DEFAULT_SUBSCRIPTIONS_AT_MOST,
             resolver: Resolver::default(),

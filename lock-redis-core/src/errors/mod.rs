@@ -8,6 +8,7 @@ pub(crate) mod server_error;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::{BackendError, BackendErrorKind};
 
@@ -48,6 +49,13 @@ pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
     };
     let error = BackendError::new(kind, format!("cannot connect to {address}: {why}{advice}"));
     with_source(error, failure)
+}
+
+/// Connecting to `server` has taken longer than `limit`, so nothing was applied.
+pub(crate) fn no_connection_within(server: impl fmt::Display, limit: Duration) -> BackendError {
+    BackendError::transient(format!(
+        "cannot connect to {server}: no answer within {limit:?}"
+    ))
 }
 
 /// A request to one server failed. That server is taken for the only one, so a redirection means

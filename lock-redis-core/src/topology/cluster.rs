@@ -5,6 +5,7 @@
 //! the command that it is for. With that, a held lock could be granted again while its slot moves.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -15,14 +16,15 @@ use futures_util::stream::FuturesUnordered;
 use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
 
+use super::opening::open_for_request;
 use super::resent::stop_repeated_release;
 use super::slots::{self, Range, Redirection, SlotMap};
 use super::{Dispatch, Server, no_owner};
 use crate::connect::connection::{ManagedConnection, OpenConnection, not_sent};
 use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::Client;
-use crate::errors::cannot_connect;
 use crate::errors::failure::{Failure, after_earlier_copy, unless_all_failed};
+use crate::errors::{cannot_connect, no_connection_within};
 use crate::reply::Reply;
 
 /// How many redirections a request follows. Nodes that redirect have not applied it.
@@ -69,6 +71,15 @@ struct Node<C: Client> {
     suspect: AtomicBool,
 }
 
+/// How long a caller waits for a connection that is being opened.
+#[derive(Clone, Copy)]
+enum Wait {
+    /// As long as a request does.
+    Request,
+    /// For the whole connect timeout.
+    Connect,
+}
+
 /// One of several commands, its reply if there is one, and the round in which it was sent last.
 struct Sent<'a, 'b> {
     command: &'a Vec<&'b str>,
@@ -113,7 +124,8 @@ impl<C: Client> Cluster<C> {
         for _ in 0..MAX_REDIRECTIONS {
             let (node, asking) = self.follow(slot, redirection.take()).await?;
             let pending = PendingNode(&node);
-            let open = node.open().await?;
+            let open = node.open(Wait::Request).await;
+            let open = open.map_err(|error| not_sent(&error))?;
             let result = if asking {
                 let replies = send_asking(&node, &open, &[command]).await;
                 replies.and_then(|mut replies| replies.pop().unwrap_or_else(|| Err(no_owner(slot))))
@@ -231,7 +243,8 @@ impl<C: Client> Cluster<C> {
     ) -> Result<(Arc<Node<C>>, Vec<Result<Reply, Failure>>), Failure> {
         let (node, asking) = self.follow(slot, redirection).await?;
         let pending = PendingNode(&node);
-        let open = node.open().await?;
+        let open = node.open(Wait::Request).await;
+        let open = open.map_err(|error| not_sent(&error))?;
         let result = if asking {
             send_asking(&node, &open, commands).await
         } else {
@@ -267,8 +280,12 @@ impl<C: Client> Cluster<C> {
             self.refresh_if_old();
             return Ok(owner);
         }
-        // Not for long: if no node answers, the old map may still be right.
-        let discovering = tokio::time::timeout(self.node_timeout(), self.discovering.lock()).await;
+        let patience = match known() {
+            // If no node answers, the old map may still be right.
+            Some(_) => self.node_patience(),
+            None => self.info.template.request_wait(),
+        };
+        let discovering = tokio::time::timeout(patience, self.discovering.lock()).await;
         if let Some((owner, false)) = known() {
             return Ok(owner);
         }
@@ -276,7 +293,7 @@ impl<C: Client> Cluster<C> {
         if discovering.is_ok()
             && refreshed.is_none_or(|refreshed| refreshed.elapsed() > MIN_REFRESH_INTERVAL)
         {
-            let _ = self.discover().await;
+            let _ = self.discover(Wait::Request).await;
         }
         drop(discovering);
         known()
@@ -298,46 +315,55 @@ impl<C: Client> Cluster<C> {
         }
     }
 
-    /// How long [`connect`](Self::connect) may take.
-    pub(super) fn connect_timeout(&self) -> Duration {
-        let template = &self.info.template;
-        let credentials = template.credentials_timeout();
-        template.connect_timeout.saturating_add(credentials)
-    }
-
     /// Reads the slot map and connects to all nodes that have slots, so that later requests need
-    /// not wait for that. Nodes that do not answer are left out.
-    pub(super) async fn connect(&self) -> Result<(), BackendError> {
-        self.discover().await?;
+    /// not wait for that. Nodes that do not answer are left out. `name` is for the error.
+    pub(super) async fn connect(&self, name: &str) -> Result<(), BackendError> {
+        let (template, start) = (&self.info.template, Moment::now());
+        let credentials = template.credentials_timeout();
+        let limit = template.connect_timeout.saturating_add(credentials);
+        let discovered = tokio::time::timeout(limit, self.discover(Wait::Connect)).await;
+        discovered.unwrap_or_else(|_| Err(no_connection_within(name, limit)))?;
         let owners = self.slots().owners();
         let connecting = owners.iter().map(|address| {
             let node = self.node(address);
-            async move { drop(node.open().await) }
+            async move { drop(node.open(Wait::Connect).await) }
         });
-        let _ = tokio::time::timeout(self.node_timeout(), join_all(connecting)).await;
+        // The other nodes are about as distant as the first one.
+        let took = start.elapsed();
+        let patience = took.saturating_add(self.node_patience());
+        let patience = patience.min(limit.saturating_sub(took));
+        let _ = tokio::time::timeout(patience, join_all(connecting)).await;
         Ok(())
     }
 
     /// How to connect to each node that has slots, after reading the slot map.
     pub(super) async fn owners(&self) -> Result<Vec<Endpoint<C::Settings>>, BackendError> {
-        self.discover().await?;
+        self.discover(Wait::Connect).await?;
         let owners = self.slots().owners();
         Ok(owners.iter().map(|owner| self.endpoint(owner)).collect())
     }
 
-    /// Reads the slot map from a connected node, or else from any node that was ever found.
-    async fn discover(&self) -> Result<(), BackendError> {
-        if let Ok(Ok(())) = tokio::time::timeout(self.node_timeout(), self.refresh()).await {
-            return Ok(());
+    /// Reads the slot map from a connected node. If these nodes fail or are slow, all nodes that
+    /// were ever found are asked too.
+    async fn discover(&self, wait: Wait) -> Result<(), BackendError> {
+        let is_answered = AtomicBool::new(false);
+        let mut from_connected = pin!(self.refresh(&is_answered));
+        let from_all = async {
+            let mut all = self.slots().owners();
+            all.extend(self.state().nodes.keys().cloned());
+            all.extend(self.info.seeds.iter().cloned());
+            all.sort();
+            all.dedup();
+            self.read_slots(&all, wait, &is_answered).await
+        };
+        match tokio::time::timeout(self.node_patience(), &mut from_connected).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) => from_all.await,
+            Err(_) => tokio::select! {
+                Ok(()) = from_connected => Ok(()),
+                result = from_all => result,
+            },
         }
-        let mut all = self.slots().owners();
-        all.extend(self.state().nodes.keys().cloned());
-        all.extend(self.info.seeds.iter().cloned());
-        all.sort();
-        all.dedup();
-        let ranges = self.read_slots(&all).await?;
-        self.replace_slots(ranges);
-        Ok(())
     }
 
     /// Reads the slot map in the background if it is old. The request does not wait for that.
@@ -346,14 +372,12 @@ impl<C: Client> Cluster<C> {
             return;
         }
         if let (Some(cluster), Ok(runtime)) = (self.this.upgrade(), Handle::try_current()) {
-            runtime.spawn(async move {
-                let _ = tokio::time::timeout(cluster.node_timeout(), cluster.refresh()).await;
-            });
+            runtime.spawn(async move { cluster.refresh(&AtomicBool::new(false)).await });
         }
     }
 
     /// Reads the slot map from a connected node.
-    async fn refresh(&self) -> Result<(), BackendError> {
+    async fn refresh(&self, is_answered: &AtomicBool) -> Result<(), BackendError> {
         let connected: Vec<_> = {
             let mut state = self.state();
             state.refreshed = Some(Moment::now());
@@ -361,14 +385,13 @@ impl<C: Client> Cluster<C> {
             let connected = nodes.filter(|node| node.connected.load(Ordering::Relaxed));
             connected.map(|node| node.address.clone()).collect()
         };
-        let ranges = self.read_slots(&connected).await?;
-        self.replace_slots(ranges);
-        Ok(())
+        self.read_slots(&connected, Wait::Request, is_answered)
+            .await
     }
 
-    /// How long one node may take, so that there is time left for the others.
-    fn node_timeout(&self) -> Duration {
-        self.info.template.connect_timeout.mul_f64(0.3)
+    /// How long a request waits for one node before it turns to the others.
+    fn node_patience(&self) -> Duration {
+        self.info.template.connection_wait.mul_f64(0.3)
     }
 
     /// Keeps the nodes that have slots, and the seeds.
@@ -384,19 +407,24 @@ impl<C: Client> Cluster<C> {
         self.slots().replace(ranges);
     }
 
-    /// The slot map of the first of these nodes that answers.
-    async fn read_slots(&self, nodes: &[Address]) -> Result<Vec<Range>, BackendError> {
-        let is_answered = AtomicBool::new(false);
+    /// Takes the slot map of the first of these nodes that answers, and sets `is_answered` then.
+    async fn read_slots(
+        &self,
+        nodes: &[Address],
+        wait: Wait,
+        is_answered: &AtomicBool,
+    ) -> Result<(), BackendError> {
         let asked = nodes
             .iter()
-            .map(|address| self.read_slots_from(address, &is_answered));
+            .map(|address| self.read_slots_from(address, wait, is_answered));
         let mut answers: FuturesUnordered<_> = asked.collect();
         let mut last = BackendError::transient("no node of the cluster is known");
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(ranges) => {
                     is_answered.store(true, Ordering::Relaxed);
-                    return Ok(ranges);
+                    self.replace_slots(ranges);
+                    return Ok(());
                 }
                 Err(error) => last = error,
             }
@@ -407,11 +435,11 @@ impl<C: Client> Cluster<C> {
     async fn read_slots_from(
         &self,
         address: &Address,
+        wait: Wait,
         is_answered: &AtomicBool,
     ) -> Result<Vec<Range>, BackendError> {
         let node = self.node(address);
-        let open = node.connection.open().await?;
-        node.connected.store(true, Ordering::Relaxed);
+        let open = node.open(wait).await?;
         // Requests wait for this, so it must also find out which connections do not answer.
         let sent = node
             .connection
@@ -452,10 +480,13 @@ impl<C: Client> Cluster<C> {
 }
 
 impl<C: Client> Node<C> {
-    async fn open(&self) -> Result<Arc<OpenConnection<C>>, Failure> {
-        let open = self.connection.open().await;
+    async fn open(&self, wait: Wait) -> Result<Arc<OpenConnection<C>>, BackendError> {
+        let open = match wait {
+            Wait::Request => open_for_request(&self.connection).await,
+            Wait::Connect => self.connection.open().await,
+        };
         self.connected.store(open.is_ok(), Ordering::Relaxed);
-        open.map_err(|error| not_sent(&error))
+        open
     }
 }
 

@@ -1,6 +1,7 @@
 //! Where the locks are: on one server, on the primary that sentinels know, or in a cluster.
 
 mod cluster;
+mod opening;
 mod resent;
 mod sentinel;
 mod server;
@@ -23,6 +24,7 @@ use crate::reply::Reply;
 
 pub(crate) use cluster::MAX_REDIRECTIONS;
 use cluster::{Cluster, ClusterInfo};
+use opening::open_for_request;
 use sentinel::Sentinels;
 pub(crate) use sentinel::Switch;
 pub(crate) use server::Server;
@@ -161,6 +163,11 @@ impl<C: Client> Deployment<C> {
         };
         let nodes = cluster.owners().await?.into_iter();
         Ok(nodes
+            // These connections serve one call, which cannot leave them to a later request.
+            .map(|node| Endpoint {
+                connection_wait: node.connect_timeout,
+                ..node
+            })
             .map(|node| Self {
                 name: node.address.to_string(),
                 topology: Topology::Server(Server::Endpoint(Box::new(node))),
@@ -214,16 +221,7 @@ impl<C: Client> Deployment<C> {
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {
         match &*self.link()? {
             Link::Server(server) => server.open().await.map(drop),
-            Link::Cluster(cluster) => {
-                let timeout = cluster.connect_timeout();
-                let connecting = tokio::time::timeout(timeout, cluster.connect());
-                connecting.await.unwrap_or_else(|_| {
-                    Err(BackendError::transient(format!(
-                        "cannot connect to {}: no answer within {timeout:?}",
-                        self.name
-                    )))
-                })
-            }
+            Link::Cluster(cluster) => cluster.connect(&self.name).await,
         }
     }
 
@@ -237,7 +235,7 @@ impl<C: Client> Deployment<C> {
         let link = self.link()?;
         match &*link {
             Link::Server(server) => {
-                let open = server.open().await?;
+                let open = open_for_request(server).await?;
                 let reply = server.send_script(&open, command).await;
                 if reply.as_ref().is_err_and(Failure::is_unknown_command) {
                     Box::pin(refuse_sentinel(server, &open)).await?;
@@ -259,7 +257,7 @@ impl<C: Client> Deployment<C> {
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
         let replies = match &*self.link()? {
             Link::Server(server) => {
-                let open = server.open().await?;
+                let open = open_for_request(server).await?;
                 server.send_all(&open, commands).await
             }
             Link::Cluster(cluster) => {

@@ -1,7 +1,7 @@
 //! Finding the primary through Sentinel: the server that most of the answering sentinels name.
 //!
-//! The sentinels are asked each time a connection is opened. A task also asks them all the time,
-//! because after a switch the old primary can keep its connections and accept writes.
+//! A task asks the sentinels all the time, because after a switch the old primary can keep its
+//! connections and accept writes. New connections use the answers of that task too.
 
 mod question;
 mod votes;
@@ -9,13 +9,12 @@ mod watcher;
 
 use std::fmt;
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::{FuturesOrdered, FuturesUnordered};
-use lock_core::__plaintext_password as plaintext_password;
+use futures_util::stream::FuturesOrdered;
+use lock_core::{__plaintext_password as plaintext_password, Moment};
 
 use super::ENCRYPTION;
 use super::server::{Connected, connect};
@@ -23,19 +22,17 @@ use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::{Client, Connection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;
-use question::Question;
-use votes::Votes;
+use question::{Question, no_answer};
 pub(crate) use watcher::Switch;
 use watcher::Watcher;
 
-/// The pause before the sentinels are asked again. It doubles each time, with jitter.
+/// The pause before the next attempt to connect to the primary. It doubles each time, with jitter.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 /// The sentinels of a primary.
 pub(crate) struct Sentinels<C: Client> {
-    question: Arc<Question<C>>,
-    watcher: Watcher,
+    watcher: Watcher<C>,
     /// How to connect to the primary, wherever it is.
     primary: Endpoint<C::Settings>,
     /// Whether a warning was logged about the primary's password.
@@ -49,8 +46,7 @@ impl<C: Client> Sentinels<C> {
         primary: Endpoint<C::Settings>,
     ) -> Self {
         Self {
-            watcher: Watcher::new(sentinels.len()),
-            question: Arc::new(Question { sentinels, name }),
+            watcher: Watcher::new(Question { sentinels, name }),
             primary,
             has_warned: AtomicBool::new(false),
         }
@@ -62,74 +58,72 @@ impl<C: Client> Sentinels<C> {
     }
 
     /// Connects to the primary as `primary` says, and returns its endpoint and the signal of
-    /// the next switch. While there is no primary, this tries again.
+    /// the next switch. While there is no primary, this tries again for as long as a request waits.
     pub(super) async fn connect(
         &self,
         primary: &Endpoint<C::Settings>,
     ) -> Result<(Connected<C>, Switch), Failure> {
+        // Both limits end before those of the caller, so that the error says what went wrong.
+        let last_start = Moment::now().after(primary.connection_wait.mul_f64(0.9));
+        let timeout = primary.connect_timeout.mul_f64(0.95);
         let mut last = None;
         let attempts = async {
             let mut pause = FIRST_PAUSE;
             loop {
-                match self.attempt(primary).await {
+                let failure = match self.attempt(primary).await {
                     Ok(connected) => return Ok(connected),
                     Err(Break(failure)) => return Err(failure),
-                    Err(Continue(failure)) => last = Some(failure),
+                    Err(Continue(failure)) => failure,
+                };
+                let jittered = pause.mul_f64(0.5 + fastrand::f64() / 2.0);
+                if last_start.left(&Moment::now()) <= jittered {
+                    return Err(failure);
                 }
-                tokio::time::sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
+                last = Some(failure);
+                tokio::time::sleep(jittered).await;
                 pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
             }
         };
-        // Ends before the caller's timeout does, so that the error says what went wrong.
-        let timeout = primary.connect_timeout.mul_f64(0.9);
         if let Ok(result) = tokio::time::timeout(timeout, attempts).await {
             return result;
         }
         Err(last.unwrap_or_else(no_answer))
     }
 
-    /// Connects to the server that most sentinels name. In a tie, all clients must choose the same
-    /// one: the first that works. `Break`: the next attempt would fail too.
+    /// Connects to the server that most sentinels name, and begins again if they name another one
+    /// meanwhile. `Break`: the next attempt would fail too.
     async fn attempt(
         &self,
         primary: &Endpoint<C::Settings>,
     ) -> Result<(Connected<C>, Switch), ControlFlow<Failure, Failure>> {
-        let leaders = self.leaders().await.map_err(Continue)?;
-        let switch = self.watcher.watch(&self.question, &leaders);
-        let switch = switch.map_err(Continue)?;
+        loop {
+            let leaders = self.watcher.leaders(primary.connect_timeout.mul_f64(0.5));
+            let (leaders, switch) = leaders.await.map_err(Continue)?;
+            tokio::select! {
+                biased;
+                () = switch.clone().happened() => {}
+                connected = self.attempt_at_first(&leaders, primary) => {
+                    return Ok((connected?, switch));
+                }
+            }
+        }
+    }
+
+    /// Connects to the first of `leaders` that works. In a tie, all clients must choose the same
+    /// server.
+    async fn attempt_at_first(
+        &self,
+        leaders: &[Address],
+        primary: &Endpoint<C::Settings>,
+    ) -> Result<Connected<C>, ControlFlow<Failure, Failure>> {
         let attempts = leaders.iter().map(|it| self.attempt_at(it, primary));
         let mut attempts: FuturesOrdered<_> = attempts.collect();
         let mut last = Continue(no_answer());
         while let Some(attempt) = attempts.next().await {
             match attempt {
-                Ok(connected) => return Ok((connected, switch)),
+                Ok(connected) => return Ok(connected),
                 Err(failure) if last.is_continue() => last = failure,
                 Err(_) => {}
-            }
-        }
-        Err(last)
-    }
-
-    /// Asks all sentinels at once, and returns the servers with the most votes. It waits only for
-    /// answers that can change the result. A minority does not overrule a slow majority that the
-    /// watcher has heard.
-    async fn leaders(&self) -> Result<Vec<Address>, Failure> {
-        let sentinels = &self.question.sentinels;
-        let answers = sentinels.iter().enumerate();
-        let answers = answers.map(|(index, sentinel)| async move {
-            let limit = sentinel.connect_timeout.mul_f64(0.3);
-            (index, self.question.ask(sentinel, &mut None, limit).await)
-        });
-        let mut answers: FuturesUnordered<_> = answers.collect();
-        let (mut votes, mut last) = (Votes::new(sentinels.len()), no_answer());
-        while let Some((index, answer)) = answers.next().await {
-            votes.set(index, answer.map_err(|failure| last = failure).ok());
-            if let Some(leaders) = votes.leaders() {
-                let majority = votes
-                    .majority()
-                    .cloned()
-                    .or_else(|| self.watcher.majority());
-                return Ok(majority.map_or(leaders, |primary| vec![primary]));
             }
         }
         Err(last)
@@ -180,14 +174,10 @@ impl<C: Client> Sentinels<C> {
     }
 }
 
-fn no_answer() -> Failure {
-    Failure::new(FailureKind::NotSent, "no sentinel answers")
-}
-
 /// The primary's name and the sentinels' addresses.
 impl<C: Client> fmt::Display for Sentinels<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Question { sentinels, name } = &*self.question;
+        let Question { sentinels, name } = self.watcher.question();
         write!(f, "the primary {name:?} of the sentinels at")?;
         for sentinel in sentinels {
             write!(f, " {}", sentinel.address)?;

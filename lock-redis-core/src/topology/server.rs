@@ -4,15 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{BoxStream, StreamExt};
+use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt};
 use lock_core::BackendError;
 
 use super::sentinel::{Sentinels, Switch};
 use crate::connect::addresses::connect_to_any;
 use crate::connect::endpoint::Endpoint;
 use crate::driver::{ChannelKind, Client, Event};
-use crate::errors::cannot_connect;
 use crate::errors::failure::Failure;
+use crate::errors::{cannot_connect, no_connection_within};
 
 /// One server, or the primary that sentinels know.
 pub(crate) enum Server<C: Client> {
@@ -69,13 +69,17 @@ impl<C: Client> Server<C> {
         self.within(server.connect_timeout, connecting).await
     }
 
-    /// How to connect, with the credentials that the application returns now.
-    async fn authenticated(&self) -> Result<Endpoint<C::Settings>, BackendError> {
-        let server: &Endpoint<_> = match self {
+    /// How to connect to the server. Behind Sentinel the address is not the server's.
+    pub(super) fn endpoint(&self) -> &Endpoint<C::Settings> {
+        match self {
             Self::Endpoint(endpoint) => endpoint,
             Self::Sentinels(sentinels) => sentinels.primary(),
-        };
-        let authenticated = server.authenticated().await;
+        }
+    }
+
+    /// How to connect, with the credentials that the application returns now.
+    async fn authenticated(&self) -> Result<Endpoint<C::Settings>, BackendError> {
+        let authenticated = self.endpoint().authenticated().await;
         authenticated.map_err(|failure| cannot_connect(&self.to_string(), &failure))
     }
 
@@ -86,9 +90,7 @@ impl<C: Client> Server<C> {
     ) -> Result<T, BackendError> {
         match tokio::time::timeout(timeout, connecting).await {
             Ok(result) => result.map_err(|failure| cannot_connect(&self.to_string(), &failure)),
-            Err(_) => Err(BackendError::transient(format!(
-                "cannot connect to {self}: no answer within {timeout:?}"
-            ))),
+            Err(_) => Err(no_connection_within(self, timeout)),
         }
     }
 }
@@ -143,7 +145,19 @@ where
             opened => opened.map(|connection| (connection, server)),
         }
     };
-    let opened = connect_to_any(endpoint, open_one).await;
+    // An attempt that takes long may be distant, or may hang. So it goes on, and another one starts
+    // beside it, with a new lookup of the name.
+    let mut attempts = FuturesUnordered::new();
+    let opened = loop {
+        attempts.push(connect_to_any(endpoint, open_one));
+        if endpoint.connection_wait >= endpoint.connect_timeout {
+            break attempts.select_next_some().await;
+        }
+        let next = attempts.select_next_some();
+        if let Ok(opened) = tokio::time::timeout(endpoint.connection_wait, next).await {
+            break opened;
+        }
+    };
     if endpoint.credentials.is_some() {
         opened.map_err(Failure::with_new_credentials)
     } else {

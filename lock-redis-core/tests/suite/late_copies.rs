@@ -13,6 +13,14 @@ use crate::suite::support::*;
 /// because updates are sent from the library's thread.
 const IDLE: Duration = Duration::from_millis(5200);
 
+/// Each protocol, with the idle time of the connection before the request.
+pub const VARIANTS: [(&str, Duration); 4] = [
+    ("resp2", Duration::ZERO),
+    ("resp2", IDLE),
+    ("resp3", Duration::ZERO),
+    ("resp3", IDLE),
+];
+
 /// The label of our owners. All requests about our entries contain it.
 const LABEL: &str = "late-owner";
 
@@ -101,12 +109,18 @@ pub async fn run_with(
     connect: impl AsyncFn(String) -> Backend,
     case: impl AsyncFn(&Stage<'_>),
 ) {
-    let variants = ["resp2", "resp3"].map(|it| [(it, Duration::ZERO), (it, IDLE)]);
-    let runs = variants.into_iter().flatten().map(async |variant| {
-        let stage = Box::pin(Stage::new(server, variant, &connect)).await;
-        Box::pin(case(&stage)).await;
-    });
-    join_all(runs).await;
+    join_all(VARIANTS.map(|variant| run_variant(server, variant, &connect, &case))).await;
+}
+
+/// As [`run_with`], for one of the [`VARIANTS`].
+pub async fn run_variant(
+    server: &RedisServer,
+    variant: (&str, Duration),
+    connect: &impl AsyncFn(String) -> Backend,
+    case: &impl AsyncFn(&Stage<'_>),
+) {
+    let stage = Box::pin(Stage::new(server, variant, connect)).await;
+    Box::pin(case(&stage)).await;
 }
 
 async fn run(case: impl AsyncFn(&Stage<'_>)) {

@@ -137,6 +137,7 @@ pub(crate) fn parse<S: Clone>(
         may_fall_back,
         tls,
         connect_timeout: settings.connect_timeout,
+        connection_wait: settings.connection_wait,
         response_timeout: settings.response_timeout,
         library: settings.library.clone(),
     };

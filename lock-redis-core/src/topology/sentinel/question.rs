@@ -10,8 +10,8 @@ use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;
 use crate::topology::server::connect;
 
-/// The part of the connect timeout that a sentinel has for its reply, once it is connected.
-const REPLY_SHARE: f64 = 0.7;
+/// The least time that a sentinel has to accept a connection, whatever the connect timeout is.
+const MIN_CONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// The sentinels to ask, and the name of the primary for them.
 pub(super) struct Question<C: Client> {
@@ -20,36 +20,36 @@ pub(super) struct Question<C: Client> {
 }
 
 impl<C: Client> Question<C> {
-    /// Asks `sentinel` over `connection`, or over a new one, within `limit`. A connection that
-    /// works is left there.
+    /// Asks `sentinel` over `connection`, or over a new one. A connection that works is left there.
     pub(super) async fn ask(
         &self,
         sentinel: &Endpoint<C::Settings>,
         connection: &mut Option<C::Connection>,
-        limit: Duration,
     ) -> Result<Address, Failure> {
         let ask = async {
             let open = match connection.take() {
                 Some(open) => open,
                 None => {
+                    let limit = MIN_CONNECT_TIME.max(sentinel.connect_timeout.mul_f64(0.5));
                     // A client library may apply the connect timeout itself.
                     let mut patient = sentinel.clone();
-                    patient.connect_timeout = limit.max(sentinel.connect_timeout);
-                    connect::<C>(&patient).await?.0
+                    (patient.connect_timeout, patient.connection_wait) = (limit, limit);
+                    let Ok(connected) = timeout(limit, connect::<C>(&patient)).await else {
+                        return Ok(None);
+                    };
+                    connected?.0
                 }
             };
             let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name];
-            let patience = sentinel.connect_timeout.mul_f64(REPLY_SHARE);
-            let Ok(reply) = timeout(patience, open.send(&question)).await else {
+            let Ok(reply) = timeout(sentinel.response_timeout, open.send(&question)).await else {
                 return Ok(None);
             };
             let reply = reply?;
             *connection = Some(open);
             Ok::<_, Failure>(Some(reply))
         };
-        let answer = timeout(limit, ask).await.unwrap_or(Ok(None));
         // Each failure names the sentinel. Otherwise it would read like one of the primary.
-        let (is_lasting, what) = match answer {
+        let (is_lasting, what) = match ask.await {
             Ok(Some(Reply::Nil)) => (false, format!("knows no primary called {:?}", self.name)),
             Ok(Some(reply)) => match address(&reply) {
                 Some(address) => return Ok(address),
@@ -71,6 +71,11 @@ impl<C: Client> Question<C> {
         let text = format!("the sentinel at {} {what}", sentinel.address);
         Err(Failure::new(kind, text))
     }
+}
+
+/// The failure if no sentinel has given an answer or a reason.
+pub(super) fn no_answer() -> Failure {
+    Failure::new(FailureKind::NotSent, "no sentinel answers")
 }
 
 fn address(reply: &Reply) -> Option<Address> {

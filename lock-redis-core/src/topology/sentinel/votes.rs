@@ -3,12 +3,17 @@
 use std::collections::BTreeMap;
 
 use crate::connect::endpoint::Address;
+use crate::errors::failure::Failure;
 
 /// The last answer of each sentinel.
 pub(super) struct Votes {
     sentinels: usize,
-    /// By the index of the sentinel. `None` if asking it has failed.
+    /// By the index of the sentinel. `None` if asking it has failed. A sentinel whose answer is
+    /// still expected has no item.
     answers: BTreeMap<usize, Option<Address>>,
+    /// Grows with each [recovery](Self::record_recovery).
+    period: u64,
+    last_failure: Option<Failure>,
 }
 
 impl Votes {
@@ -16,43 +21,82 @@ impl Votes {
         Self {
             sentinels,
             answers: BTreeMap::new(),
+            period: 0,
+            last_failure: None,
         }
     }
 
-    pub(super) fn set(&mut self, sentinel: usize, answer: Option<Address>) {
-        self.answers.insert(sentinel, answer);
+    pub(super) const fn period(&self) -> u64 {
+        self.period
     }
 
-    /// The server that more than half of all sentinels name.
-    pub(super) fn majority(&self) -> Option<&Address> {
-        let named = || self.answers.values().flatten();
-        named()
-            .find(|address| named().filter(|other| other == address).count() > self.sentinels / 2)
+    pub(super) fn record_answer(&mut self, sentinel: usize, primary: Address) {
+        self.answers.insert(sentinel, Some(primary));
     }
 
-    /// The servers with the most votes, in the order of their addresses. `None` if there is no
-    /// vote, or if the first answers of the other sentinels can change the result.
+    /// Records that a sentinel answers again after a failure. The network may have recovered, so
+    /// the failures of earlier questions say nothing about the other sentinels any more.
+    pub(super) fn record_recovery(&mut self) {
+        self.answers.retain(|_, answer| answer.is_some());
+        self.period = self.period.wrapping_add(1);
+    }
+
+    /// Records the failure of a question that was sent in `period`.
+    pub(super) fn record_failure(&mut self, sentinel: usize, period: u64, failure: Failure) {
+        self.last_failure = Some(failure);
+        if period == self.period {
+            self.answers.insert(sentinel, None);
+        } else {
+            self.expect_answer(sentinel);
+        }
+    }
+
+    /// Removes the last answer of `sentinel`. The result waits for its next one.
+    pub(super) fn expect_answer(&mut self, sentinel: usize) {
+        self.answers.remove(&sentinel);
+    }
+
+    pub(super) fn have_all_failed(&self) -> bool {
+        self.answers.len() == self.sentinels && self.answers.values().all(Option::is_none)
+    }
+
+    pub(super) fn last_failure(&self) -> Option<Failure> {
+        self.last_failure.clone()
+    }
+
+    /// The servers with the most votes so far, in the order of their addresses.
+    pub(super) fn leading(&self) -> Vec<Address> {
+        let mut counts = self.counts();
+        let most = counts.values().max().copied();
+        counts.retain(|_, count| Some(*count) == most);
+        counts.into_keys().cloned().collect()
+    }
+
+    /// As [`leading`](Self::leading). `None` if there is no vote, or if the answers that are still
+    /// expected can change the result.
     pub(super) fn leaders(&self) -> Option<Vec<Address>> {
+        let mut ranking: Vec<_> = self.counts().into_values().collect();
+        ranking.sort_unstable();
+        let (most, second) = (ranking.pop()?, ranking.pop().unwrap_or_default());
+        let expected = self.sentinels.saturating_sub(self.answers.len());
+        (expected == 0 || most > second.saturating_add(expected)).then(|| self.leading())
+    }
+
+    /// How many sentinels name each server.
+    fn counts(&self) -> BTreeMap<&Address, usize> {
         let mut counts = BTreeMap::<_, usize>::new();
         for address in self.answers.values().flatten() {
             let count = counts.entry(address).or_default();
             *count = count.saturating_add(1);
         }
-        let mut ranking: Vec<_> = counts.values().copied().collect();
-        ranking.sort_unstable();
-        let (most, second) = (ranking.pop()?, ranking.pop().unwrap_or_default());
-        let pending = self.sentinels.saturating_sub(self.answers.len());
-        if pending > 0 && most <= second.saturating_add(pending) {
-            return None;
-        }
-        counts.retain(|_, count| *count == most);
-        Some(counts.into_keys().cloned().collect())
+        counts
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::topology::sentinel::question::no_answer;
 
     #[test]
     fn the_leaders_are_known_when_no_missing_answer_can_change_them() {
@@ -72,8 +116,12 @@ mod tests {
             ("aa?--", Some("a")),
         ] {
             let mut votes = Votes::new(answers.len());
-            for (index, answer) in answers.char_indices().filter(|(_, it)| *it != '?') {
-                votes.set(index, (answer != '-').then(|| server(answer)));
+            for (index, answer) in answers.char_indices() {
+                match answer {
+                    '?' => {}
+                    '-' => votes.record_failure(index, 0, no_answer()),
+                    letter => votes.record_answer(index, server(letter)),
+                }
             }
             let expected = expected.map(|leaders| leaders.chars().map(server).collect());
             assert_eq!(votes.leaders(), expected, "{answers}");

@@ -1,92 +1,99 @@
-//! The task that notices a switch of the primary.
+//! The task that asks the sentinels, and so notices a switch of the primary.
 //!
 //! It polls, because a subscription to `+switch-master` needs more rights. It runs on lock-core's
 //! thread for connections, so it also works while the application's runtimes are blocked.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::SharedRuntime;
 use tokio::sync::watch;
 
-use super::question::Question;
+use super::question::{Question, no_answer};
 use super::votes::Votes;
-use crate::connect::endpoint::Address;
+use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 
 /// The pause between two questions to a sentinel.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The same after a failure, when the next question may need a new connection.
+/// The pause after a failure, when the next question may need a new connection.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(750);
 
-/// How much longer than a request's connection the task's may take. No caller waits for it.
-const EXTRA_TIME: Duration = Duration::from_secs(5);
-
-/// The servers that most sentinels have named last: see [`Votes::leaders`].
-type Leaders = watch::Sender<Vec<Address>>;
-
 /// Starts the task. The task ends when this and all its [`Switch`]es are dropped.
-pub(super) struct Watcher {
-    leaders: Leaders,
+pub(super) struct Watcher<C: Client> {
+    state: Arc<State<C>>,
     _keeps_task: watch::Receiver<Vec<Address>>,
     /// The process that runs the task, or 0. A forked child needs a task of its own.
     process: AtomicU32,
-    votes: Arc<Mutex<Votes>>,
+}
+
+/// What the task shares with the callers that connect.
+struct State<C: Client> {
+    question: Question<C>,
+    votes: watch::Sender<Votes>,
+    /// The servers that most sentinels have named last: see [`Votes::leaders`]. Changed only while
+    /// `votes` is locked.
+    leaders: watch::Sender<Vec<Address>>,
 }
 
 /// Signals that the sentinels have named other servers since a connection was opened.
+#[derive(Clone)]
 pub(crate) struct Switch(watch::Receiver<Vec<Address>>);
 
-impl Watcher {
-    pub(super) fn new(sentinels: usize) -> Self {
+impl<C: Client> Watcher<C> {
+    pub(super) fn new(question: Question<C>) -> Self {
         let (leaders, _keeps_task) = watch::channel(Vec::new());
+        let votes = watch::Sender::new(Votes::new(question.sentinels.len()));
         Self {
-            leaders,
+            state: Arc::new(State {
+                question,
+                votes,
+                leaders,
+            }),
             _keeps_task,
             process: AtomicU32::new(0),
-            votes: Arc::new(Mutex::new(Votes::new(sentinels))),
         }
     }
 
-    /// The server that more than half of all sentinels have named in their last answers. The task
-    /// waits longer for them than a new connection can.
-    pub(super) fn majority(&self) -> Option<Address> {
-        let votes = self.votes.lock().unwrap_or_else(PoisonError::into_inner);
-        votes.majority().cloned()
+    pub(super) fn question(&self) -> &Question<C> {
+        &self.state.question
     }
 
-    /// Returns the signal for a connection to one of `leaders`, which the sentinels have just
-    /// named. Starts the task if it does not run.
-    pub(super) fn watch<C: Client>(
+    /// The servers that most sentinels name, and the signal of the next change. The first call
+    /// waits for all answers that can change the result, at most for `patience`.
+    pub(super) async fn leaders(
         &self,
-        question: &Arc<Question<C>>,
-        leaders: &[Address],
-    ) -> Result<Switch, Failure> {
+        patience: Duration,
+    ) -> Result<(Vec<Address>, Switch), Failure> {
+        self.start()?;
+        self.state.leaders(patience).await
+    }
+
+    /// Starts the task if it does not run.
+    fn start(&self) -> Result<(), Failure> {
         let no_thread = || Failure::new(FailureKind::NotSent, "the system has no thread left");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
-        let process = std::process::id();
-        if self.process.swap(process, Ordering::Relaxed) != process {
-            let polling = poll(
-                Arc::clone(question),
-                Arc::clone(&self.votes),
-                self.leaders.clone(),
-            );
-            runtime.handle().clone().spawn(async move {
-                polling.await;
-                // The thread runs while it has a user.
-                drop(runtime);
+        let (process, state) = (std::process::id(), Arc::clone(&self.state));
+        let parent = self.process.swap(process, Ordering::Relaxed);
+        if parent == process {
+            return Ok(());
+        }
+        if parent != 0 {
+            state.votes.send_modify(|votes| {
+                *votes = Votes::new(state.question.sentinels.len());
+                state.publish(Vec::new());
             });
         }
-        publish(&self.leaders, leaders);
-        let mut switch = self.leaders.subscribe();
-        if *switch.borrow_and_update() != leaders {
-            switch.mark_changed();
-        }
-        Ok(Switch(switch))
+        runtime.handle().clone().spawn(async move {
+            state.poll_all().await;
+            // The thread runs while it has a user.
+            drop(runtime);
+        });
+        Ok(())
     }
 }
 
@@ -100,35 +107,70 @@ impl Switch {
     }
 }
 
-fn publish(leaders: &Leaders, new: &[Address]) {
-    leaders.send_if_modified(|old| std::mem::replace(old, new.to_vec()) != new);
-}
+impl<C: Client> State<C> {
+    async fn leaders(&self, patience: Duration) -> Result<(Vec<Address>, Switch), Failure> {
+        let has_leaders = || !self.leaders.borrow().is_empty();
+        let mut changes = self.votes.subscribe();
+        let is_known = changes.wait_for(|votes| votes.have_all_failed() || has_leaders());
+        drop(tokio::time::timeout(patience, is_known).await);
+        let votes = self.votes.borrow();
+        if !has_leaders() {
+            // The remaining sentinels count as silent until they answer.
+            self.publish(votes.leading());
+        }
+        let mut switch = self.leaders.subscribe();
+        let leaders = switch.borrow_and_update().clone();
+        if leaders.is_empty() || votes.have_all_failed() {
+            return Err(votes.last_failure().unwrap_or_else(no_answer));
+        }
+        Ok((leaders, Switch(switch)))
+    }
 
-/// Asks each sentinel at its own pace, so that a silent one delays no other. While none answers,
-/// the leaders stay.
-async fn poll<C: Client>(question: Arc<Question<C>>, votes: Arc<Mutex<Votes>>, leaders: Leaders) {
-    let count = |index, answer| {
-        let mut votes = votes.lock().unwrap_or_else(PoisonError::into_inner);
-        votes.set(index, answer);
-        if let Some(new) = votes.leaders() {
-            publish(&leaders, &new);
+    fn publish(&self, new: Vec<Address>) {
+        self.leaders
+            .send_if_modified(|leaders| std::mem::replace(leaders, new) != *leaders);
+    }
+
+    /// Asks each sentinel at its own pace, so that a silent one delays no other. While the votes
+    /// decide nothing, the leaders stay.
+    async fn poll_all(&self) {
+        let sentinels = self.question.sentinels.iter().enumerate();
+        let loops = sentinels.map(|(index, sentinel)| self.poll(index, sentinel));
+        tokio::select! {
+            () = self.leaders.closed() => {}
+            _ = join_all(loops) => {}
         }
-    };
-    let (question, count) = (&*question, &count);
-    let sentinels = question.sentinels.iter().enumerate();
-    let loops = sentinels.map(|(index, sentinel)| async move {
-        let (mut connection, mut pause) = (None, PAUSE);
-        let limit = sentinel.connect_timeout.saturating_add(EXTRA_TIME);
+    }
+
+    async fn poll(&self, index: usize, sentinel: &Endpoint<C::Settings>) {
+        let (mut connection, mut has_failed) = (None, false);
         loop {
+            let (was_connected, period) = (connection.is_some(), self.votes.borrow().period());
+            let answer = self.question.ask(sentinel, &mut connection).await;
+            // A connection that breaks says nothing about the sentinel. Without its vote, a
+            // minority could decide until the next question.
+            let has_broken = was_connected && connection.is_none();
+            let pause = match answer {
+                Ok(_) => PAUSE,
+                Err(_) if has_broken => Duration::ZERO,
+                Err(_) => PAUSE_AFTER_FAILURE,
+            };
+            let has_recovered = std::mem::replace(&mut has_failed, answer.is_err()) && !has_failed;
+            self.votes.send_modify(|votes| {
+                if has_recovered {
+                    votes.record_recovery();
+                }
+                match answer {
+                    Ok(primary) => votes.record_answer(index, primary),
+                    Err(_) if has_broken => votes.expect_answer(index),
+                    Err(failure) => votes.record_failure(index, period, failure),
+                }
+                if let Some(leaders) = votes.leaders() {
+                    self.publish(leaders);
+                }
+            });
             tokio::time::sleep(pause).await;
-            let answer = question.ask(sentinel, &mut connection, limit).await.ok();
-            pause = answer.as_ref().map_or(PAUSE_AFTER_FAILURE, |_| PAUSE);
-            count(index, answer);
         }
-    });
-    tokio::select! {
-        () = leaders.closed() => {}
-        _ = join_all(loops) => {}
     }
 }
 

@@ -4,6 +4,8 @@
 mod by_url;
 #[cfg(feature = "cluster")]
 mod cluster;
+mod distance;
+mod late_copies;
 mod native;
 mod replicas;
 mod sentinel;

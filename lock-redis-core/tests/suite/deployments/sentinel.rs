@@ -10,7 +10,7 @@ use super::steps::*;
 use crate::suite::support::fixture::{Deployed, Deployment, KEEP_DATA, shared};
 use crate::suite::support::*;
 
-fn start() -> RedisSentinel {
+pub(super) fn start() -> RedisSentinel {
     let options = RedisOptions::new().with_args(KEEP_DATA);
     let sentinel = RedisSentinel::with(&options);
     for one in &sentinel.sentinels {
@@ -21,6 +21,15 @@ fn start() -> RedisSentinel {
         assert_eq!(set.text(), "OK");
     }
     sentinel
+}
+
+/// Makes a sentinel give this name to the server at `port`. Sentinels that watch different servers
+/// do not correct each other.
+pub(super) fn monitor(sentinel: &RedisServer, name: &str, port: u16) {
+    sentinel.cli(&["SENTINEL", "REMOVE", name]);
+    let port = port.to_string();
+    let monitored = sentinel.cli(&["SENTINEL", "MONITOR", name, "127.0.0.1", &port, "2"]);
+    assert_eq!(monitored.text(), "OK");
 }
 
 /// The servers keep their data, and the replica is never promoted.

@@ -12,21 +12,27 @@ use crate::suite::support::*;
 pub async fn proxied(cluster: &RedisCluster) -> Vec<Proxy> {
     let mut proxies = Vec::new();
     for node in &cluster.nodes {
-        let proxy = Proxy::start(node.port()).await;
-        let port = proxy.port().to_string();
-        node.cli(&["CONFIG", "SET", "cluster-announce-port", &port]);
-        proxies.push(proxy);
+        proxies.push(Proxy::start(node.port()).await);
+    }
+    announce(cluster, proxies.iter().map(Proxy::port).collect()).await;
+    proxies
+}
+
+/// Makes the nodes tell their clients these ports, one for each node.
+pub async fn announce(cluster: &RedisCluster, ports: Vec<u16>) {
+    for (node, port) in cluster.nodes.iter().zip(&ports) {
+        node.cli(&["CONFIG", "SET", "cluster-announce-port", &port.to_string()]);
     }
     eventually("all nodes know the addresses of the proxies", async || {
         let knows = |node: &RedisServer| {
             let nodes = node.cli(&["CLUSTER", "NODES"]).text();
-            let mut ports = proxies.iter().map(|proxy| format!(":{}@", proxy.port()));
-            ports.all(|port| nodes.contains(&port))
+            ports
+                .iter()
+                .all(|port| nodes.contains(&format!(":{port}@")))
         };
         cluster.nodes.iter().all(knows)
     })
     .await;
-    proxies
 }
 
 /// The slot of `key`, and the index of a node that it can move to.

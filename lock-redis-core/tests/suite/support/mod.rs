@@ -4,6 +4,7 @@ pub mod fixture;
 #[cfg(feature = "tracing")]
 pub mod log;
 pub mod rewriting;
+pub mod stalls;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -177,7 +178,7 @@ pub async fn connected(url: impl AsRef<str>) -> Backend {
     patient(Backend::builder(url)).connect().await.unwrap()
 }
 
-/// For a test that is not about timeouts. The defaults, one and two seconds, are too short on a
+/// For a test that is not about timeouts. The defaults can be too short on a
 /// busy machine.
 pub fn patient(builder: BackendBuilder) -> BackendBuilder {
     let builder = builder.with_connect_timeout(20 * SECOND);

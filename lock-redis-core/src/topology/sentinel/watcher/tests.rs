@@ -1,20 +1,38 @@
 use std::future::pending;
-use std::sync::atomic::AtomicU16;
+use std::sync::Mutex;
 
 use futures_util::stream::BoxStream;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::connect::endpoint::Endpoint;
 use crate::connect::server_url::{Target, parse};
-use crate::connect::settings::Settings;
+use crate::connect::settings::{DEFAULT_CONNECT_TIMEOUT, Settings};
 use crate::driver::{ChannelKind, Connection, Event, Subscriber};
 use crate::reply::Reply;
 
-/// A sentinel in memory, and the port of the primary that it names. With 0 it is silent.
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// In place of a port: the sentinel gives no answer, or refuses connections.
+const SILENT: u16 = 0;
+const DOWN: u16 = 9;
+
+/// A sentinel in memory: the port of the primary that it names, and the time of a round trip.
 #[derive(Clone, Default)]
-struct Sentinel(Arc<AtomicU16>);
+struct Sentinel(Arc<Mutex<(u16, Duration)>>);
+
+impl Sentinel {
+    async fn round_trip(&self) -> Result<u16, Failure> {
+        let (port, time) = *self.0.lock().unwrap();
+        sleep(time).await;
+        match port {
+            SILENT => pending().await,
+            DOWN => Err(Failure::new(FailureKind::NotSent, "refused")),
+            port => Ok(port),
+        }
+    }
+}
 
 impl Client for Sentinel {
     type Settings = Self;
@@ -29,6 +47,10 @@ impl Client for Sentinel {
     }
 
     async fn connect(server: &Endpoint<Self>) -> Result<Self, Failure> {
+        // TCP, TLS 1.2, and the three commands of fred.
+        for _ in 0..6 {
+            server.library.round_trip().await?;
+        }
         Ok(server.library.clone())
     }
 
@@ -42,10 +64,7 @@ impl Client for Sentinel {
 
 impl Connection for Sentinel {
     async fn send(&self, _: &[&str]) -> Result<Reply, Failure> {
-        let address = match self.0.load(Ordering::Relaxed) {
-            0 => pending().await,
-            port => ["h".to_owned(), port.to_string()],
-        };
+        let address = ["h".to_owned(), self.round_trip().await?.to_string()];
         Ok(Reply::List(address.map(|it| Reply::Text(it.into())).into()))
     }
 
@@ -68,49 +87,137 @@ impl Subscriber for Sentinel {
     }
 }
 
-/// Three sentinels name the port 1, and after `delay` the `ports`. Returns the port to which the
-/// client switches within a second.
-async fn switch(delay: Duration, ports: [u16; 3]) -> Option<Vec<Address>> {
-    let sentinels = [(); 3].map(|()| Sentinel(Arc::new(AtomicU16::new(1))));
-    let endpoints = sentinels.iter().filter_map(|sentinel| {
-        let settings = Settings {
-            library: sentinel.clone(),
-            ..Settings::default()
-        };
-        match parse("redis://127.0.0.1", &settings) {
-            Ok(Target::Server(endpoint)) => Some(endpoint),
-            _ => None,
-        }
-    });
-    let question = Question::<Sentinel> {
-        sentinels: endpoints.collect(),
-        name: "main".to_owned(),
-    };
-    let (leaders, mut switch) = watch::channel(vec![server(1)]);
-    let votes = Arc::new(Mutex::new(Votes::new(sentinels.len())));
-    Handle::current().spawn(poll(Arc::new(question), votes, leaders));
-    sleep(delay).await;
-    for (sentinel, port) in sentinels.iter().zip(ports) {
-        sentinel.0.store(port, Ordering::Relaxed);
+/// Three sentinels, and a client of them with the default timeouts.
+struct Stage {
+    sentinels: [Sentinel; 3],
+    watcher: Watcher<Sentinel>,
+}
+
+impl Stage {
+    fn start(ports: [u16; 3], distance: Duration) -> Self {
+        let sentinels = <[Sentinel; 3]>::default();
+        let endpoints = sentinels.iter().filter_map(|sentinel| {
+            let settings = Settings {
+                library: sentinel.clone(),
+                ..Settings::default()
+            };
+            match parse("redis://127.0.0.1", &settings) {
+                Ok(Target::Server(endpoint)) => Some(endpoint),
+                _ => None,
+            }
+        });
+        let watcher = Watcher::new(Question {
+            sentinels: endpoints.collect(),
+            name: "main".to_owned(),
+        });
+        // On this runtime, which has the virtual clock.
+        let state = Arc::clone(&watcher.state);
+        Handle::current().spawn(async move { state.poll_all().await });
+        let stage = Self { sentinels, watcher };
+        stage.set(ports, distance);
+        stage
     }
-    let new = switch.wait_for(|leaders| *leaders != [server(1)]);
-    let new = timeout(Duration::from_secs(1), new).await.ok()?.ok()?;
-    Some(new.clone())
+
+    /// Sets the answers. The first sentinel is near, and the others have this round trip.
+    fn set(&self, ports: [u16; 3], distance: Duration) {
+        let answers = ports.into_iter().zip([Duration::ZERO, distance, distance]);
+        for (sentinel, answer) in self.sentinels.iter().zip(answers) {
+            *sentinel.0.lock().unwrap() = answer;
+        }
+    }
+
+    /// What a new connection gets.
+    async fn leaders(&self) -> Result<(Vec<Address>, Switch), Failure> {
+        let state = &self.watcher.state;
+        state.leaders(DEFAULT_CONNECT_TIMEOUT / 2).await
+    }
 }
 
 fn server(port: u16) -> Address {
     Address::Tcp("h".to_owned(), port)
 }
 
+/// Three sentinels name the port 1, and after `delay` the `ports`. Returns the servers to which the
+/// client switches within `limit`.
+async fn switch(delay: Duration, ports: [u16; 3], limit: Duration) -> Option<Vec<Address>> {
+    let stage = Stage::start([1; 3], Duration::ZERO);
+    let (_, switch) = stage.leaders().await.unwrap();
+    sleep(delay).await;
+    stage.set(ports, Duration::ZERO);
+    timeout(limit, switch.happened()).await.ok()?;
+    // The first sentinel that names another server can make a tie.
+    sleep(5 * MS).await;
+    Some(stage.leaders().await.unwrap().0)
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_switch_is_noticed_within_a_second_if_most_answers_agree() {
+async fn a_switch_is_noticed_within_a_second_if_most_sentinels_agree() {
     for delay in (0..1000).step_by(70).map(Duration::from_millis) {
-        for ports in [[2, 2, 2], [1, 2, 2], [0, 2, 2], [0, 0, 2]] {
-            let new = switch(delay, ports).await;
+        for ports in [[2, 2, 2], [1, 2, 2], [SILENT, 2, 2], [DOWN, DOWN, 2]] {
+            let new = switch(delay, ports, SECOND).await;
             assert_eq!(new, Some(vec![server(2)]), "{delay:?} {ports:?}");
         }
-        for ports in [[2, 1, 1], [0, 1, 1], [0, 0, 0]] {
-            assert_eq!(switch(delay, ports).await, None, "{delay:?} {ports:?}");
+        for ports in [[2, 1, 1], [SILENT, 1, 1], [SILENT; 3], [DOWN; 3]] {
+            let new = switch(delay, ports, 30 * SECOND).await;
+            assert_eq!(new, None, "{delay:?} {ports:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_sentinel_decides_after_the_others_were_silent_for_seven_seconds() {
+    let ports = [2, SILENT, SILENT];
+    assert_eq!(switch(SECOND, ports, 6 * SECOND).await, None);
+    let new = switch(SECOND, ports, 7500 * MS).await;
+    assert_eq!(new, Some(vec![server(2)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_client_waits_for_a_distant_majority() {
+    for distance in [0, 50, 400, 700] {
+        let stage = Stage::start([1, 2, 2], distance * MS);
+        assert_eq!(stage.leaders().await.unwrap().0, [server(2)], "{distance}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_connection_waits_for_silent_sentinels() {
+    let stage = Stage::start([1, SILENT, SILENT], Duration::ZERO);
+    assert_eq!(stage.leaders().await.unwrap().0, [server(1)]);
+    timeout(MS, stage.leaders()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_majority_keeps_its_votes_at_any_distance_at_which_a_request_succeeds() {
+    let stage = Stage::start([1, 2, 2], Duration::ZERO);
+    let (_, switch) = stage.leaders().await.unwrap();
+    stage.set([1, 2, 2], 1800 * MS);
+    sleep(60 * SECOND).await;
+    assert!(!switch.has_happened());
+}
+
+/// The near sentinel is the first to answer again.
+#[tokio::test(start_paused = true)]
+async fn a_minority_does_not_decide_after_an_outage_of_the_network() {
+    for outage in [DOWN, SILENT] {
+        for time in (0..20_000).step_by(330) {
+            let stage = Stage::start([1, 2, 2], 400 * MS);
+            let (_, switch) = stage.leaders().await.unwrap();
+            stage.set([outage; 3], 400 * MS);
+            sleep(time * MS).await;
+            stage.set([1, 2, 2], 400 * MS);
+            sleep(20 * SECOND).await;
+            assert!(!switch.has_happened(), "{outage} for {time} ms");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn there_is_no_new_connection_while_all_sentinels_fail() {
+    let stage = Stage::start([1; 3], Duration::ZERO);
+    stage.leaders().await.unwrap();
+    stage.set([DOWN; 3], Duration::ZERO);
+    sleep(SECOND).await;
+    let failure = stage.leaders().await.err().unwrap();
+    assert!(failure.text().contains("refused"), "{failure:?}");
 }

@@ -2,16 +2,13 @@
 
 use lock_testkit::tcp_proxy::TcpProxy;
 
-use super::start;
+use super::{monitor, start};
+use crate::suite::support::stalls::repeat_after_stall;
 use crate::suite::support::*;
 
-/// Makes a sentinel call `server` the primary `other`. Sentinels that watch different servers do
-/// not correct each other.
+/// Makes a sentinel call `server` the primary `other`.
 fn name(sentinel: &RedisServer, server: &RedisServer) {
-    sentinel.cli(&["SENTINEL", "REMOVE", "other"]);
-    let port = server.port().to_string();
-    let monitored = sentinel.cli(&["SENTINEL", "MONITOR", "other", "127.0.0.1", &port, "2"]);
-    assert_eq!(monitored.text(), "OK");
+    monitor(sentinel, "other", server.port());
 }
 
 async fn client(sentinels: impl IntoIterator<Item = String>, primary: &str) -> Backend {
@@ -84,34 +81,96 @@ async fn an_old_primary_that_needs_a_replica_grants_nothing_after_an_ordered_fai
     assert_error(&error, BackendErrorKind::Transient, "NOREPLICAS");
 }
 
-#[tokio::test]
-async fn two_sentinels_outvote_one_that_answers_first() {
-    let (sentinel, old, new) = (start(), RedisServer::start(), RedisServer::start());
-    let [stale, second, third] = [0, 1, 2].map(|index| &sentinel.sentinels[index]);
-    for (one, server) in [(stale, &old), (second, &new), (third, &new)] {
-        name(one, server);
-    }
-    let ((_second, second), (_third, third)) = (far(second), far(third));
-    let client = client([stale.url(), second, third], "other").await;
-    take(&client, &key("k"), &owner()).await;
-    assert!(exists(&new, "k") && !exists(&old, "k"));
+/// A near sentinel names the old primary, and two sentinels behind proxies name the new one.
+struct Disagreement {
+    _sentinel: RedisSentinel,
+    old: RedisServer,
+    new: RedisServer,
+    majority: [TcpProxy; 2],
+    /// A client with the default timeouts.
+    builder: BackendBuilder,
 }
 
-/// Opening a connection waits 600 ms for a sentinel, and their answers take 800 ms.
+impl Disagreement {
+    fn start() -> Self {
+        let (sentinel, old, new) = (start(), RedisServer::start(), RedisServer::start());
+        let [stale, second, third] = [0, 1, 2].map(|index| &sentinel.sentinels[index]);
+        for (one, server) in [(stale, &old), (second, &new), (third, &new)] {
+            name(one, server);
+        }
+        let ((second, second_url), (third, third_url)) = (far(second), far(third));
+        Self {
+            builder: Backend::sentinel([stale.url(), second_url, third_url], "other"),
+            majority: [second, third],
+            _sentinel: sentinel,
+            old,
+            new,
+        }
+    }
+
+    fn set_round_trip(&self, time: Duration) {
+        for proxy in &self.majority {
+            proxy.set_delay(time / 2);
+        }
+    }
+
+    async fn assert_uses_new_primary(&self, client: &Backend) {
+        let (key, mine) = (key("k"), owner());
+        take(client, &key, &mine).await;
+        let is_at_new = exists(&self.new, "k") && !exists(&self.old, "k");
+        still_held(client.release(&key, &mine).await);
+        assert!(is_at_new, "the client follows the minority");
+    }
+}
+
 #[tokio::test]
-async fn two_sentinels_that_are_too_far_for_a_new_connection_still_outvote_one() {
-    let (sentinel, old, new) = (start(), RedisServer::start(), RedisServer::start());
-    let [stale, second, third] = [0, 1, 2].map(|index| &sentinel.sentinels[index]);
-    for (one, server) in [(stale, &old), (second, &new), (third, &new)] {
-        name(one, server);
-    }
-    let (second, third) = (far(second), far(third));
-    for (proxy, _) in [&second, &third] {
-        proxy.set_delay(400 * MS);
-    }
-    let urls = [stale.url(), second.1.clone(), third.1.clone()];
-    let client = impatient(Backend::sentinel(urls, "other"), 2 * SECOND).await;
-    wait_until_at(&client, &new).await;
+async fn a_new_client_follows_a_distant_majority_from_its_first_request() {
+    let sentinels = Disagreement::start();
+    sentinels.set_round_trip(400 * MS);
+    repeat_after_stall(async |_| {
+        let client = sentinels.builder.clone().connect().await.unwrap();
+        sentinels.assert_uses_new_primary(&client).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_client_stays_with_a_majority_that_slows_down_and_loses_its_connections() {
+    let sentinels = Disagreement::start();
+    repeat_after_stall(async |_| {
+        sentinels.set_round_trip(Duration::ZERO);
+        let client = sentinels.builder.clone().connect().await.unwrap();
+        sentinels.set_round_trip(800 * MS);
+        for step in 0..60 {
+            if step == 30 {
+                sentinels.majority.iter().for_each(TcpProxy::cut);
+            }
+            sentinels.assert_uses_new_primary(&client).await;
+            sleep(100 * MS).await;
+        }
+    })
+    .await;
+}
+
+/// Opening a connection waits 500 ms for the sentinels, and their answers take over 800 ms.
+#[tokio::test]
+async fn a_majority_that_is_too_far_for_a_short_connect_timeout_is_followed_later() {
+    let sentinels = Disagreement::start();
+    sentinels.set_round_trip(400 * MS);
+    let builder = patient(sentinels.builder.clone()).with_connect_timeout(SECOND);
+    wait_until_at(&builder.connect_lazy().unwrap(), &sentinels.new).await;
+}
+
+#[tokio::test]
+async fn the_default_timeouts_suffice_if_only_one_sentinel_answers() {
+    let mut sentinel = start();
+    sentinel.sentinels[0].stop();
+    sentinel.sentinels[1].pause();
+    repeat_after_stall(async |_| {
+        let connecting = Backend::sentinel(sentinel.urls(), RedisSentinel::NAME).connect();
+        works(&Locks::new(connecting.await.unwrap()).lock("k")).await;
+    })
+    .await;
 }
 
 #[tokio::test]

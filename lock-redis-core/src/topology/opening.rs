@@ -1,0 +1,31 @@
+//! How long a request waits for its connection.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use lock_core::BackendError;
+
+use crate::connect::connection::{ManagedConnection, OpenConnection};
+use crate::driver::Client;
+use crate::errors::no_connection_within;
+
+/// The open connection, or one that opens within the wait of a request. After that time, opening
+/// goes on for the next request.
+pub(super) async fn open_for_request<C: Client>(
+    managed: &Arc<ManagedConnection<C>>,
+) -> Result<Arc<OpenConnection<C>>, BackendError> {
+    let mut opening = pin!(managed.open());
+    // The common path needs no timer.
+    if let Some(open) = opening.as_mut().now_or_never() {
+        return open;
+    }
+    let (server, endpoint) = (managed.server(), managed.server().endpoint());
+    if endpoint.connection_wait >= endpoint.connect_timeout {
+        return opening.await;
+    }
+    let wait = endpoint.request_wait();
+    // Boxed, so that the future of a request stays small.
+    let opened = Box::pin(tokio::time::timeout(wait, opening)).await;
+    opened.unwrap_or_else(|_| Err(no_connection_within(server, wait)))
+}
