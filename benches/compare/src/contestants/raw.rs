@@ -42,7 +42,7 @@ script!(
 script!(
     FIRST_ACQUIRE,
     lua!(
-        "../../../../released/tests/wire",
+        "../../../../tests/released/tests/wire",
         "acquire_free",
         "prelude",
         "acquire"
@@ -51,7 +51,7 @@ script!(
 script!(
     FIRST_RELEASE,
     lua!(
-        "../../../../released/tests/wire",
+        "../../../../tests/released/tests/wire",
         "release_held",
         "prelude",
         "release"
