@@ -49,6 +49,7 @@
 //! | `fred`, `fred-cluster`, `fred-tls`, `fred-sentinel-auth` | `FredBackend`, for applications that use fred |
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
 //! | `memory` | `MemoryBackend`, for tests and for a single process |
+//! | `tls` | TLS for all stores that are enabled, with the crypto provider ring |
 //! | `macros` | the attribute `#[locked]` |
 //! | `blocking` | the same locks for threads without a runtime |
 //! | `mock` | `MockLock`, `MockLockBackend` and `mock::guard` |

@@ -1,30 +1,15 @@
 //! TLS with fred.
 
-use std::sync::Arc;
-
-use fred::rustls::crypto::{CryptoProvider, ring};
-use fred::rustls::{ClientConfig, RootCertStore};
 use fred::types::config::{Config, TlsConnector, TlsHostMapping};
 use lock_redis_core::{Failure, FailureKind};
 
-/// The application's certificates, or the system's authorities. The crypto provider is the one that
-/// the program has installed, or else the one that comes with the feature.
+/// The application's certificates, or the settings that all stores share.
 pub(crate) fn connector(certificates: Option<&TlsConnector>) -> Result<TlsConnector, Failure> {
     if let Some(certificates) = certificates {
         return Ok(certificates.clone());
     }
-    let mut authorities = RootCertStore::empty();
-    let found = fred::rustls_native_certs::load_native_certs();
-    authorities.add_parsable_certificates(found.certs);
-    let provider = CryptoProvider::get_default().cloned();
-    let provider = provider.unwrap_or_else(|| Arc::new(ring::default_provider()));
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| {
-            Failure::new(FailureKind::Config, "TLS cannot be used").with_source(error)
-        })?
-        .with_root_certificates(authorities)
-        .with_no_client_auth();
+    let config = lock_tls::client_config();
+    let config = config.map_err(|advice| Failure::new(FailureKind::Config, advice))?;
     Ok(config.into())
 }
 

@@ -1,4 +1,4 @@
-//! TLS with rustls, and the authorities that the system trusts.
+//! TLS with rustls, and the settings that all stores share.
 
 use std::io;
 use std::pin::Pin;
@@ -12,53 +12,20 @@ use tokio_postgres::Socket;
 use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream as RustlsStream;
-use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::{InvalidDnsNameError, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 #[derive(Clone)]
 pub(crate) struct Rustls(Arc<ClientConfig>);
 
 impl Rustls {
     pub(crate) fn new() -> Result<Self, BackendError> {
-        let invalid = |text: &str| BackendError::new(BackendErrorKind::Invalid, text);
-        let provider = provider().ok_or_else(|| {
-            invalid(
-                "TLS needs a crypto provider: enable the feature `postgres-tls-ring` of fencelock, \
-                 or install one with `CryptoProvider::install_default`",
-            )
-        })?;
-        let mut authorities = RootCertStore::empty();
-        authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let versions =
-            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let versions = versions.map_err(|error| {
-            invalid("the crypto provider has no usable version of TLS").with_source(error)
-        })?;
-        let mut config = versions
-            .with_root_certificates(authorities)
-            .with_no_client_auth();
+        let mut config = lock_tls::client_config()
+            .map_err(|advice| BackendError::new(BackendErrorKind::Invalid, advice))?;
         // Required with `sslnegotiation=direct`.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(Self(Arc::new(config)))
     }
-}
-
-/// The provider that the program has installed, or that of this build.
-fn provider() -> Option<Arc<CryptoProvider>> {
-    CryptoProvider::get_default().cloned().or_else(built_in)
-}
-
-#[cfg(feature = "tls-ring")]
-fn built_in() -> Option<Arc<CryptoProvider>> {
-    Some(Arc::new(
-        tokio_rustls::rustls::crypto::ring::default_provider(),
-    ))
-}
-
-#[cfg(not(feature = "tls-ring"))]
-fn built_in() -> Option<Arc<CryptoProvider>> {
-    None
 }
 
 impl MakeTlsConnect<Socket> for Rustls {

@@ -1,0 +1,127 @@
+//! The TLS settings that the stores of fencelock share. This API can change in any version.
+//!
+//! A connection trusts the authorities of the system, and always checks the server's certificate.
+//! Its crypto provider is the first of these:
+//!
+//! 1. the one that the program has installed as the default of rustls,
+//! 2. ring, if any crate of the program turns it on, as the feature `ring` does,
+//! 3. aws-lc-rs, if any crate turns it on.
+//!
+//! This crate never installs a provider, because that would change other libraries' connections.
+
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::{ClientConfig, RootCertStore};
+
+/// Why TLS cannot be used, and what the user can do.
+pub type Advice = &'static str;
+
+const NO_PROVIDER: Advice = "TLS needs a crypto provider: enable the feature `tls` of fencelock, \
+    or `tls-ring` of the store's crate, or install one with `CryptoProvider::install_default`";
+
+const SEVERAL_PROVIDERS: Advice = "this program has several crypto providers for TLS: choose one \
+    before connecting, for example with \
+    `rustls::crypto::aws_lc_rs::default_provider().install_default()`";
+
+/// The settings of a connection. This reads the system's authorities, and skips those that cannot
+/// be read.
+///
+/// # Errors
+///
+/// If there is no usable crypto provider.
+pub fn client_config() -> Result<ClientConfig, Advice> {
+    let provider = CryptoProvider::get_default().cloned();
+    let provider = provider.or_else(|| built_in().next().map(Arc::new));
+    let mut authorities = RootCertStore::empty();
+    authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let config = ClientConfig::builder_with_provider(provider.ok_or(NO_PROVIDER)?)
+        .with_safe_default_protocol_versions()
+        .map_err(|_| "the crypto provider has no usable version of TLS")?
+        .with_root_certificates(authorities)
+        .with_no_client_auth();
+    Ok(config)
+}
+
+/// For a client library that accepts no settings, and lets rustls choose the provider.
+///
+/// # Errors
+///
+/// If rustls would panic: no provider is installed, and it was built with none or with several.
+pub fn check_default_provider() -> Result<(), Advice> {
+    match CryptoProvider::get_default() {
+        Some(_) => Ok(()),
+        None => check_count(built_in().count()),
+    }
+}
+
+const fn check_count(providers: usize) -> Result<(), Advice> {
+    match providers {
+        0 => Err(NO_PROVIDER),
+        1 => Ok(()),
+        _ => Err(SEVERAL_PROVIDERS),
+    }
+}
+
+/// The providers that rustls was built with, the preferred one first.
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but builds with a C compiler alone"
+)]
+#[allow(
+    clippy::useless_conversion,
+    clippy::wildcard_imports,
+    unused_imports,
+    reason = "depends on the features of rustls"
+)]
+fn built_in() -> impl Iterator<Item = CryptoProvider> {
+    // If rustls has a module `ring` or `aws_lc_rs`, this import hides the empty one in this file.
+    use rustls::crypto::*;
+    let providers: [Option<CryptoProvider>; 2] = [
+        ring::default_provider().into(),
+        aws_lc_rs::default_provider().into(),
+    ];
+    providers.into_iter().flatten()
+}
+
+#[allow(dead_code, reason = "depends on the features of rustls")]
+mod ring {
+    pub(super) const fn default_provider() -> Option<super::CryptoProvider> {
+        None
+    }
+}
+
+#[allow(unused_imports, reason = "depends on the features of rustls")]
+mod aws_lc_rs {
+    pub(super) use super::ring::default_provider;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_or_an_ambiguous_provider_is_an_error_with_advice() {
+        assert!(check_count(0).unwrap_err().contains("the feature `tls`"));
+        assert!(check_count(2).unwrap_err().contains("install_default"));
+        assert_eq!(check_count(1), Ok(()));
+    }
+
+    /// One test, because a process can install only one provider.
+    #[cfg(feature = "ring")]
+    #[test]
+    fn a_built_in_provider_is_used_until_the_program_installs_one() {
+        let suites = || {
+            let config = client_config().unwrap();
+            config.crypto_provider().cipher_suites.len()
+        };
+        assert!(suites() > 1);
+        assert!(CryptoProvider::get_default().is_none());
+
+        let mut own = built_in().next().unwrap();
+        own.cipher_suites.truncate(1);
+        own.install_default().unwrap();
+        assert_eq!(suites(), 1);
+        assert_eq!(check_default_provider(), Ok(()));
+    }
+}
