@@ -8,6 +8,8 @@ use crate::returns;
 types! {
     Outside: fencelock::ForceRelease, fencelock::Lock, fencelock::LockBackend, fencelock::LockName;
     Outside: fencelock::Observer, fencelock::Wakeup, fencelock::Wakeups;
+    Outside: fencelock::BlockingBackend;
+    fencelock::Threaded<Outside>: fencelock::LockBackend;
     fencelock::Observed<Outside>: fencelock::LockBackend;
 }
 
@@ -21,6 +23,34 @@ same! {
     Grant, GuardPolicy, Holder, KeyHasher, LockError, LockGuard, LockKey, LockOptions, Locks,
     LossHandle, LossReason, Moment, NameWriter<'_>, Owner, Ownership, PassingOn, Place, Released,
     Renew, RenewRequest<'_>, RenewalPolicy, RetryPolicy, StaleToken, Ticket,
+    Election, Leader, LeaderWatch, LocalHandoff, LockSet, LockSetGuard, Quorum, Term,
+}
+
+/// The module `backend`.
+mod for_authors {
+    use fencelock::backend;
+    use lock_core::backend as of_core;
+
+    use crate::implemented::Outside;
+
+    same! {
+        backend, lock_core:
+        AcquireRequest<'_>, Attempt, BackendCall<'_>, BackendError, BackendErrorKind, Busy,
+        Capabilities, Deadline, Delays, FencingRange, Forced, Grant, KeyHasher, LockKey, Moment,
+        NameWriter<'_>, Owner, Ownership, Place, Renew, RenewRequest<'_>, StaleToken,
+    }
+    same! { backend, of_core: SharedRuntime }
+
+    types! {
+        Outside: backend::BlockingBackend, backend::ForceRelease, backend::LockBackend;
+        Outside: backend::LockName, backend::Observer, backend::Wakeup, backend::Wakeups;
+        backend::Observed<Outside>: backend::LockBackend;
+        backend::Threaded<Outside>: backend::LockBackend;
+    }
+
+    const _: (u16, u32) = (backend::MAX_TOKENS, backend::UNLIMITED);
+    const _: [usize; 2] = [backend::MAX_KEY_BYTES, backend::MAX_LABEL_BYTES];
+    const _: [std::time::Duration; 2] = [backend::MIN_TTL, backend::MAX_TTL];
 }
 
 fn with_lock() {
@@ -60,4 +90,17 @@ mod fred {
     same! { fencelock, lock_fred: FredBackend, FredBackendBuilder }
     const _: fn(&str) -> String = fencelock::prefix::shed_lock;
     const _: fn(fencelock::fred::clients::Client) -> lock_fred::fred::clients::Client = |same| same;
+}
+
+#[cfg(feature = "postgres")]
+mod postgres {
+    use fencelock::tokio_postgres as ours;
+    use lock_postgres::tokio_postgres as theirs;
+
+    same! { fencelock, lock_postgres: PostgresBackend }
+    same! { ours, theirs: Client }
+
+    #[cfg(feature = "postgres-deadpool")]
+    const _: fn(fencelock::deadpool_postgres::Pool) -> lock_postgres::deadpool_postgres::Pool =
+        |same| same;
 }

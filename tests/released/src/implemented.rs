@@ -90,6 +90,28 @@ impl Lock for Outside {
     }
 }
 
+impl lock_core::BlockingBackend for Outside {
+    fn try_acquire(&self, _: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
+        Ok(Attempt::Busy(Busy::default()))
+    }
+
+    fn renew(&self, renewals: &[RenewRequest<'_>]) -> Vec<Result<Ownership, BackendError>> {
+        renewals.iter().map(|_| Ok(Ownership::Taken)).collect()
+    }
+
+    fn release(&self, _: &LockKey, _: &Owner) -> Result<Ownership, BackendError> {
+        Ok(Ownership::Taken)
+    }
+
+    fn inspect(&self, _: &LockKey) -> Result<Option<Holder>, BackendError> {
+        Ok(Some(Holder::new()))
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new()
+    }
+}
+
 impl Observer for Outside {
     fn call(&self, _: &BackendCall<'_>) {}
 }

@@ -1,5 +1,6 @@
-//! The released public API. The package uses every type, function, method, trait, constant, macro
-//! and enum variant with its types, so it fails to compile if a change breaks programs.
+//! The public API of the released commits 2dd6463 and c76189f. The package uses every type,
+//! function, method, trait, constant, macro and enum variant with its types, so it fails to compile
+//! if a change breaks programs.
 //!
 //! Nothing here runs. Additions to the API need no change here. After a release, add what is new.
 //!
@@ -8,7 +9,8 @@
 //! | `locks` | lock-core, with its features `blocking`, `mock` and `test-util` |
 //! | `implemented` | the traits that other crates implement: which methods have no default |
 //! | `facade` | what fencelock exports, and under which feature |
-//! | `memory`, `redis`, `fred` | the stores |
+//! | `memory`, `redis`, `fred`, `postgres` | the stores |
+//! | `fixture`, `testkit` | lock-testkit |
 //! | `macros` | `#[locked]` |
 //!
 //! To check one feature: `cargo check -p released --no-default-features --features redis`.
@@ -64,6 +66,19 @@ macro_rules! redis_store {
         ];
         const _: usize = $store::DEFAULT_SUBSCRIPTIONS_AT_MOST;
         const _: fn($backend) -> $backend = $backend::without_wakeups;
+        const _: fn($backend) -> $backend = $backend::without_server_clock;
+        const _: fn($backend, std::time::Duration) -> $backend = $backend::with_counter_lifetime;
+        const _: fn($builder) -> Result<$backend, $store::lock_core::BackendError> =
+            $builder::connect_lazy;
+
+        fn credentials<F, R, E>(builder: $builder, ask: F) -> $builder
+        where
+            F: Fn() -> R + Send + Sync + 'static,
+            R: Future<Output = Result<(String, String), E>> + Send + 'static,
+            E: Into<Box<dyn std::error::Error + Send + Sync>>,
+        {
+            builder.with_credentials(ask)
+        }
 
         fn builder<U: AsRef<str>>(url: U) -> $builder {
             $backend::builder(url)
@@ -134,8 +149,12 @@ mod locks;
 mod macros;
 #[cfg(feature = "memory")]
 mod memory;
+#[cfg(feature = "postgres")]
+mod postgres;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(test)]
+mod testkit;
 
 /// The value has this type.
 fn is<T>(_: T) {}
@@ -145,3 +164,6 @@ fn returns<T>(_: impl Future<Output = T>) {}
 
 /// The same, and it may move to another thread.
 fn sends<T>(_: impl Future<Output = T> + Send) {}
+
+/// The same, and it borrows nothing.
+fn spawns<T>(_: impl Future<Output = T> + Send + 'static) {}

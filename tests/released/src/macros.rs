@@ -1,6 +1,6 @@
 //! `#[locked]`, with each of its arguments.
 
-use fencelock::{LockError, LockGuard, Locks, locked};
+use fencelock::{LockError, LockGuard, LockSetGuard, Locks, locked};
 
 use crate::sends;
 
@@ -25,6 +25,22 @@ async fn named() -> Result<bool, LockError> {
     Ok(held.is_held())
 }
 
+#[locked("catalog", shared)]
+async fn reader() -> Result<(), LockError> {
+    Ok(())
+}
+
+#[locked("export", at_most = 5, every = "24h")]
+async fn limited() -> Result<(), LockError> {
+    Ok(())
+}
+
+#[locked("account:{from}", "account:{to}", guard)]
+async fn several(from: u64, to: u64) -> Result<bool, LockError> {
+    let guard: &LockSetGuard = guard;
+    Ok(guard.is_held())
+}
+
 struct Shop {
     locks: Locks,
     name: String,
@@ -42,5 +58,8 @@ fn futures(locks: &Locks, shop: &Shop) {
     sends::<Result<u64, LockError>>(options(locks, (1, 2), 3));
     sends::<Result<Option<bool>, LockError>>(skipped());
     sends::<Result<bool, LockError>>(named());
+    sends::<Result<(), LockError>>(reader());
+    sends::<Result<(), LockError>>(limited());
+    sends::<Result<bool, LockError>>(several(1, 2));
     sends::<Result<usize, LockError>>(shop.count());
 }

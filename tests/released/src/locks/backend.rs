@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::hash::Hash;
+use std::num::NonZeroU32;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,6 +81,9 @@ const fn acquire_request<'a>(
     AcquireRequest::new(key, owner, ttl)
         .with_place(place)
         .with_from(from)
+        .without_tokens()
+        .with_at_most(2_u32)
+        .without_waiting()
 }
 
 const fn renew_request<'a>(
@@ -93,7 +97,7 @@ const fn renew_request<'a>(
 }
 
 const fn busy(holder: Holder, recheck: Duration) -> Busy {
-    Busy::new(holder).with_recheck(recheck)
+    Busy::new(holder).with_recheck(recheck).with_listening(true)
 }
 
 const fn capabilities(has: bool) -> Capabilities {
@@ -105,6 +109,9 @@ const fn capabilities(has: bool) -> Capabilities {
         .with_any_ttl(has)
         .with_survives_restart(has)
         .with_resends(has)
+        .with_any_runtime(has)
+        .with_shared(has)
+        .with_counted(has)
 }
 
 const fn grant(fencing: Option<FencingRange>) -> Grant {
@@ -115,6 +122,8 @@ const fn holder(remaining: Option<Duration>, fencing: Option<FencingToken>) -> H
     Holder::new()
         .with_remaining(remaining)
         .with_fencing(fencing)
+        .with_others(1_u32)
+        .with_id(NonZeroU32::new(1))
 }
 
 const fn forced(holder: Holder, fencing: Option<FencingToken>) -> Forced {
@@ -129,6 +138,8 @@ fields! {
         tokens: u16,
         place: Option<&Place>,
         from: Option<&Owner>,
+        at_most: u32,
+        waits: bool,
     }
     BackendCall<'_> {
         method: &'static str,
@@ -141,6 +152,7 @@ fields! {
         holder: Holder,
         place: Option<Place>,
         recheck: Option<Duration>,
+        listening: bool,
     }
     Capabilities {
         fencing: bool,
@@ -150,6 +162,9 @@ fields! {
         any_ttl: bool,
         survives_restart: bool,
         resends: bool,
+        any_runtime: bool,
+        shared: bool,
+        counted: bool,
     }
     Forced {
         holder: Holder,
@@ -162,6 +177,8 @@ fields! {
         label: Option<String>,
         remaining: Option<Duration>,
         fencing: Option<FencingToken>,
+        others: u32,
+        id: Option<NonZeroU32>,
     }
     RenewRequest<'_> {
         key: &LockKey,
@@ -196,10 +213,12 @@ fn backend(backend: &dyn LockBackend, request: AcquireRequest<'_>, renewals: &[R
     sends::<Result<Option<Holder>, BackendError>>(backend.inspect(key));
     let _: Capabilities = backend.capabilities();
     let _: Option<Arc<dyn Wakeups>> = backend.wakeups();
+    let _: Option<String> = backend.address();
 }
 
 fn force_release(backend: &dyn ForceRelease, key: &LockKey) {
     sends::<Result<Option<Forced>, BackendError>>(backend.force_release(key));
+    sends::<Result<Vec<(LockKey, Holder)>, BackendError>>(backend.list("prefix", 1_usize));
     let _: &dyn LockBackend = backend;
 }
 

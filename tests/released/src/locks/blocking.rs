@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use lock_core::blocking::{DistributedLock, LockGuard, Locks};
 use lock_core::{
-    BackendError, FencingToken, GuardPolicy, Holder, LockError, LockKey, LockName, LockOptions,
-    LossHandle, LossReason, PassingOn, Released, RenewalPolicy, RetryPolicy, Ticket,
+    BackendError, FencingToken, GuardPolicy, Holder, LocalHandoff, LockError, LockKey, LockName,
+    LockOptions, LossHandle, LossReason, PassingOn, Released, RenewalPolicy, RetryPolicy, Ticket,
 };
 
 use crate::is;
@@ -27,6 +27,10 @@ functions! {
         with_op_timeout: fn(DistributedLock, Duration) -> DistributedLock,
         with_min_validity: fn(DistributedLock, Duration) -> DistributedLock,
         with_options: fn(DistributedLock, LockOptions) -> DistributedLock,
+        with_local_handoff: fn(DistributedLock, LocalHandoff) -> DistributedLock,
+        with_key_in_logs: fn(DistributedLock, bool) -> DistributedLock,
+        shared: fn(DistributedLock) -> DistributedLock,
+        at_most: fn(DistributedLock, u32) -> DistributedLock,
         key: fn(&DistributedLock) -> &LockKey,
         try_acquire: fn(&DistributedLock) -> Result<LockGuard, LockError>,
         acquire: fn(&DistributedLock) -> Result<LockGuard, LockError>,
@@ -45,6 +49,7 @@ functions! {
         extend: fn(&LockGuard, Duration) -> Result<(), LockError>,
         renew_for: fn(&LockGuard, Duration) -> Result<(), LockError>,
         release: fn(LockGuard) -> Result<Released, LockError>,
+        keep_for: fn(LockGuard, Duration) -> Result<(), LockError>,
         leave_to_expire: fn(LockGuard),
         into_ticket: fn(LockGuard) -> Result<Ticket, (LockGuard, LockError)>,
     }

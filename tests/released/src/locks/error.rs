@@ -56,6 +56,9 @@ where
     is::<BackendError>(BackendError::new(kind, new).with_source(source));
 }
 
+const _: fn(BackendError, Arc<dyn Error + Send + Sync>) -> BackendError =
+    BackendError::with_shared_source;
+
 fn backend_error_kinds(kind: BackendErrorKind) {
     match kind {
         BackendErrorKind::Transient
@@ -79,6 +82,18 @@ fn loss_reasons(reason: LossReason) {
         | LossReason::ShutDown
         | LossReason::Released => {}
         _ => {}
+    }
+}
+
+fn in_this_process(error: LockError) {
+    if let LockError::Busy {
+        in_this_process, ..
+    }
+    | LockError::TimedOut {
+        in_this_process, ..
+    } = error
+    {
+        is::<bool>(in_this_process);
     }
 }
 

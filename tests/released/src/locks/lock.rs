@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lock_core::{
-    DistributedLock, FencingToken, GuardPolicy, Holder, Lock, LockBackend, LockError, LockGuard,
-    LockKey, LockName, LockOptions, Locks, LossHandle, LossReason, PassingOn, Released,
+    DistributedLock, FencingToken, GuardPolicy, Holder, LocalHandoff, Lock, LockBackend, LockError,
+    LockGuard, LockKey, LockName, LockOptions, Locks, LossHandle, LossReason, PassingOn, Released,
     RenewalPolicy, RetryPolicy, Ticket, with_lock,
 };
 
-use crate::{returns, sends};
+use crate::{returns, sends, spawns};
 
 types! {
     DistributedLock: Clone, Lock;
@@ -35,6 +35,11 @@ functions! {
         with_op_timeout: fn(DistributedLock, Duration) -> DistributedLock,
         with_min_validity: fn(DistributedLock, Duration) -> DistributedLock,
         with_options: fn(DistributedLock, LockOptions) -> DistributedLock,
+        with_local_handoff: fn(DistributedLock, LocalHandoff) -> DistributedLock,
+        with_key_in_logs: fn(DistributedLock, bool) -> DistributedLock,
+        shared: fn(DistributedLock) -> DistributedLock,
+        at_most: fn(DistributedLock, u32) -> DistributedLock,
+        keep_for: fn(DistributedLock, Duration) -> DistributedLock,
         key: fn(&DistributedLock) -> &LockKey,
     }
     LockGuard {
@@ -60,6 +65,8 @@ functions! {
         with_passing_on: fn(Locks, PassingOn) -> Locks,
         with_op_timeout: fn(Locks, Duration) -> Locks,
         with_min_validity: fn(Locks, Duration) -> Locks,
+        with_local_handoff: fn(Locks, LocalHandoff) -> Locks,
+        with_key_in_logs: fn(Locks, bool) -> Locks,
         with_options: fn(Locks, LockOptions) -> Locks,
     }
     LossHandle {
@@ -100,6 +107,23 @@ where
     returns::<Result<T, E>>(with_lock(name, three));
 }
 
+fn try_with<T, E, F>(locks: &Locks, name: impl LockName, [one, other]: [F; 2])
+where
+    E: From<LockError>,
+    F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
+{
+    returns::<Result<T, E>>(locks.lock("name").try_with(one));
+    returns::<Result<T, E>>(locks.try_with(name, other));
+}
+
+fn run_body<T, F>(locks: &Locks, name: impl LockName, [one, other]: [F; 2])
+where
+    F: AsyncFnOnce(&LockGuard) -> T,
+{
+    returns::<Result<T, LockError>>(locks.lock("name").run(one));
+    returns::<Result<T, LockError>>(locks.run(name, other));
+}
+
 // Async functions.
 
 fn acquiring(locks: &Locks, lock: &DistributedLock, ticket: &Ticket) {
@@ -110,6 +134,10 @@ fn acquiring(locks: &Locks, lock: &DistributedLock, ticket: &Ticket) {
     sends::<bool>(locks.shutdown());
     sends::<Result<u8, LockError>>(lock.with(async |_: &LockGuard| Ok(1)));
     sends::<Result<u8, LockError>>(locks.with("name", async |_: &LockGuard| Ok(1)));
+    sends::<Result<u8, LockError>>(lock.try_with(async |_: &LockGuard| Ok(1)));
+    sends::<Result<u8, LockError>>(locks.try_with("name", async |_: &LockGuard| Ok(1)));
+    sends::<Result<u8, LockError>>(lock.run(async |_: &LockGuard| 1));
+    sends::<Result<u8, LockError>>(locks.run("name", async |_: &LockGuard| 1));
     sends::<Result<u8, LockError>>(with_lock("name", async |_: &LockGuard| Ok(1)));
 }
 
@@ -127,6 +155,10 @@ fn run<F: Future>(guard: &LockGuard, future: F) {
 
 fn release(guard: LockGuard) -> impl Future<Output = Result<Released, LockError>> + Send + 'static {
     guard.release()
+}
+
+fn keep_for(guard: LockGuard, period: Duration) {
+    spawns::<Result<(), LockError>>(guard.keep_for(period));
 }
 
 fn into_ticket(guard: LockGuard) {

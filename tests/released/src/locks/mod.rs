@@ -3,12 +3,16 @@
 mod backend;
 #[cfg(feature = "blocking")]
 mod blocking;
+mod election;
 mod error;
 mod lock;
 #[cfg(feature = "mock")]
 mod mock;
+mod modules;
 mod name;
 mod policy;
+mod set;
+mod wrappers;
 
 /// Time that passes while the machine is suspended, for tests.
 #[cfg(feature = "test-util")]

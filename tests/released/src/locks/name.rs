@@ -41,6 +41,7 @@ functions! {
         fresh: fn(Option<&str>) -> Result<Owner, LockError>,
         expose: fn(&Owner) -> &str,
         label: fn(&Owner) -> Option<&str>,
+        id_of: fn(&str) -> std::num::NonZeroU32,
         label_in: fn(&str) -> Option<&str>,
     }
 }

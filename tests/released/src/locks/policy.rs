@@ -5,7 +5,8 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
 
 use lock_core::{
-    Delays, GuardPolicy, LockOptions, MAX_TTL, MIN_TTL, PassingOn, RenewalPolicy, RetryPolicy,
+    Delays, GuardPolicy, LocalHandoff, LockOptions, MAX_TTL, MIN_TTL, PassingOn, RenewalPolicy,
+    RetryPolicy,
 };
 
 types! {
@@ -60,6 +61,8 @@ const fn set_options(
         .with_op_timeout(time)
         .with_min_validity(time)
         .with_recheck(time)
+        .with_local_handoff(passing)
+        .with_key_in_logs(true)
 }
 
 const fn options(
@@ -72,6 +75,11 @@ const fn options(
         options.guard(),
         options.passing_on(),
     )
+}
+
+/// `PassingOn` is another name of this type.
+const fn local_handoff(options: &LockOptions) -> [LocalHandoff; 2] {
+    [options.local_handoff(), PassingOn::never()]
 }
 
 const fn passing_on(times: u16, time: Duration) -> [PassingOn; 2] {

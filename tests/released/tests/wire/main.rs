@@ -1,5 +1,6 @@
-//! Wire formats 1 and 2: processes of the released versions and of today's exclude each other, wake
-//! each other, and issue growing fencing tokens, on one server and on a cluster.
+//! Redis formats 1 and 2: processes of the released versions and of today's exclude each other,
+//! wake each other, and issue growing fencing tokens, on one server and on a cluster. The module
+//! `postgres` tests the same on PostgreSQL.
 #![cfg(unix)]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -10,6 +11,8 @@
 )]
 
 mod cases;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod queued;
 mod released;
 

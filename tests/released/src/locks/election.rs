@@ -1,0 +1,51 @@
+//! Elections.
+
+use std::time::Duration;
+
+use lock_core::{
+    Election, FencingToken, Leader, LeaderWatch, LockError, LockName, Locks, LossReason,
+    RenewalPolicy, Term,
+};
+
+use crate::{returns, sends};
+
+types! {
+    Election: Clone;
+    Leader: Clone, Eq;
+    LeaderWatch: Clone;
+    Term: Clone;
+}
+
+functions! {
+    Election {
+        with_ttl: fn(Election, Duration) -> Election,
+        with_renewal: fn(Election, RenewalPolicy) -> Election,
+        watch: fn(&Election) -> LeaderWatch,
+    }
+    Term {
+        token: fn(&Term) -> FencingToken,
+        is_held: fn(&Term) -> bool,
+        checkpoint: fn(&Term),
+    }
+}
+
+fields! {
+    Leader {
+        label: Option<String>,
+        term: FencingToken,
+    }
+}
+
+fn election<N: LockName, L: Into<String>>(locks: &Locks, name: N, label: L) -> Election {
+    locks.election(name).with_label(label)
+}
+
+fn run<T, F: Clone + AsyncFnOnce(Term) -> T>(election: &Election, lead: F) {
+    returns::<Result<T, LockError>>(election.run(lead));
+}
+
+fn futures(election: &Election, term: &Term, watch: &mut LeaderWatch) {
+    sends::<Result<u8, LockError>>(election.run(async |_: Term| 1));
+    sends::<LossReason>(term.lost());
+    sends::<Result<Option<Leader>, LockError>>(watch.changed());
+}
