@@ -10,7 +10,7 @@ const MS: Duration = Duration::from_millis(1);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // On Redis: `RedisBackend::connect("redis://127.0.0.1:6379").await?`
+    // On Redis: `let locks = fencelock::connect("redis://127.0.0.1:6379").await?;`
     let store = MemoryBackend::new();
     let locks = Locks::new(store.clone()).with_prefix("shop:");
     let web1 = locks.lock("order:7").with_label("web-1");
@@ -42,11 +42,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     guard.release().await?;
 
     println!(
-        "4. web-1 works for 1.5 s under a lock that lasts 0.6 s. It is renewed in the background."
+        "4. web-1 works for 3.5 s under a lock that lasts 3 s. It is renewed in the background."
     );
-    let lock = web1.clone().with_ttl(MS.saturating_mul(600));
+    let lock = web1.clone().with_ttl(MS.saturating_mul(3000));
     let guard = lock.acquire().await?;
-    sleep(MS.saturating_mul(1500)).await;
+    sleep(MS.saturating_mul(3500)).await;
     assert!(guard.is_held());
     print(&guard);
 
