@@ -90,6 +90,8 @@ feature `fred` also accepts fred+redis:// and so on, and then connects with the 
 PostgreSQL, with the table `fencelock`; with TLS if the URL ends in ?sslmode=require:
   postgres://[user[:password]@]host[:port][/database]
 
+If the scheme is unknown, the error lists the schemes of all stores in this build.
+
 Three or five times --url makes a lock over so many independent servers, which works while most of
 them answer. They can be of different kinds. In LOCK_URL, put spaces between the URLs.
 
@@ -99,8 +101,8 @@ Other users of this machine can read arguments. Set a URL with a password as LOC
     )]
     pub(crate) url: Vec<String>,
 
-    /// A file with the password, which is read again for each connection to Redis. Its user is in
-    /// the URL, or on a line before the password
+    /// A file with the password, which is read again for each connection. Its user is in the URL,
+    /// or on a line before the password
     #[arg(long, value_name = "FILE", env = "LOCK_PASSWORD_FILE")]
     pub(crate) password_file: Option<PathBuf>,
 
@@ -114,22 +116,6 @@ Other users of this machine can read arguments. Set a URL with a password as LOC
     /// or SUBSCRIBE. Waiting commands then try again from time to time, and are served in no order
     #[arg(long)]
     pub(crate) without_wakeups: bool,
-}
-
-impl StoreArgs {
-    /// The URLs of all servers.
-    pub(crate) fn urls(&self) -> Vec<String> {
-        let urls = self.url.iter().flat_map(|text| {
-            let words: Vec<_> = text.split_whitespace().map(str::to_owned).collect();
-            // The path of a socket can have spaces too. `unix:/path` is a URL.
-            if words.iter().all(|word| word.contains(":/")) {
-                words
-            } else {
-                vec![text.clone()]
-            }
-        });
-        urls.collect()
-    }
 }
 
 #[derive(Debug, Args)]
@@ -381,19 +367,6 @@ mod tests {
             }
             assert!(count >= least, "{count} commands in:\n{text}");
         }
-    }
-
-    #[test]
-    fn urls_are_separate_arguments_or_have_spaces_between_them() {
-        let urls = |text: &str| {
-            let run = parse(&["--url", text, "--", "true"]).unwrap();
-            run.store.urls()
-        };
-        assert_eq!(urls("redis://a"), ["redis://h", "redis://a"]);
-        let several = urls("redis://a unix:/b\n");
-        assert_eq!(several, ["redis://h", "redis://a", "unix:/b"]);
-        let socket = "redis+unix:///my files/redis";
-        assert_eq!(urls(socket), ["redis://h", socket]);
     }
 
     #[test]

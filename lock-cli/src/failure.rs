@@ -39,10 +39,14 @@ const TABLE: &str = "";
 
 /// The text of an error of the library. Its advice names functions, in place of which this command
 /// has options and a statement.
-fn message(error: &impl fmt::Display) -> String {
-    error
-        .to_string()
-        .replace("`without_server_clock`", "`--without-server-clock`")
+pub(crate) fn message(error: &impl fmt::Display) -> String {
+    let text = error.to_string();
+    if let Some((what, advice)) = text.split_once("such a URL: enable the feature `")
+        && let Some((feature, _)) = advice.split_once('`')
+    {
+        return format!("{what}such a URL: install lock-cli with `--features {feature}`");
+    }
+    text.replace("`without_server_clock`", "`--without-server-clock`")
         .replace("`without_wakeups`", "`--without-wakeups`")
         .replace(
             "`PostgresBackend::TABLE` or `create_table`",
@@ -79,5 +83,18 @@ impl From<BackendError> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_store_is_a_feature_of_the_command() {
+        let what = "this build has no client for such a URL";
+        let error = format!("{what}: enable the feature `fred` of fencelock");
+        let expected = format!("{what}: install lock-cli with `--features fred`");
+        assert_eq!(message(&error), expected);
     }
 }

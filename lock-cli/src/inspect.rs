@@ -3,14 +3,14 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use fencelock::{FencingToken, Holder, LockKey, Moment};
+use fencelock::{FencingToken, Holder, LockBackend as _, LockKey, Moment};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use crate::args::{List, Status, Watch};
 use crate::failure::Failure;
 use crate::print_error;
-use crate::store::{Connecting, Store, connect_to_one};
+use crate::store::{Store, connect_to_one};
 
 /// How often `watch` reads the lock if no wake-up comes.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -100,7 +100,7 @@ pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
 
 /// Prints the locks that are held, one on each line.
 pub(crate) async fn list(list: &List) -> Result<u8, Failure> {
-    let store = connect_to_one(&list.store, Connecting::Now).await?;
+    let store = connect_to_one(&list.store).await?;
     let prefix = &list.store.prefix;
     let locks = store.list(prefix, MAX_LISTED.saturating_add(1)).await?;
     let lines = locks.iter().take(MAX_LISTED).map(|(key, holder)| {

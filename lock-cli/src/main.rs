@@ -10,7 +10,8 @@
 //! | `enforcer` | the child process that ends the command in time |
 //! | `inspect` | `fencelock status`, `watch` and `list` |
 //! | `release` | `fencelock release --force` |
-//! | `store` | connects to the store |
+//! | `store`, `password` | connects to the store |
+//! | `renewals` | remembers why a renewal failed |
 //! | `exit`, `failure` | exit codes and errors |
 #![cfg_attr(
     not(unix),
@@ -30,7 +31,9 @@ mod help;
 mod inspect;
 #[cfg(unix)]
 mod label;
+mod password;
 mod release;
+mod renewals;
 #[cfg(unix)]
 mod run;
 #[cfg(unix)]

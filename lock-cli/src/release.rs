@@ -10,7 +10,7 @@ use crate::exit;
 use crate::failure::Failure;
 use crate::inspect::{describe, print_line};
 use crate::print_error;
-use crate::store::{Connecting, connect_to_one, members, quorum_of};
+use crate::store::members;
 
 type Server = Arc<dyn ForceRelease>;
 
@@ -18,10 +18,10 @@ type Server = Arc<dyn ForceRelease>;
 pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
     let args = &release.lock.store;
     let key = LockKey::with_prefix(&args.prefix, &release.lock.key)?;
-    if args.urls().len() > 1 {
-        return release_at_quorum(members(args).await?, &key, release.delete_data).await;
-    }
-    let server = connect_to_one(args, Connecting::Now).await?;
+    let [server] = match members(args).await?.try_into() {
+        Ok(one) => one,
+        Err(several) => return release_at_quorum(several, &key, release.delete_data).await,
+    };
     let forced = force(server, key.clone(), release.delete_data).await;
     print_result(forced.map_err(|error| failure(&key, error))?.as_ref())
 }
@@ -33,8 +33,6 @@ async fn release_at_quorum(
     key: &LockKey,
     deletes_data: bool,
 ) -> Result<u8, Failure> {
-    // Refuses the same lists of servers as the other commands.
-    quorum_of(&servers)?;
     let (count, majority) = (servers.len(), servers.len().div_ceil(2));
     let mut errors = Vec::new();
     let connect = |server: Server| {

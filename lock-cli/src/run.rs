@@ -15,7 +15,7 @@ use crate::command::{Plan, Running};
 use crate::enforcer;
 use crate::environment::{environment, runs_under};
 use crate::exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, message};
 use crate::label::default_label;
 use crate::print_error;
 use crate::signals::Signals;
@@ -69,7 +69,7 @@ async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
             // The attempt may have taken the lock. The shutdown below releases it.
             Err(signal) => Ok(Ended::Exited(exit::of_signal(signal.as_raw()), Ok(()))),
             Ok(Err(failure)) => Err(failure),
-            Ok(Ok(guard)) => hold(run, guard, &mut signals).await,
+            Ok(Ok(guard)) => hold(run, &store, guard, &mut signals).await,
         };
         let is_lost = matches!(result, Ok(Ended::Lost));
         if !is_lost || !run.leads || signals.must_end {
@@ -191,7 +191,12 @@ enum Ended {
 }
 
 /// Runs the command under the lock.
-async fn hold(run: &Run, guard: LockSetGuard, signals: &mut Signals) -> Result<Ended, Failure> {
+async fn hold(
+    run: &Run,
+    store: &Store,
+    guard: LockSetGuard,
+    signals: &mut Signals,
+) -> Result<Ended, Failure> {
     let (start, grace) = (Moment::now(), run.hold.grace());
     let plan = Plan {
         command: &run.hold.command,
@@ -219,6 +224,8 @@ async fn hold(run: &Run, guard: LockSetGuard, signals: &mut Signals) -> Result<E
             () = sleep(left.min(interval)) => {}
         }
     };
+    // The store may recover while the command ends.
+    let last_error = store.backend.last_error();
     running.end().await;
     // The lock is renewed until the whole group is gone.
     let in_time = loop {
@@ -249,6 +256,9 @@ async fn hold(run: &Run, guard: LockSetGuard, signals: &mut Signals) -> Result<E
     };
     // Printed only now, because a slow reader of standard error blocks this process.
     print_error(&format_args!("lost the lock: {reason}; {result}"));
+    if let Some(error) = last_error {
+        print_error(&format_args!("the store's last error: {}", message(&error)));
+    }
     // The store may still have the entry. Dropping the guard releases it.
     drop(guard);
     Ok(Ended::Lost)

@@ -9,8 +9,10 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
+use std::time::Duration;
 
 use crate::common::{SECOND, Stage, Tool, code, eventually, is_alive, is_stopped, now};
+use fencelock::Moment;
 use lock_testkit::proxy::{Match, Proxy};
 use rustix::cmsg_space;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
@@ -81,13 +83,35 @@ fn lose_connections(stage: &Stage, ttl: u32) -> Output {
     tool.output()
 }
 
-/// Between the lost connection and SIGTERM are less than two seconds, which a busy machine may need
-/// for other processes. So one success is enough. `src/run.rs` tests in virtual time that they
-/// suffice.
+/// Runs `work`, and returns the longest time that the server and this process took for a `PING`
+/// meanwhile.
+fn with_longest_stall<T: Send>(stage: &Stage, work: impl FnOnce() -> T + Send) -> (T, Duration) {
+    const PAUSE: Duration = Duration::from_millis(20);
+    std::thread::scope(|scope| {
+        let (work, mut longest) = (scope.spawn(work), Duration::ZERO);
+        while !work.is_finished() {
+            let start = Moment::now();
+            stage.server.cli(&["PING"]);
+            std::thread::sleep(PAUSE);
+            longest = longest.max(start.elapsed().saturating_sub(PAUSE));
+        }
+        (work.join().unwrap(), longest)
+    })
+}
+
+/// The command has about half a second to spare, for a few steps. So a failure counts unless the
+/// machine has stalled for a fifth of that. `src/run.rs` tests the times with a virtual clock.
 #[test]
 fn one_lost_connection_does_not_end_a_command_with_a_short_ttl() {
-    let is_kept = |_| lose_connections(&Stage::new(), 3).status.code() == Some(5);
-    assert!((0..10).any(is_kept));
+    for _ in 0..5 {
+        let stage = Stage::new();
+        let (output, stall) = with_longest_stall(&stage, || lose_connections(&stage, 3));
+        if output.status.code() == Some(5) {
+            return;
+        }
+        assert!(stall >= SECOND / 10, "{stall:?}, {output:?}");
+    }
+    lock_testkit::skip("the machine has stalled in each of five runs");
 }
 
 #[test]
@@ -109,8 +133,13 @@ fn a_store_that_is_killed_ends_the_command_and_soon_the_tool() {
     stage.server.stop();
     assert_eq!(stage.read("asked"), "asked");
     let ended = now();
-    assert_eq!(tool.code(), 79);
+    let output = tool.output();
     let took = now() - ended;
+    assert_eq!(output.status.code(), Some(79), "{output:?}");
+    let said = String::from_utf8(output.stderr).unwrap();
+    let (_, last_error) = said.split_once("the store's last error: ").unwrap();
+    let server = format!("127.0.0.1:{}", stage.server.port());
+    assert!(last_error.contains(&server), "{said}");
     assert!(took < 4000, "it waited {took} ms for a store that is gone");
 }
 
@@ -122,7 +151,11 @@ fn a_lock_that_another_client_took_ends_the_command_at_the_next_renewal() {
     stage.server.cli(&["SET", "k", "other-client"]);
     let output = tool.output();
     assert_eq!(output.status.code(), Some(79), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("lost the lock"));
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(
+        said.contains("lost the lock") && !said.contains("last error"),
+        "{said}"
+    );
     assert_eq!(stage.read("asked"), "asked");
     assert_eq!(stage.server.cli(&["GET", "k"]).text(), "other-client");
 }

@@ -152,6 +152,60 @@ fn a_password_comes_from_a_file_that_is_read_for_each_connection() {
 }
 
 #[test]
+fn a_rotated_password_is_read_again_on_postgresql() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    server.sql(TABLE);
+    server.sql("CREATE ROLE app LOGIN; GRANT ALL ON fencelock TO app");
+    let set = |password: &str| {
+        server.sql(&format!("ALTER ROLE app PASSWORD '{password}'"));
+        std::fs::write(stage.path("password"), format!("{password}\n")).unwrap();
+    };
+    // The file counts, also if the URL has a password.
+    let url = server.url_for("app:stale", "postgres");
+    let script = "echo > held; while test ! -e done; do sleep 0.1; done";
+    let with_url = |mut command: Command| {
+        command.env("LOCK_URL", &url);
+        command
+    };
+    set("old");
+    assert_eq!(code(with_url(stage.run("--try", "true"))), 69);
+    let run = stage.run("--ttl 30s --password-file password", script);
+    let tool = Tool::start(with_url(run));
+    stage.read("held");
+
+    set("new");
+    server.cut_connections();
+    let ends = || server.sql("SELECT ends FROM fencelock");
+    let before = ends();
+    eventually("the lock is renewed", || ends() != before);
+    std::fs::write(stage.path("done"), "").unwrap();
+    assert_eq!(tool.code(), 0);
+    assert_eq!(server.sql("SELECT count(owner) FROM fencelock"), "0");
+}
+
+#[test]
+fn a_url_may_come_from_a_file_that_an_editor_has_saved() {
+    let stage = Stage::new();
+    let status = |url: &str| {
+        let mut status = stage.tool(["status", "--key", "k"]);
+        status.env("LOCK_URL", url);
+        output(status)
+    };
+    let saved = format!("\u{feff}\"{}\"\r\n", stage.server.url().to_uppercase());
+    assert_eq!(status(&saved).stdout, b"free\n");
+    for (url, advice) in [
+        (" ", "the store's URL is missing"),
+        ("mysql://localhost", "the scheme is unknown: use redis://"),
+        ("memory://", "do not exclude other processes"),
+    ] {
+        let refused = status(url);
+        assert_eq!(refused.status.code(), Some(64), "{refused:?}");
+        let said = String::from_utf8(refused.stderr).unwrap();
+        assert!(said.contains(advice), "{said}");
+    }
+}
+
+#[test]
 fn several_urls_make_a_lock_over_several_servers() {
     let stage = Stage::new();
     let mut others = [RedisServer::start(), RedisServer::start()];

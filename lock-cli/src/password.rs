@@ -1,0 +1,112 @@
+//! The file of `--password-file`.
+
+use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::failure::Failure;
+
+/// User and password.
+type Credentials = (String, String);
+
+/// It is read again for each connection.
+#[derive(Clone)]
+pub(crate) struct PasswordFile {
+    path: PathBuf,
+    /// The contents of a pipe, such as `<(pass show redis)`, which can be read only once.
+    piped: Option<Credentials>,
+}
+
+impl PasswordFile {
+    /// Reads the file for the first time.
+    pub(crate) async fn open(path: PathBuf) -> Result<Self, Failure> {
+        let is_file = path.is_file();
+        let file = Self { path, piped: None };
+        let read = file.clone().read().await;
+        let credentials = read.map_err(|error| Failure::usage(error.to_string()))?;
+        Ok(Self {
+            piped: (!is_file).then_some(credentials),
+            ..file
+        })
+    }
+
+    pub(crate) async fn read(self) -> io::Result<Credentials> {
+        match self.piped {
+            Some(credentials) => Ok(credentials),
+            // The file system may block.
+            None => tokio::task::spawn_blocking(move || read_credentials(&self.path)).await?,
+        }
+    }
+}
+
+fn read_credentials(file: &Path) -> io::Result<Credentials> {
+    let failed = |why: &dyn Display| {
+        let file = file.display();
+        io::Error::other(format!("cannot read a password from {file}: {why}"))
+    };
+    let bytes = std::fs::read(file).map_err(|error| failed(&error))?;
+    parse(&bytes).map_err(|why| failed(&why))
+}
+
+/// User and password, on a line each. One line is the password of the URL's user. Blanks and quotes
+/// are a part of the password.
+fn parse(bytes: &[u8]) -> Result<Credentials, &'static str> {
+    let text = decode(bytes).ok_or("it is no text: save it as UTF-8")?;
+    let mut lines = text.lines().map(str::to_owned);
+    match (lines.next(), lines.next()) {
+        (Some(password), None) if !password.is_empty() => Ok((String::new(), password)),
+        (Some(user), Some(password)) if !password.is_empty() => Ok((user, password)),
+        (Some(user), Some(_)) if !user.is_empty() => {
+            Err("it has none on its second line: write the password there, or remove that line")
+        }
+        _ => Err("it has none"),
+    }
+}
+
+/// UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        let units: Vec<_> = pairs.iter().copied().map(unit).collect();
+        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok()?,
+    };
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pair(user: &str, password: &str) -> Result<Credentials, &'static str> {
+        Ok((user.to_owned(), password.to_owned()))
+    }
+
+    #[test]
+    fn a_password_file_has_one_or_two_lines() {
+        assert_eq!(parse(b"pass word "), pair("", "pass word "));
+        assert_eq!(parse(b"password\n"), pair("", "password"));
+        assert_eq!(parse(b"user\r\npassword\r\n"), pair("user", "password"));
+        assert_eq!(parse(b""), Err("it has none"));
+        assert!(parse(b"user\n\n").unwrap_err().contains("second line"));
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_the_password() {
+        let text = "\u{feff}pässword\r\n";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        let files: [Vec<u8>; 3] = [
+            text.into(),
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ];
+        for file in files {
+            assert_eq!(parse(&file), pair("", "pässword"), "{file:?}");
+        }
+        assert!(parse(b"p\xe4ssword").unwrap_err().contains("UTF-8"));
+    }
+}
