@@ -17,7 +17,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use fencelock::tokio_postgres::{self, Client, NoTls};
-use fencelock::{LockGuard, Locks, PostgresBackend, RenewalPolicy};
+use fencelock::{Connector, LockGuard, PostgresBackend, RenewalPolicy};
 
 type Result<T, E = Box<dyn Error + Send + Sync>> = std::result::Result<T, E>;
 
@@ -48,13 +48,13 @@ async fn balance(client: &Client) -> Result<i64> {
 
 /// What the first process does. `pause` runs between reading and writing. Returns the last balance.
 pub(crate) async fn first(url: &str, pause: impl AsyncFnOnce() -> Result<()>) -> Result<i64> {
-    let backend = PostgresBackend::connect(url).await?;
-    backend.create_table().await?;
+    let store = Connector::new(url).connect().await?;
+    store.set_up().await?;
     let mut client = connect(url).await?;
     client.batch_execute(TABLE).await?;
 
     // Nothing renews the lock of a process that is paused.
-    let lock = Locks::new(backend).lock("account");
+    let lock = store.locks().lock("account");
     let lock = lock.with_ttl(Duration::from_secs(2));
     let guard = lock.with_renewal(RenewalPolicy::never()).acquire().await?;
     let old = balance(&client).await?;
@@ -73,7 +73,7 @@ pub(crate) async fn first(url: &str, pause: impl AsyncFnOnce() -> Result<()>) ->
 
 /// What the second process does. It waits until the lock of the first one has ended.
 pub(crate) async fn second(url: &str) -> Result<()> {
-    let locks = Locks::new(PostgresBackend::connect(url).await?);
+    let locks = fencelock::connect(url).await?;
     let guard = locks.lock("account").acquire().await?;
     let mut client = connect(url).await?;
     let old = balance(&client).await?;

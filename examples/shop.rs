@@ -45,8 +45,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use fencelock::backend::LockBackend;
-use fencelock::{LockError, Locks, MemoryBackend, Quorum, RenewalPolicy, RetryPolicy, locked};
+use fencelock::{Connector, LockError, Locks, RenewalPolicy, RetryPolicy, locked};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -142,50 +141,15 @@ fn arguments() -> Result<Option<bool>, lexopt::Error> {
     Ok(Some(without_lock))
 }
 
+/// Connects at the first call, so that the shop can start before its servers.
 async fn connect() -> Result<Locks, Box<dyn Error + Send + Sync>> {
-    let urls = std::env::var("LOCK_URL").unwrap_or_default();
-    let mut stores = Vec::new();
-    for url in urls.split_whitespace() {
-        stores.push(store(url).await?);
+    let url = std::env::var_os("LOCK_URL").unwrap_or_else(|| "memory://".into());
+    let store = Connector::new(url.to_string_lossy()).connect_lazy()?;
+    // In production, a migration does this. A server that is down now must be set up already.
+    if let Err(error) = store.set_up().await {
+        eprintln!("{error}");
     }
-    Ok(match stores.as_slice() {
-        [] => Locks::new(MemoryBackend::new()),
-        [store] => Locks::from_arc(Arc::clone(store)),
-        _ => Locks::new(Quorum::new(stores)?),
-    })
-}
-
-/// Connects at its first call, so that the shop can start before its servers.
-#[cfg_attr(
-    not(feature = "postgres"),
-    allow(clippy::unused_async, reason = "only PostgreSQL needs a table")
-)]
-async fn store(url: &str) -> Result<Arc<dyn LockBackend>, Box<dyn Error + Send + Sync>> {
-    #[cfg(feature = "fred")]
-    if let Some(url) = url.strip_prefix("fred+") {
-        let store = fencelock::FredBackend::builder(url).connect_lazy()?;
-        return Ok(Arc::new(store));
-    }
-    #[cfg(feature = "redis")]
-    if ["redis", "valkey", "unix"]
-        .iter()
-        .any(|store| url.starts_with(store))
-    {
-        let store = fencelock::RedisBackend::builder(url).connect_lazy()?;
-        return Ok(Arc::new(store));
-    }
-    #[cfg(feature = "postgres")]
-    if url.starts_with("postgres") {
-        let store = fencelock::PostgresBackend::connect_lazy(url)?;
-        // In production, a migration does this. A server that is down now must have the table.
-        if let Err(error) = store.create_table().await {
-            eprintln!("{error}");
-        }
-        return Ok(Arc::new(store));
-    }
-    // The rest of the URL can contain a password.
-    let scheme = url.split("://").next().unwrap_or_default();
-    Err(format!("LOCK_URL: this build has no store for {scheme:?}; turn on its feature").into())
+    Ok(store.locks())
 }
 
 fn routes(shop: Arc<Shop>) -> Router {

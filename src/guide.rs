@@ -12,14 +12,9 @@
 //! | [`operations`] | a checklist, health check, metrics, log events, troubleshooting |
 //! | [`guarantees`] | what is guaranteed under which conditions, what is not, and the terms |
 //! | [`migrating`] | coming from redis-py, rslock or a hand-written lock |
-#![cfg_attr(
-    any(feature = "fred", feature = "redis"),
-    doc = "| [`redis`] | what is stored, servers, failover, and the rights of the user |"
-)]
-#![cfg_attr(
-    feature = "postgres",
-    doc = "| [`postgres`] | the table, checks in your transactions, poolers, failover, and the rights of the user |"
-)]
+//!
+//! A store can add a chapter with the name of its feature: what it stores, its connections,
+//! failover, and the rights of the user. The feature `fred` adds the chapter `redis`.
 
 // For the links in the chapters.
 use crate::*;
@@ -57,13 +52,6 @@ pub mod guarantees {}
 #[doc = include_str!("guide/migrating.md")]
 pub mod migrating {}
 
-#[cfg(feature = "postgres")]
+#[allow(unused_imports, unreachable_pub, reason = "a build may have no store")]
 #[doc(inline)]
-pub use lock_postgres::guide as postgres;
-
-#[cfg(all(feature = "fred", not(feature = "redis")))]
-#[doc(inline)]
-pub use lock_fred::guide as redis;
-#[cfg(feature = "redis")]
-#[doc(inline)]
-pub use lock_redis::guide as redis;
+pub use crate::chapters::*;

@@ -155,6 +155,20 @@ pub use lock_redis::prefix;
 #[cfg(any(doc, doctest))]
 pub mod guide;
 
+/// The chapters that the stores add to the guide.
+#[cfg(any(doc, doctest))]
+mod chapters {
+    #[cfg(all(feature = "fred", not(feature = "redis")))]
+    #[doc(inline)]
+    pub use lock_fred::guide as redis;
+    #[cfg(feature = "postgres")]
+    #[doc(inline)]
+    pub use lock_postgres::guide as postgres;
+    #[cfg(feature = "redis")]
+    #[doc(inline)]
+    pub use lock_redis::guide as redis;
+}
+
 /// The code of the README files, as tests.
 #[cfg(all(doctest, feature = "macros", feature = "redis"))]
 mod readme {

@@ -126,8 +126,13 @@ pub(crate) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// No error repeats a part of the URL: even its scheme can be a password in the wrong place.
-    pub(super) fn new(url: &'a str, settings: &'a Settings) -> Result<Self, BackendError> {
+    /// Finds the client for `url` among `kinds`. No error repeats a part of the URL: even its
+    /// scheme can be a password in the wrong place.
+    pub(super) fn new(
+        url: &'a str,
+        settings: &'a Settings,
+        kinds: &'static [Kind],
+    ) -> Result<Self, BackendError> {
         if url.is_empty() {
             return Err(settings.no_url());
         }
@@ -135,7 +140,7 @@ impl<'a> Target<'a> {
             return Err(settings.refuse("invalid URL: the scheme is missing"));
         }
         let begins = |beginning: &&str| url.starts_with(beginning);
-        let mut kinds = STORES.iter();
+        let mut kinds = kinds.iter();
         let Some(kind) = kinds.find(|kind| kind.beginnings.iter().any(begins)) else {
             return Err(settings.refuse("invalid URL: the scheme is unknown"));
         };
@@ -219,6 +224,25 @@ pub(crate) const MEMORY: Client = {
         connect_lazy: open,
     }
 };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_that_is_not_built_names_its_feature() {
+        let kinds = &[Kind {
+            feature: "paper",
+            beginnings: &["paper://"],
+            client: None,
+        }];
+        let settings = Settings::default();
+        let error = Target::new("paper://secret", &settings, kinds).err();
+        let expected = "this build has no client for such a URL: \
+                        enable the feature `paper` of fencelock";
+        assert_eq!(error.unwrap().to_string(), expected);
+    }
+}
 
 /// PostgreSQL, which has no credentials on demand.
 #[cfg(feature = "postgres")]

@@ -8,6 +8,8 @@
 
 pub(crate) mod kind;
 mod store;
+#[cfg(test)]
+mod table_tests;
 mod urls;
 
 use std::error::Error;
@@ -184,7 +186,7 @@ impl Connector {
                      one store in one URL",
                 ));
             }
-            Target::new(url, &self.settings)
+            Target::new(url, &self.settings, crate::STORES)
         })
     }
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use fastrand::Rng;
-use fencelock::{Locks, Moment, PostgresBackend, RedisBackend, Term};
+use fencelock::{Connector, Moment, PostgresBackend, Term};
 use lock_testkit::nemesis::{Processes, Register, Write, Writer, end_with_parent};
 use lock_testkit::seed;
 use lock_testkit::server::{PostgresServer, RedisServer};
@@ -30,14 +30,6 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The variable with name, URL and register of a candidate.
 const VARIABLE: &str = "FENCELOCK_TEST_CANDIDATE";
 
-async fn connect(url: &str) -> Locks {
-    if url.starts_with("postgres") {
-        return Locks::new(PostgresBackend::connect_lazy(url).unwrap());
-    }
-    let backend = RedisBackend::builder(url).with_connect_timeout(PATIENCE);
-    Locks::new(backend.connect().await.unwrap())
-}
-
 /// Not a test. `run` starts it as a process of its own.
 #[tokio::test]
 async fn a_candidate() {
@@ -50,7 +42,7 @@ async fn a_candidate() {
         panic!("{settings}");
     };
     let register: SocketAddr = register.parse().unwrap();
-    let locks = connect(url).await;
+    let locks = Connector::new(url).connect_lazy().unwrap().locks();
     let election = locks.election("scheduler").with_ttl(TTL).with_label(name);
     let lead = async |term: Term| -> io::Result<()> {
         let mut writer = Writer::new(register);

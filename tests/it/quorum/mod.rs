@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fencelock::{FredBackend, PostgresBackend, Quorum, locked};
+use fencelock::{Connector, FredBackend, PostgresBackend, Quorum, locked};
 use lock_testkit::server::PostgresServer;
 
 use crate::support::*;
@@ -53,15 +53,10 @@ async fn a_quorum_can_have_stores_of_different_kinds() {
     postgres.sql(PostgresBackend::TABLE);
     // Two processes.
     let [first, second] = [0, 1].map(|_| {
-        let fred = FredBackend::builder(other.url()).connect_lazy().unwrap();
-        let postgres = PostgresBackend::connect_lazy(postgres.url()).unwrap();
-        let stores: [Arc<dyn LockBackend>; 3] = [
-            Arc::new(lazy(&one.url())),
-            Arc::new(fred),
-            Arc::new(postgres),
-        ];
+        let urls = [one.url(), format!("fred+{}", other.url()), postgres.url()];
+        let store = Connector::from_urls(urls).connect_lazy().unwrap();
         // Long enough for a busy machine.
-        Locks::new(Quorum::new(stores).unwrap()).with_op_timeout(20 * SECOND)
+        store.locks().with_op_timeout(20 * SECOND)
     });
     let guard = first.lock("k").acquire().await.unwrap();
     let lock = second.lock("k");

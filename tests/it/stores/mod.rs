@@ -1,8 +1,6 @@
 //! What lock-core does on top of each real store.
 
-use std::sync::Arc;
-
-use fencelock::{FredBackend, PostgresBackend, Quorum};
+use fencelock::{Connector, PostgresBackend};
 use lock_testkit::server::PostgresServer;
 
 use crate::support::*;
@@ -36,21 +34,19 @@ impl Servers {
 
     /// The locks of a new process. Each store has keys of its own, which outlast the test.
     fn locks(&self, store: Store) -> Locks {
-        let locks = Locks::from_arc(self.backend(store)).with_prefix(format!("{store:?}:"));
+        let connected = Connector::new(self.url(store)).connect_lazy().unwrap();
+        let locks = connected.locks().with_prefix(format!("{store:?}:"));
         locks.with_ttl(3600 * SECOND).with_op_timeout(20 * SECOND)
     }
 
-    fn backend(&self, store: Store) -> Arc<dyn LockBackend> {
-        let [one, other] = self.redis.each_ref().map(RedisServer::url);
+    fn url(&self, store: Store) -> String {
         match store {
-            Store::Redis => Arc::new(patient(Backend::builder(one)).connect_lazy().unwrap()),
-            Store::Fred => Arc::new(FredBackend::builder(other).connect_lazy().unwrap()),
-            Store::Postgres => {
-                Arc::new(PostgresBackend::connect_lazy(self.postgres.url()).unwrap())
-            }
+            Store::Redis => self.redis[0].url(),
+            Store::Fred => format!("fred+{}", self.redis[1].url()),
+            Store::Postgres => self.postgres.url(),
             Store::Quorum => {
                 let members = [Store::Redis, Store::Fred, Store::Postgres];
-                Arc::new(Quorum::new(members.map(|store| self.backend(store))).unwrap())
+                members.map(|store| self.url(store)).join(" ")
             }
         }
     }
