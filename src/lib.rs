@@ -78,7 +78,7 @@ pub use connect::{Connector, Store, connect};
 const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
-    store!("postgres", &["postgres://", "postgresql://"], client: connect::kind::POSTGRES),
+    store!("postgres", &["postgres://", "postgresql://"], PostgresBackend, set_up: create_table),
     store!("memory", &["memory://"], client: connect::kind::MEMORY),
 ];
 

@@ -243,32 +243,3 @@ mod tests {
         assert_eq!(error.unwrap().to_string(), expected);
     }
 }
-
-/// PostgreSQL, which has no credentials on demand.
-#[cfg(feature = "postgres")]
-pub(crate) const POSTGRES: Client = {
-    use lock_postgres::PostgresBackend;
-
-    fn member(mut backend: PostgresBackend, settings: &Settings) -> Result<Member, BackendError> {
-        if settings.credentials.is_some() {
-            return Err(invalid("PostgreSQL needs its password in the URL"));
-        }
-        if settings.without_wakeups {
-            backend = backend.without_wakeups();
-        }
-        Ok(Member {
-            backend: Arc::new(backend.clone()),
-            set_up: Some(Arc::new(move || {
-                let backend = backend.clone();
-                Box::pin(async move { backend.create_table().await })
-            })),
-        })
-    }
-
-    Client {
-        connect: |it| {
-            Box::pin(async move { member(PostgresBackend::connect(it.url).await?, it.settings) })
-        },
-        connect_lazy: |it| member(PostgresBackend::connect_lazy(it.url)?, it.settings),
-    }
-};

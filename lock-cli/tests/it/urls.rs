@@ -156,6 +156,12 @@ fn a_rotated_password_is_read_again_on_postgresql() {
     let (stage, server) = (Stage::new(), PostgresServer::start());
     server.sql(TABLE);
     server.sql("CREATE ROLE app LOGIN; GRANT ALL ON fencelock TO app");
+    let (file, rules) = (
+        server.sql("SHOW hba_file"),
+        "('host all app all md5'), ('host all all all trust'), ('local all all trust')",
+    );
+    server.sql(&format!("COPY (VALUES {rules}) TO '{file}'"));
+    server.sql("SELECT pg_reload_conf()");
     let set = |password: &str| {
         server.sql(&format!("ALTER ROLE app PASSWORD '{password}'"));
         std::fs::write(stage.path("password"), format!("{password}\n")).unwrap();
