@@ -72,7 +72,7 @@ pub mod release;
 pub mod renewal;
 pub mod scale;
 pub mod shared;
-mod steps;
+pub(crate) mod steps;
 pub mod waiting;
 
 /// Passes the list of all cases to a macro. There is no other list of cases.

@@ -147,8 +147,8 @@ impl<F: Fixture> Hooks for F {
 
 /// A client of any type. It forwards every method of [`LockBackend`]; a new one with a default body
 /// must be added here too.
-#[derive(Debug)]
-pub(crate) struct Client(Arc<dyn LockBackend>);
+#[derive(Debug, Clone)]
+pub(crate) struct Client(pub(crate) Arc<dyn LockBackend>);
 
 #[async_trait]
 impl LockBackend for Client {

@@ -52,12 +52,14 @@
 //!   are skipped, with a line on stderr that begins with `SKIPPED`. An undeclared gap fails, and so
 //!   does a declared gap that does not exist.
 //! - [`Ability`] names something that only some stores offer: shared locks and semaphores. Their
-//!   cases run only if the fixture declares it.
+//!   cases run only if the fixture declares it, and are skipped otherwise.
+//! - [`deployment`] has optional cases for a store behind a network address: silent and closed
+//!   connections, dead addresses, a failover, a new password, late copies, and distance.
 //! - [`Scripted`] is an in-memory backend for tests in virtual time. The test decides which calls
 //!   fail, hang, lose their reply or arrive late. [`Faulty`] adds the same faults to any backend.
 //! - [`server`] starts real servers as child processes. Redis and Valkey run standalone, with
 //!   replicas, as a cluster, behind Sentinel, or with TLS. PostgreSQL runs alone, behind PgBouncer,
-//!   or with TLS. (Unix only.)
+//!   or with TLS. Its `Process` starts and stops the server of any other store. (Unix only.)
 //! - [`tcp_proxy`] stands between a client and a server of any protocol. It adds distance, makes
 //!   connections silent, and delivers requests after their connection broke.
 //! - [`proxy`] stands between a Redis client and a real server. It loses, delays, holds or replaces
@@ -76,8 +78,9 @@
 //!
 //! # Write a backend
 //!
-//! Five steps lead from an empty file to passing tests. `examples/file_backend.rs` is a complete
-//! backend on files, in about 250 lines. `tests/it/file_backend.rs` is its fixture.
+//! Five steps lead from an empty file to passing tests, and a sixth tests the network.
+//! `examples/file_backend.rs` is a complete backend on files, in about 250 lines.
+//! `tests/it/file_backend.rs` is its fixture.
 //!
 //! **Step 1: check the store.** It needs an atomic step that reads and writes: a script, a
 //! transaction, a compare-and-swap or a file lock. It also needs a clock that all clients share:
@@ -149,6 +152,10 @@
 //! else may make an entry longer. The cases allow for stores that take up to 300 ms per request. A
 //! failure with `no answer to acquire within` means that the store is slower.
 //!
+//! **Step 6: add the deployment cases,** if the store is behind a network address. Implement the
+//! three required methods of [`Deployment`](deployment::Deployment), and name the topics in
+//! [`deployment_cases!`]. The module [`deployment`] has an example.
+//!
 //! **Beyond the cases.** Some failures are specific to your store. Simulate failed calls with
 //! [`Faulty`], and cause failures of the network and of the store itself. Let several processes
 //! take locks meanwhile, record them in a [`History`] and [check](History::check) it. Then break
@@ -165,6 +172,7 @@
 mod ability;
 pub mod cases;
 mod child_processes;
+pub mod deployment;
 mod erased;
 mod faulty;
 mod fixture;

@@ -1,5 +1,6 @@
 //! Runs one case with a fixture, on its own runtime.
 
+use std::fmt::Display;
 use std::pin::Pin;
 
 use lock_core::LockBackend as _;
@@ -68,11 +69,15 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
         }
         body(fixture).await;
     };
-    block_on(case, F::PAUSED, Box::pin(run));
+    block_on(&case, F::PAUSED, Box::pin(run));
 }
 
 /// Runs `run` on a new runtime. Not generic over the fixture, so that it is compiled once.
-fn block_on(case: Case, paused: bool, run: Pin<Box<dyn Future<Output = ()> + '_>>) {
+pub(crate) fn block_on(
+    case: &dyn Display,
+    paused: bool,
+    run: Pin<Box<dyn Future<Output = ()> + '_>>,
+) {
     let mut builder = if paused {
         Builder::new_current_thread()
     } else {

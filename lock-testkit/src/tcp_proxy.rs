@@ -127,6 +127,11 @@ impl TcpProxy {
         self.network.faults.send_modify(|all| all.cuts += 1);
     }
 
+    /// Leads new connections to the server at `server`. Current connections stay.
+    pub fn redirect(&self, server: SocketAddr) {
+        *self.network.redirection() = Some(server);
+    }
+
     /// Keeps the next data of the client that contains `needle`, and closes that connection for the
     /// client. The server's side stays open until the copy is delivered or dropped.
     ///

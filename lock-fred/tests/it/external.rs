@@ -6,9 +6,8 @@ use lock_fred::fred::interfaces::{EventInterface, PubsubInterface};
 use lock_fred::fred::prelude::{Builder, ClientLike, Config, ReconnectPolicy};
 use lock_fred::fred::types::config::Server;
 
-use crate::suite::late_copies;
 use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
-use crate::suite::support::fixture::{Deployed, Deployment};
+use crate::suite::support::fixture::{Deployed, Deployment, Networked};
 use crate::suite::support::*;
 
 fn builder(url: &str) -> Builder {
@@ -41,11 +40,7 @@ async fn pool(url: &str, size: usize) -> Pool {
     pool
 }
 
-#[tokio::test]
-async fn a_late_renew_for_ends_no_entry_before_its_guard() {
-    let connect = async |url: String| client_and_backend(&url).await.1;
-    late_copies::run_with(&RedisServer::start(), connect, late_copies::renew_for).await;
-}
+lock_testkit::deployment_cases!(Networked<Given<false>>: late_copies);
 
 #[tokio::test]
 async fn external_clients_work() {

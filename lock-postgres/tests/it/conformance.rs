@@ -1,7 +1,13 @@
-//! The conformance suite of lock-testkit on one server, with connections of our own.
+//! The conformance suite of lock-testkit and its deployment cases, with connections of our own.
 
+use std::convert::Infallible;
+use std::future::ready;
+
+use lock_core::BackendError;
 use lock_postgres::PostgresBackend;
-use lock_testkit::Gap;
+use lock_testkit::deployment::{Deployment, Password};
+use lock_testkit::server::PostgresServer;
+use lock_testkit::{Gap, deployment_cases};
 
 use crate::fixture::{Kind, Postgres};
 
@@ -17,3 +23,59 @@ impl Kind for Direct {
 }
 
 lock_testkit::conformance!(Postgres<Direct>);
+
+/// A primary, and after it its standby if there is one.
+struct Servers<const HAS_STANDBY: bool>(Vec<PostgresServer>);
+
+fn url(user: &str, ports: &[u16]) -> String {
+    let hosts = ports.iter().map(|port| format!("127.0.0.1:{port}"));
+    let hosts = hosts.collect::<Vec<_>>().join(",");
+    format!("postgres://{user}@{hosts}/postgres")
+}
+
+impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
+    type Backend = PostgresBackend;
+
+    async fn start() -> Self {
+        let primary = PostgresServer::start();
+        primary.sql(PostgresBackend::TABLE);
+        let standby = HAS_STANDBY.then(|| primary.start_standby());
+        Self([primary].into_iter().chain(standby).collect())
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        self.0.iter().map(PostgresServer::port).collect()
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<PostgresBackend, BackendError> {
+        PostgresBackend::connect(url("postgres", ports)).await
+    }
+
+    async fn demote(&self) {
+        self.0[0].switch_over_to(&self.0[1]);
+    }
+
+    async fn set_password(&self, password: &str) {
+        self.0[0].set_password("app", password);
+    }
+
+    async fn client_with_password(
+        &self,
+        ports: &[u16],
+        password: Password,
+    ) -> Result<PostgresBackend, BackendError> {
+        let ask = move || ready(Ok::<_, Infallible>((String::new(), password.get())));
+        let builder = PostgresBackend::builder(url("app", ports));
+        builder.with_credentials(ask).connect().await
+    }
+}
+
+mod one_server {
+    super::deployment_cases!(
+        super::Servers<false>: connections, addresses, passwords, late_copies, distance
+    );
+}
+
+mod with_a_standby {
+    super::deployment_cases!(super::Servers<true>: failover);
+}

@@ -20,7 +20,6 @@ mod deployments;
 mod disk;
 mod fixture;
 mod hosts;
-mod late_copies;
 mod processes;
 mod support;
 mod table;

@@ -2,8 +2,8 @@
 //! after its clients.
 
 use std::future::Ready;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use crate::suite::support::*;
 
@@ -37,54 +37,6 @@ fn nodes_of_a_cluster_with_different_settings_are_refused() {
         assert!(!printed(&error).contains(SECRET), "{error:?}");
     }
     nodes("redis://b").connect_lazy().unwrap();
-}
-
-/// What a secret store returns, and how often it was asked.
-#[derive(Default)]
-struct SecretStore {
-    password: Mutex<String>,
-    asked: AtomicUsize,
-}
-
-impl SecretStore {
-    fn set(&self, password: &str) {
-        password.clone_into(&mut self.password.lock().unwrap());
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_kept_when_the_password_is_rotated() {
-    let server = RedisServer::start();
-    server.add_user("app", "old", "~* &* +@all");
-    let store = Arc::new(SecretStore::default());
-    store.set("old");
-    let asked = Arc::clone(&store);
-    let url = server.url().replace("redis://", "redis://app@");
-    let builder = Backend::builder(url).with_credentials(move || {
-        asked.asked.fetch_add(1, Ordering::SeqCst);
-        let password = asked.password.lock().unwrap().clone();
-        async { Ok::<_, std::io::Error>((String::new(), password)) }
-    });
-    let client = Locks::new(patient(builder).connect().await.unwrap());
-    let client = renewed_often(client);
-    let held = client.lock("held").acquire().await.unwrap();
-    let other = locks(&server).await.lock("other");
-    let theirs = other.acquire().await.unwrap();
-    let waiting = start_waiter(client.lock("other"));
-    eventually("it waits", async || subscribers(&server, "other") > 0).await;
-
-    server.cli(&["ACL", "SETUSER", "app", "resetpass", ">new"]);
-    store.set("new");
-    let before = store.asked.load(Ordering::SeqCst);
-    server.cli(&["CLIENT", "KILL", "USER", "app"]);
-    eventually("the client asks for the new password", async || {
-        store.asked.load(Ordering::SeqCst) > before
-    })
-    .await;
-    is_renewed(&held).await;
-    theirs.release().await.unwrap();
-    is_served(waiting).await;
-    assert_eq!(held.release().await.unwrap(), Released::Released);
 }
 
 /// The server has the new password before the secret store returns it.

@@ -4,9 +4,8 @@ use lock_redis::redis::aio::ConnectionManagerConfig;
 use lock_redis::redis::{AsyncConnectionConfig, Client};
 use lock_testkit::Gap;
 
-use crate::suite::late_copies;
 use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
-use crate::suite::support::fixture::{Deployed, Deployment};
+use crate::suite::support::fixture::{Deployed, Deployment, Networked};
 use crate::suite::support::*;
 
 #[tokio::test]
@@ -35,11 +34,7 @@ async fn a_hundred_waiters_on_one_connection_do_not_delay_its_releases() {
     eventually("two connections", async || connections(&server) == 2).await;
 }
 
-#[tokio::test]
-async fn a_late_renew_for_of_a_manager_ends_no_entry_before_its_guard() {
-    let connect = async |url| managed(&Client::open(url).unwrap()).await;
-    late_copies::run_with(&RedisServer::start(), connect, late_copies::renew_for).await;
-}
+lock_testkit::deployment_cases!(Networked<Managed>: late_copies);
 
 /// The default timeouts of the client are too short on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -14,6 +14,8 @@ use super::process::{Directory, Port, Process};
 #[cfg(feature = "tls")]
 use super::tls::Identity;
 
+mod changes;
+
 /// How many times a start is tried, because the port may be taken.
 const STARTS: u32 = 10;
 
@@ -31,8 +33,9 @@ const SETTINGS: [&str; 6] = [
 /// The user as which the servers run, because they refuse to run as root.
 const USER: &str = "postgres";
 
-/// A PostgreSQL server with its own data, on a free port of 127.0.0.1. All users log in without a
-/// password. Dropping this stops the server and removes its data.
+/// A PostgreSQL server with its own data, on a free port of 127.0.0.1. Users log in without a
+/// password, until they [get one](Self::set_password). Dropping this stops the server and removes
+/// its data.
 ///
 /// It needs the server programs: on Debian `apt-get install postgresql`. The folder in
 /// `FENCELOCK_POSTGRES_BIN` comes before the newest one of the system.
@@ -87,6 +90,11 @@ impl PostgresServer {
         // Creating a database takes seconds, and copying it does not.
         let (template, data) = (template(), directory.path().join("data"));
         run(Command::new("cp").arg("-a").arg(template).arg(data));
+        Self::launched_on(directory, settings)
+    }
+
+    /// Starts a server on the folder `data` in `directory`.
+    fn launched_on(directory: Directory, settings: &[&str]) -> Self {
         let mut server = Self {
             process: None,
             port: Port::free(),

@@ -23,6 +23,7 @@ const READS_IN_TRANSIT: usize = 4096;
 #[derive(Default)]
 pub(super) struct Network {
     delay: Mutex<Duration>,
+    redirection: Mutex<Option<SocketAddr>>,
     traps: Mutex<Vec<Trap>>,
     pub(super) faults: watch::Sender<Faults>,
     pub(super) round_trips: AtomicUsize,
@@ -38,6 +39,12 @@ pub(super) struct Faults {
 impl Network {
     pub(super) fn delay(&self) -> MutexGuard<'_, Duration> {
         self.delay.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn redirection(&self) -> MutexGuard<'_, Option<SocketAddr>> {
+        self.redirection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn traps(&self) -> MutexGuard<'_, Vec<Trap>> {
@@ -118,6 +125,7 @@ impl Network {
 pub(super) async fn serve(network: Arc<Network>, mut client: TcpStream, server: SocketAddr) {
     let mut faults = network.faults.subscribe();
     let before = *faults.borrow();
+    let server = network.redirection().unwrap_or(server);
     let Ok(mut server) = TcpStream::connect(server).await else {
         return;
     };

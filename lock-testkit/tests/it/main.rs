@@ -19,6 +19,7 @@ mod file_backend;
 mod gaps;
 #[cfg(target_os = "linux")]
 mod nemesis;
+mod networked;
 #[cfg(unix)]
 mod processes;
 mod promises;

@@ -7,8 +7,7 @@ use lock_testkit::server::Program;
 use lock_testkit::{Ability, Gap};
 
 use super::steps::*;
-use crate::suite::late_copies;
-use crate::suite::support::fixture::{Deployed, Deployment};
+use crate::suite::support::fixture::{Deployed, Deployment, Networked};
 use crate::suite::support::rewriting::rewriting;
 use crate::suite::support::*;
 
@@ -62,26 +61,11 @@ impl<const RENAMED: bool> Deployment for Native<RENAMED> {
 
 mod delifeq {
     lock_testkit::conformance!(super::Deployed<super::Native<false>>);
+    lock_testkit::deployment_cases!(super::Networked<super::Native<false>>: late_copies);
 }
 
 mod delex {
     lock_testkit::conformance!(super::Deployed<super::Native<true>>);
-}
-
-#[tokio::test]
-async fn no_late_copy_gives_a_second_holder() {
-    use late_copies::{attempts, hand_over, release, renewal, run_with};
-
-    let [Some(a), Some(b), Some(c), Some(d)] = [(); 4].map(|()| valkey()) else {
-        return;
-    };
-    let connect = async |url: String| native(&url).await;
-    tokio::join!(
-        run_with(&a, connect, async |stage| attempts(stage, 1, 1).await),
-        run_with(&b, connect, release),
-        run_with(&c, connect, renewal),
-        run_with(&d, connect, hand_over),
-    );
 }
 
 /// What Redis' DELEX does, as a script for Valkey, with Redis' error for a key of another type.

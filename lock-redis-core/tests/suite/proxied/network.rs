@@ -21,20 +21,6 @@ async fn a_waiter_waits_for_a_server_that_does_not_answer() {
     release_and_wait(&server, guard).await;
 }
 
-/// Two renewals in the background get no answer, and the next one opens another connection.
-#[tokio::test]
-async fn a_held_lock_is_renewed_after_its_connection_stops_answering() {
-    let (server, proxy, _) = set_up().await;
-    let client = impatient_client(&proxy.url()).await;
-    // So that a thread of lock-core renews the lock, over a connection of its own.
-    assert!(client.capabilities().any_runtime);
-    let lock = renewed_often(Locks::new(client)).lock("k");
-    let guard = lock.acquire().await.unwrap();
-    proxy.blackhole();
-    is_renewed(&guard).await;
-    release_and_wait(&server, guard).await;
-}
-
 #[tokio::test]
 async fn connections_are_opened_again_after_a_refusal() {
     let (_server, proxy, locks) = set_up().await;

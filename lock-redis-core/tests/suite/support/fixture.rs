@@ -292,6 +292,33 @@ impl<D: Deployment> Drop for Deployed<D> {
     }
 }
 
+/// A kind of clients on one server, for the deployment cases.
+pub struct Networked<D>(RedisServer, PhantomData<D>);
+
+impl<D: Deployment<Servers = RedisServer>> lock_testkit::deployment::Deployment for Networked<D> {
+    type Backend = Backend;
+
+    fn is_here() -> bool {
+        D::is_here()
+    }
+
+    async fn start() -> Self {
+        Self(D::start(), PhantomData)
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![self.0.port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<Backend, BackendError> {
+        Ok(D::client(vec![url_at(ports[0])]).await)
+    }
+}
+
+pub fn url_at(port: u16) -> String {
+    format!("redis://127.0.0.1:{port}")
+}
+
 /// Finds all strings, which is what a backend writes, that do not expire.
 const ENDLESS: &str = "
 local found, cursor = {}, '0'

@@ -118,7 +118,7 @@ pub(super) struct Store {
 }
 
 impl Broken {
-    pub(super) fn new(flaw: Flaw) -> Self {
+    pub(crate) fn new(flaw: Flaw) -> Self {
         let (store, honest) = (Arc::<Store>::default(), honest(flaw));
         Self {
             flaw,

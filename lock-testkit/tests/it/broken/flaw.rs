@@ -76,6 +76,7 @@ pub(crate) enum Flaw {
     NeverConfirmsASubscription,
     AnswersFromACache,
     UnsubscribingDeletesTheEntry,
+    LeavingDeletesTheEntry,
     IgnoresTheQueue,
     NeverSkipsDeadWaiters,
     WaitsForEachDeadWaiter,

@@ -16,7 +16,7 @@ mod table;
 mod verdicts;
 mod wakeups;
 
-use client::Broken;
+pub(crate) use client::Broken;
 pub(crate) use flaw::Flaw;
 pub(crate) use table::TABLE;
 pub(crate) use verdicts::Verdict;

@@ -47,6 +47,9 @@ impl Wakeups for Broken {
 
     async fn leave(&self, key: &LockKey, place: &Place) -> Result<(), BackendError> {
         let key = self.stored_key(key).await?;
+        if self.flaw == Flaw::LeavingDeletesTheEntry {
+            self.honest.evict(key.as_str());
+        }
         self.honest.wakeups().unwrap().leave(&key, place).await
     }
 }

@@ -1,0 +1,155 @@
+//! Conformance cases for a store behind a network address: connections that fall silent, addresses
+//! that are dead, a change of the primary, a new password, late copies, and distance.
+//!
+//! These cases are optional. Write a [`Deployment`] that starts your server and connects to a port,
+//! and name the topics in [`deployment_cases!`](crate::deployment_cases):
+//!
+//! ```
+//! # use lock_core::BackendError;
+//! # use lock_testkit::Scripted as MyBackend;
+//! # struct MyServer;
+//! # impl MyServer {
+//! #     fn start() -> Self { Self }
+//! #     fn port(&self) -> u16 { 0 }
+//! # }
+//! # async fn connect(_: String) -> Result<MyBackend, BackendError> { Ok(MyBackend::honest()) }
+//! use lock_testkit::deployment::Deployment;
+//!
+//! struct OneServer(MyServer);
+//!
+//! impl Deployment for OneServer {
+//!     type Backend = MyBackend;
+//!
+//!     async fn start() -> Self {
+//!         Self(MyServer::start())
+//!     }
+//!
+//!     fn ports(&self) -> Vec<u16> {
+//!         vec![self.0.port()]
+//!     }
+//!
+//!     async fn client(&self, ports: &[u16]) -> Result<MyBackend, BackendError> {
+//!         connect(format!("mystore://127.0.0.1:{}", ports[0])).await
+//!     }
+//! }
+//!
+//! mod one_server {
+//!     lock_testkit::deployment_cases!(super::OneServer: connections, late_copies, distance);
+//! }
+//! # fn main() {}
+//! ```
+//!
+//! | Topic | The deployment needs |
+//! |---|---|
+//! | [`connections`], [`distance`] | a client that sends all requests to the ports that it is given |
+//! | [`late_copies`] | the same, and requests in which keys and owners are plain text: no TLS |
+//! | [`addresses`] | a client that takes more ports than the deployment has |
+//! | [`failover`] | [`Deployment::demote`] |
+//! | [`passwords`] | [`Deployment::set_password`] and [`Deployment::client_with_password`] |
+//!
+//! A store can have several deployments, such as one server for most topics, and a primary with a
+//! standby for `addresses` and `failover`. A case that needs a capability which the backend does
+//! not declare is [skipped](crate::skip()).
+//!
+//! The cases put a [`TcpProxy`](crate::tcp_proxy::TcpProxy) between the client and each port. They
+//! run in real time, and mostly wait: up to half a minute each.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use lock_core::{BackendError, LockBackend};
+
+pub mod addresses;
+pub mod connections;
+pub mod distance;
+pub mod failover;
+pub mod late_copies;
+mod list;
+pub mod passwords;
+mod servers;
+mod steps;
+
+pub use list::Case;
+pub use servers::Servers;
+
+/// The servers of a store, on ports of 127.0.0.1. Each case starts its own, and drops them at the
+/// end.
+///
+/// The [module documentation](self) has an example. [`server`](crate::server) helps to start a
+/// server process.
+pub trait Deployment: Sized + Send + Sync + 'static {
+    /// The backend under test.
+    type Backend: LockBackend;
+
+    /// Whether the servers are available here, as in [`Fixture::is_here`](crate::Fixture::is_here).
+    fn is_here() -> bool {
+        true
+    }
+
+    /// Starts the servers, ready for locks. Panics if it cannot.
+    fn start() -> impl Future<Output = Self> + Send;
+
+    /// The ports that an application would give to its client.
+    fn ports(&self) -> Vec<u16>;
+
+    /// Creates a client for these ports, in this order. They lead to those of
+    /// [`ports`](Self::ports) through proxies, or are dead.
+    ///
+    /// Use the default settings of the client, because applications do. The cases try again after a
+    /// transient error.
+    fn client(
+        &self,
+        ports: &[u16],
+    ) -> impl Future<Output = Result<Self::Backend, BackendError>> + Send;
+
+    /// Makes another server the primary, with all entries. The old primary refuses writes from now
+    /// on and hears of no release, but keeps its connections open.
+    fn demote(&self) -> impl Future<Output = ()> + Send {
+        async { panic!("implement `Deployment::demote`, or remove the topic `failover`") }
+    }
+
+    /// Makes `password` the only one with which the user of
+    /// [`client_with_password`](Self::client_with_password) can log in from now on.
+    fn set_password(&self, password: &str) -> impl Future<Output = ()> + Send {
+        let _ = password;
+        async { panic!("implement `Deployment::set_password`, or remove the topic `passwords`") }
+    }
+
+    /// Like [`client`](Self::client), for a client that calls [`Password::get`] when it logs in.
+    fn client_with_password(
+        &self,
+        ports: &[u16],
+        password: Password,
+    ) -> impl Future<Output = Result<Self::Backend, BackendError>> + Send {
+        let _ = (ports, password);
+        async {
+            panic!("implement `Deployment::client_with_password`, or remove the topic `passwords`")
+        }
+    }
+}
+
+/// A password that changes, like one in a mounted file. Clones have the same password.
+#[derive(Clone)]
+pub struct Password(Arc<Mutex<&'static str>>);
+
+impl Password {
+    fn new(password: &'static str) -> Self {
+        Self(Arc::new(Mutex::new(password)))
+    }
+
+    fn set(&self, password: &'static str) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = password;
+    }
+
+    /// The current password. It consists of ASCII letters and dashes.
+    #[must_use]
+    pub fn get(&self) -> String {
+        (*self.0.lock().unwrap_or_else(PoisonError::into_inner)).to_owned()
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password")
+    }
+}

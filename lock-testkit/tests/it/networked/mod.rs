@@ -1,0 +1,152 @@
+//! Tests of the deployment cases themselves, with a tiny store behind TCP. It passes all of them,
+//! and each case rejects it with some flaw.
+
+use std::cell::Cell;
+use std::panic::catch_unwind;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use lock_core::BackendError;
+use lock_testkit::deployment::{Case, Deployment, Password};
+
+use crate::broken::Flaw;
+use client::{Client, ClientFlaw};
+use server::Store;
+
+mod backend;
+mod client;
+mod server;
+
+thread_local! {
+    /// The flaws of the store and of the clients that this thread starts.
+    static FLAWS: Cell<(Flaw, ClientFlaw)> = const { Cell::new((Flaw::Nothing, ClientFlaw::Nothing)) };
+}
+
+/// A primary and a standby.
+struct Tiny {
+    store: Arc<Store>,
+    ports: Vec<u16>,
+    flaw: ClientFlaw,
+}
+
+impl Deployment for Tiny {
+    type Backend = Client;
+
+    async fn start() -> Self {
+        let (of_store, flaw) = FLAWS.get();
+        let store = Store::new(of_store);
+        let ports = vec![store.listen(0).await, store.listen(1).await];
+        Self { store, ports, flaw }
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        self.ports.clone()
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<Client, BackendError> {
+        Client::connect(&self.store, ports, None, self.flaw).await
+    }
+
+    async fn demote(&self) {
+        self.store.primary.store(1, Ordering::SeqCst);
+    }
+
+    async fn set_password(&self, password: &str) {
+        password.clone_into(&mut self.store.password.lock().unwrap());
+    }
+
+    async fn client_with_password(
+        &self,
+        ports: &[u16],
+        password: Password,
+    ) -> Result<Client, BackendError> {
+        Client::connect(&self.store, ports, Some(password), self.flaw).await
+    }
+}
+
+mod no_flaw {
+    lock_testkit::deployment_cases!(
+        super::Tiny: connections, addresses, failover, passwords, late_copies, distance
+    );
+}
+
+/// Checks that `case` fails with these flaws, and that its message contains `verdict`.
+fn assert_rejects(case: &str, flaws: (Flaw, ClientFlaw), verdict: &str) {
+    FLAWS.set(flaws);
+    let panic = catch_unwind(|| Case::named(case).run::<Tiny>()).expect_err("it is not caught");
+    let message = panic.downcast_ref::<String>().map(String::as_str);
+    let message = message.or(panic.downcast_ref::<&str>().copied()).unwrap();
+    assert!(message.contains(verdict), "{message}");
+}
+
+/// One test for each row: its name, the flaw of the store or of the client, the case, and a part of
+/// the case's message.
+macro_rules! rejections {
+    ($($test:ident: $store:ident $client:ident, $case:literal, $verdict:literal;)+) => {
+        mod rejects {
+            use super::*;
+            $(
+                #[test]
+                fn $test() {
+                    assert_rejects($case, (Flaw::$store, ClientFlaw::$client), $verdict);
+                }
+            )+
+        }
+
+        #[test]
+        fn every_case_rejects_some_flaw() {
+            for case in Case::all().map(|case| case.to_string()) {
+                assert!([$($case),+].contains(&case.as_str()), "{case}");
+            }
+        }
+    };
+}
+
+rejections! {
+    keeping_a_silent_connection: Nothing KeepsSilentConnections,
+        "connections::a_held_lock_outlives_a_silent_connection", "the lock is lost";
+    listening_on_a_silent_connection: Nothing ListensInSilence,
+        "connections::wakeups_arrive_again_after_a_silent_connection", "wake the subscriber";
+    using_a_closed_connection: Nothing UsesClosedConnections,
+        "connections::calls_work_after_an_idle_connection_was_closed", "the first ";
+    an_unknown_outcome_without_a_request: Nothing CallsUnsentRequestsUnknown,
+        "connections::a_request_that_was_never_sent_is_not_unknown", "nothing was sent";
+    trying_one_address: Nothing TriesOneAddress,
+        "addresses::a_first_address_that_refuses_is_skipped", "does not connect";
+    a_login_without_a_time_limit: Nothing WaitsForALoginForever,
+        "addresses::a_first_address_that_stays_silent_is_skipped", "connecting does not end";
+    waiting_for_a_dead_address_again: Nothing BeginsWithTheFirstAddress,
+        "addresses::a_first_address_that_stays_silent_is_skipped", "after a reconnect fails";
+    requests_to_a_demoted_server: Nothing StaysAtADemotedServer,
+        "failover::all_connections_leave_a_demoted_server", "read-only";
+    listening_to_a_demoted_server: Nothing ListensToADemotedServer,
+        "failover::all_connections_leave_a_demoted_server", "wake the subscriber";
+    reading_the_password_once: Nothing ReadsThePasswordOnce,
+        "passwords::new_connections_use_the_rotated_password", "the lock is renewed";
+    printing_the_password: Nothing PrintsThePassword,
+        "passwords::new_connections_use_the_rotated_password", "a password is printed";
+    a_repeated_attempt_that_sets_the_ttl: RepeatsShorten Nothing,
+        "late_copies::a_late_attempt_does_not_shorten_an_extended_entry", "a second holder";
+    an_attempt_that_replaces_a_holder: GrantsWhatIsHeld Nothing,
+        "late_copies::a_late_attempt_leaves_the_next_holder_alone", "has lost its entry";
+    an_entry_without_an_end: HasNoEnd Nothing,
+        "late_copies::a_late_attempt_for_a_free_lock_ends_with_its_ttl", "has no end";
+    a_hand_over_from_any_owner: HandsOverFromAnyOwner Nothing,
+        "late_copies::a_late_hand_over_takes_the_lock_from_no_holder", "has lost its entry";
+    deleting_the_entry_when_a_waiter_leaves: LeavingDeletesTheEntry Nothing,
+        "late_copies::a_late_request_to_leave_the_queue_changes_no_held_lock", "a second holder";
+    a_release_for_any_owner: DeletesWithoutComparing Nothing,
+        "late_copies::a_late_release_leaves_the_next_holder_alone", "a second holder";
+    a_renewal_that_creates_an_entry: RecreatesOnRenewal Nothing,
+        "late_copies::a_late_renewal_neither_shortens_nor_creates_an_entry", "has created";
+    repeating_a_shortening_in_secret: Nothing RepeatsRenewalsAfterAPause,
+        "late_copies::a_late_renew_for_ends_no_entry_before_its_guard", "a second holder";
+    an_extension_that_shortens: AtLeastShortens Nothing,
+        "late_copies::a_late_extension_does_not_undo_a_later_one", "a second holder";
+    periods_that_add_up: RenewalsAddUp Nothing,
+        "late_copies::a_late_keep_for_keeps_the_entry_for_its_period", "of a period";
+    a_time_limit_for_the_same_building: Nothing WaitsBrieflyForAnswers,
+        "distance::near_and_distant_waiters_are_all_served", "all waiters are served";
+    serving_the_fastest_waiter: IgnoresTheQueue Nothing,
+        "distance::a_distant_waiter_is_served_in_its_turn", "not served in order";
+}
