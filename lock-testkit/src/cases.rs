@@ -21,7 +21,7 @@
 //! [`processes::holds_of_several_processes_do_not_overlap`],
 //! [`expiry::the_shortest_ttls_end_and_leave_nothing`],
 //! [`waiting::a_hundred_waiters_are_all_served`],
-//! [`waiting::those_who_died_in_line_keep_nobody_waiting`] and [`scale`].
+//! [`waiting::dead_waiters_delay_the_queue_by_at_most_a_minute`] and [`scale`].
 //!
 //! The soak tests in [`scale`] print the seed of their random choices, and a failed test shows it.
 //! Set `FENCELOCK_SEED` to it to make the same choices again.
@@ -110,13 +110,13 @@ macro_rules! for_each_case {
                 an_entry_ends_by_itself
                 an_entry_lasts_at_least_its_ttl
                 every_entry_has_an_end
-                a_dropped_attempt_leaves_nothing_without_an_end
+                a_dropped_attempt_leaves_no_entry_without_a_ttl
                 an_entry_outlives_its_guard
                 an_entry_outlives_the_client_that_took_it
                 a_ttl_counts_from_the_attempt_that_was_granted
                 a_lock_whose_holder_is_gone_comes_free_after_its_ttl
-                what_is_left_to_expire_ends_with_its_ttl
-                the_longest_ttl_is_kept_and_no_other_ttl_is_sent
+                a_guard_that_is_left_to_expire_ends_with_its_ttl
+                the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused
                 the_shortest_ttls_end_and_leave_nothing
                 a_holder_that_was_frozen_leaves_the_next_one_alone
             }
@@ -136,34 +136,34 @@ macro_rules! for_each_case {
                 renewing_after_an_eviction_does_not_resurrect [Evict]
                 renewing_after_a_takeover_leaves_the_new_holder_alone
                 a_renewal_may_be_for_longer_than_the_grant [AnyTtl]
-                at_least_never_shortens [AnyTtl]
-                exactly_shortens [AnyTtl]
+                a_renewal_with_at_least_never_shortens_an_entry [AnyTtl]
+                a_renewal_with_exactly_can_shorten_an_entry [AnyTtl]
                 a_thousand_renewals_are_answered_in_order
                 one_key_that_fails_does_not_keep_the_others_from_being_renewed [Obstruct]
                 a_held_lock_is_renewed_for_as_long_as_it_is_held
                 a_renewal_whose_answer_is_lost_is_repeated
                 a_guard_is_prolonged_and_shortened_and_never_free [AnyTtl]
                 extending_beside_renewals_keeps_the_longer_time [AnyTtl]
-                extending_what_was_lost_says_so [AnyTtl Evict]
+                extending_a_lost_lock_reports_the_loss [AnyTtl Evict]
                 a_lock_stays_held_while_its_holder_computes
             }
             loss {
                 a_lock_that_was_taken_over_is_lost_and_left_alone [Evict]
                 a_lock_that_was_deleted_is_lost_and_not_brought_back [Evict]
                 a_lock_that_ended_early_is_lost [Expire]
-                a_guard_is_lost_when_the_same_client_took_the_lock_anew [Evict]
+                a_lost_guard_stays_lost_when_its_client_takes_the_lock_again [Evict]
                 a_lost_lock_can_be_taken_again_beside_the_old_guard [Evict]
             }
             release {
                 a_release_frees_the_lock_and_says_so
-                a_guard_that_lost_its_entry_says_so [Evict]
+                a_release_reports_that_the_entry_was_lost [Evict]
                 a_stale_guard_leaves_the_next_holder_alone
                 a_release_that_is_sent_again_leaves_the_next_holder_alone
-                a_grant_that_comes_too_late_is_given_back
+                a_grant_with_too_little_validity_is_released
             }
             fencing {
                 tokens_rise_over_a_thousand_grants [Fencing]
-                blocks_have_the_size_asked_for_and_are_given_once [Fencing]
+                a_grant_has_at_least_one_token_and_no_more_than_requested [Fencing]
                 tokens_rise_across_expiry [Fencing]
                 tokens_rise_across_eviction [Fencing Evict]
                 tokens_fit_into_53_bits [Fencing]
@@ -171,21 +171,21 @@ macro_rules! for_each_case {
                 a_guard_that_is_extended_keeps_its_token [Fencing AnyTtl]
             }
             waiting {
-                a_release_wakes_all_who_subscribe [Wakeups]
-                a_release_before_the_wait_counts [Wakeups]
+                a_release_wakes_all_subscribers [Wakeups]
+                a_release_between_subscribing_and_waiting_is_not_missed [Wakeups]
                 an_unfinished_wait_can_be_dropped [Wakeups]
                 dropping_one_subscription_leaves_the_others [Wakeups]
                 a_waiter_is_served_after_a_release
                 a_hundred_waiters_are_all_served
-                waiters_that_go_do_not_keep_the_others_waiting
-                a_wait_that_is_over_says_who_holds_the_lock
+                waiters_that_give_up_do_not_delay_the_others
+                a_wait_that_times_out_names_the_holder
                 a_wait_of_zero_is_one_attempt
-                retries_are_made_as_often_as_was_asked
+                attempts_follow_the_retry_policy
                 a_waiter_is_served_when_the_holder_has_died
-                a_waiter_that_nobody_wakes_is_served
+                a_waiter_is_served_although_wakeups_are_lost
                 a_waiter_is_served_beside_a_greedy_one
                 waiters_are_served_in_the_order_they_came [Order]
-                those_who_died_in_line_keep_nobody_waiting [Order]
+                dead_waiters_delay_the_queue_by_at_most_a_minute [Order]
             }
             shared {
                 readers_hold_it_together_and_never_with_a_writer
@@ -211,48 +211,48 @@ macro_rules! for_each_case {
                 a_cancelled_wait_for_a_lock_that_comes_free_leaves_nothing_behind
                 a_cancelled_extension_leaves_a_deadline_that_is_safe [AnyTtl]
                 a_cancelled_release_is_finished
-                a_cancelled_body_lets_go
+                cancelling_with_releases_the_lock
                 a_cancelled_hand_over_loses_nothing [HandOver]
                 a_storm_of_timeouts_leaves_nothing_behind
             }
             faults {
-                a_grant_that_nobody_heard_of_is_given_back
-                a_wait_ends_in_time_at_a_store_that_stands_still [Stall]
-                an_attempt_that_arrives_after_it_was_given_up_does_not_stay
+                a_grant_whose_answer_is_lost_is_released
+                a_wait_ends_in_time_while_the_store_is_stalled [Stall]
+                an_attempt_that_arrives_after_its_release_is_released_again
                 an_attempt_that_was_cut_off_is_never_busy [CutConnections]
                 requests_that_arrive_twice_are_done_once
-                a_prolongation_that_arrives_twice_is_done_once [AnyTtl]
+                an_extension_that_arrives_twice_is_applied_once [AnyTtl]
                 a_late_copy_shortens_nothing [AnyTtl]
                 a_late_copy_leaves_the_next_holder_alone
                 a_late_copy_that_takes_the_lock_ends_with_its_ttl
-                a_hand_over_is_done_once_and_given_back_if_nobody_heard_of_it [HandOver]
-                a_renewal_that_fails_once_is_made_up_for
+                a_hand_over_is_applied_once_and_released_if_its_answer_is_lost [HandOver]
+                a_failed_renewal_is_repeated_before_the_entry_ends
                 a_lock_that_cannot_be_renewed_is_lost_before_its_entry_ends
                 a_release_that_failed_is_done_later
             }
             guards {
                 a_guard_is_released_wherever_it_is_dropped
-                a_forgotten_guard_ends_with_the_longest_hold
+                a_leaked_guard_ends_at_its_hold_limit
                 a_guard_outlives_the_locks_it_came_from
-                what_is_left_of_a_guard_is_known_without_the_store
+                a_guard_knows_its_remaining_time_without_the_store
                 two_hundred_locks_of_one_client_are_all_kept
-                with_lets_go_however_its_body_ends
+                with_releases_the_lock_however_its_body_ends
                 with_says_that_the_lock_was_lost [Evict]
             }
             scale {
                 many_locks_are_held_at_once
-                after_a_long_time_nothing_is_left
-                after_a_long_time_of_cut_connections_nothing_is_left [CutConnections]
+                random_faults_give_no_overlap_and_leave_nothing_behind
+                cut_connections_give_no_overlap_and_leave_nothing_behind [CutConnections]
             }
             names {
-                odd_names_are_names_like_any_other
-                odd_names_can_be_waited_for [Wakeups]
+                keys_with_unusual_characters_work
+                keys_with_unusual_characters_get_wakeups [Wakeups]
                 nearly_equal_names_are_different_locks
                 prefix_and_name_together_are_the_key
                 the_longest_key_works
                 the_same_name_under_two_prefixes_is_two_locks
-                a_name_is_refused_unasked_or_taken_whole
-                guards_of_odd_names_are_guards_like_any_other
+                an_empty_or_too_long_name_is_refused_before_it_is_sent
+                guards_work_for_names_with_unusual_characters
                 guards_of_nearly_equal_names_are_held_side_by_side
             }
             hand_over {
@@ -263,17 +263,17 @@ macro_rules! for_each_case {
                 a_ticket_works_once [HandOver]
             }
             force {
-                a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told [ForceRelease]
-                a_free_lock_is_nobodys_to_be_taken_from [ForceRelease]
+                force_frees_the_lock_and_names_its_holder [ForceRelease]
+                force_on_a_free_lock_reports_no_holder [ForceRelease]
                 tokens_rise_across_force [Fencing ForceRelease]
-                a_holder_hears_that_its_lock_was_taken_by_force [ForceRelease]
-                force_wakes_all_who_wait [Wakeups ForceRelease]
+                a_holder_loses_its_lock_at_the_next_renewal_after_force [ForceRelease]
+                force_wakes_all_waiters [Wakeups ForceRelease]
                 force_takes_one_lock_and_no_other [ForceRelease]
-                what_is_no_lock_is_not_taken_by_force [Obstruct ForceRelease]
+                force_does_not_delete_a_value_that_is_not_a_lock [Obstruct ForceRelease]
             }
             errors {
-                what_is_no_lock_is_a_conflict [Obstruct]
-                what_is_no_lock_is_told_as_a_conflict [Obstruct]
+                a_value_that_is_not_a_lock_is_a_conflict [Obstruct]
+                calls_on_a_lock_report_a_conflict_at_once [Obstruct]
                 a_store_that_is_down_is_a_failure_and_never_busy [Stop]
                 no_owner_is_ever_printed
                 no_guard_and_no_error_prints_an_owner
@@ -282,27 +282,27 @@ macro_rules! for_each_case {
                 a_held_lock_outlives_cut_connections [CutConnections]
                 a_subscription_outlives_cut_connections [Wakeups CutConnections]
                 a_waiter_outlives_cut_connections [CutConnections]
-                what_is_said_not_to_be_done_is_not_done [CutConnections]
-                what_was_cut_off_is_not_sent_again [SendsOnce CutConnections]
-                a_stalled_store_is_waited_for_no_longer_than_said [Stall]
-                a_holder_keeps_its_lock_through_a_restart_or_hears_of_it [Restart]
+                a_request_that_is_reported_as_not_applied_was_not_applied [CutConnections]
+                a_request_is_not_repeated_after_its_connection_was_cut [SendsOnce CutConnections]
+                calls_to_a_stalled_store_fail_after_their_timeout [Stall]
+                a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart [Restart]
                 a_lock_outlives_a_restart [SurvivesRestart Restart]
                 tokens_rise_across_a_restart [Fencing Restart]
             }
             lifecycle {
                 a_repeated_attempt_answers_the_same_grant_and_touches_nothing
                 a_busy_answer_names_the_holder
-                an_inspection_tells_and_changes_nothing
-                what_is_declared_stays_and_is_there
-                a_declared_gap_is_one
+                an_inspection_returns_the_holder_and_changes_nothing
+                capabilities_never_change_and_match_the_behaviour
+                declared_gaps_match_what_the_store_lacks
                 first_calls_of_many_clients_are_answered
                 a_dropped_call_leaves_the_store_usable
                 a_status_tells_who_holds_the_lock
-                a_shutdown_releases_what_is_held_and_refuses_what_is_new
+                a_shutdown_releases_held_locks_and_refuses_later_calls
                 two_hundred_holds_leave_no_task_behind
                 losses_leave_no_task_behind [Evict]
                 a_runtime_that_is_shut_down_leaves_no_lock_behind
-                one_thread_is_enough
+                locks_work_on_a_runtime_with_one_thread
             }
         }
     };
@@ -422,17 +422,18 @@ mod tests {
         }
         let mut listed: Vec<_> = CASES
             .iter()
-            .map(|case| (case.promise.to_owned(), case.name.to_owned()))
+            .map(|case| (case.promise.to_owned(), case.test.to_owned()))
             .collect();
         written.sort();
         listed.sort();
         assert_eq!(listed, written);
     }
 
-    /// A test finds its case by this name.
+    /// A test finds its case by one name, and a program by the other.
     #[test]
     fn no_name_is_used_twice() {
         let names: HashSet<_> = CASES.iter().map(|case| case.name).collect();
-        assert_eq!(names.len(), CASES.len());
+        let tests: HashSet<_> = CASES.iter().map(|case| case.test).collect();
+        assert_eq!((names.len(), tests.len()), (CASES.len(), CASES.len()));
     }
 }

@@ -176,6 +176,7 @@ pub mod deployment;
 mod erased;
 mod faulty;
 mod fixture;
+mod former_names;
 mod gap;
 mod history;
 mod honest;

@@ -6,16 +6,21 @@ use std::fmt;
 use crate::ability::Ability;
 use crate::cases::CASES;
 use crate::fixture::Fixture;
+use crate::former_names::both_names;
 use crate::gap::Gap;
 
-/// One conformance case: `promise::name` in [`cases`](crate::cases).
+/// One conformance case: `promise::test` in [`cases`](crate::cases). It prints itself as
+/// `promise::name`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Case {
     /// The module, which is named after the promise.
     pub promise: &'static str,
-    /// The name of the function.
+    /// The name by which programs find the case. It never changes, and also names the function.
     pub name: &'static str,
+    /// The name in the documentation and in the output of tests. For some cases it is a clearer one
+    /// than [`name`](Self::name).
+    pub test: &'static str,
     /// What the store and its fixture must support.
     pub needs: &'static [Gap],
 }
@@ -25,11 +30,20 @@ impl Case {
     #[doc(hidden)]
     #[must_use]
     pub const fn new(promise: &'static str, name: &'static str, needs: &'static [Gap]) -> Self {
+        let (name, test) = both_names(name);
         Self {
             promise,
             name,
+            test,
             needs,
         }
+    }
+
+    /// `promise::test`: the path of the function, and of the test that
+    /// [`conformance!`](crate::conformance) creates.
+    #[must_use]
+    pub fn path(&self) -> String {
+        format!("{}::{}", self.promise, self.test)
     }
 
     /// The declared gaps of `F` that the case needs. The case is skipped unless this is empty.
@@ -130,7 +144,7 @@ impl fmt::Display for Report {
         writeln!(f, "| Case | Needs | |\n|---|---|---|")?;
         for (case, lacks) in &self.rows {
             let needs: Vec<_> = case.needs.iter().map(|need| format!("{need:?}")).collect();
-            write!(f, "| `{case}` | {} | ", needs.join(", "))?;
+            write!(f, "| `{}` | {} | ", case.path(), needs.join(", "))?;
             if !self.is_here {
                 writeln!(f, "**skipped**: the store is not available |")?;
             } else if lacks.is_empty() {

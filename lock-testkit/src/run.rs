@@ -54,7 +54,7 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
         return;
     }
     if let Some(why) = skipped::<F>(&case) {
-        skip_as(case, why);
+        skip_as(case.path(), why);
         return;
     }
     let run = async {
@@ -69,7 +69,7 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
         }
         body(fixture).await;
     };
-    block_on(&case, F::PAUSED, Box::pin(run));
+    block_on(&case.path(), F::PAUSED, Box::pin(run));
 }
 
 /// Runs `run` on a new runtime. Not generic over the fixture, so that it is compiled once.
@@ -100,12 +100,12 @@ pub(crate) fn block_on(
 #[doc(hidden)]
 pub fn __run_test<F: Fixture>(test: &'static str) {
     child_processes::set_current_test(test);
-    let is_tested = |case: &&Case| test.rsplit("::").next() == Some(case.name);
+    let is_tested = |case: &&Case| test.rsplit("::").next() == Some(case.test);
     let case = CASES.iter().find(is_tested);
     let case = case.unwrap_or_else(|| panic!("there is no case for {test}"));
     match case.ability().filter(|_| !case.is_meant_for::<F>()) {
         Some(ability) => skip_as(
-            case,
+            case.path(),
             format!("`Fixture::ALSO` lacks `Ability::{ability:?}`"),
         ),
         None => case.run::<F>(),
@@ -123,16 +123,16 @@ fn skipped<F: Fixture>(case: &Case) -> Option<String> {
 
 /// Panics if the backend does not declare a capability that the case needs.
 async fn assert_declared<F: Fixture>(fixture: &F, case: Case) {
-    let declared = fixture.client().await.capabilities();
+    let (declared, path) = (fixture.client().await.capabilities(), case.path());
     for need in case.needs {
         assert!(
             need.is_declared_in(&declared) != Some(false),
-            "{case} needs {need}: {}",
+            "{path} needs {need}: {}",
             need.advice()
         );
     }
     if let Some(ability) = case.ability() {
         let is_there = ability.is_declared_in(&declared);
-        assert!(is_there, "{case}: {}", ability.advice());
+        assert!(is_there, "{path}: {}", ability.advice());
     }
 }

@@ -15,7 +15,7 @@ pub struct Capabilities {
     /// soon to try again. A waiter has its place when its second attempt is answered, or earlier.
     /// Waiters that neither try again nor leave are skipped: together they delay the others by at
     /// most a minute. `waiting::waiters_are_served_in_the_order_they_came`,
-    /// `waiting::those_who_died_in_line_keep_nobody_waiting`
+    /// `waiting::dead_waiters_delay_the_queue_by_at_most_a_minute`
     pub order: bool,
     /// [`AcquireRequest::from`] is supported.
     pub hand_over: bool,

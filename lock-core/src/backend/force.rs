@@ -21,13 +21,13 @@ pub trait ForceRelease: LockBackend {
     /// `None` if there was no entry.
     ///
     /// 1. One atomic step at the store.
-    ///    `force::a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told`,
-    ///    `force::a_free_lock_is_nobodys_to_be_taken_from`, `force::force_wakes_all_who_wait`
+    ///    `force::force_frees_the_lock_and_names_its_holder`,
+    ///    `force::force_on_a_free_lock_reports_no_holder`, `force::force_wakes_all_waiters`
     /// 2. If the store has fencing, it reserves a token in the same step, greater than all tokens
     ///    that were reserved for this key before. A resource that has seen it rejects the old
     ///    holder's writes. `force::tokens_rise_across_force`
     /// 3. A value that is not a lock is a [`Conflict`](crate::BackendErrorKind::Conflict), and is
-    ///    not changed. `force::what_is_no_lock_is_not_taken_by_force`
+    ///    not changed. `force::force_does_not_delete_a_value_that_is_not_a_lock`
     ///
     /// # Errors
     ///

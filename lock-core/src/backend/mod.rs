@@ -59,7 +59,7 @@ pub mod threaded;
 ///    `exclusion::of_many_concurrent_attempts_one_is_granted`,
 ///    `exclusion::small_histories_are_linearizable`
 /// 2. An entry always has an end, which is set in the same step as the entry.
-///    `expiry::every_entry_has_an_end`, `expiry::a_dropped_attempt_leaves_nothing_without_an_end`
+///    `expiry::every_entry_has_an_end`, `expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl`
 /// 3. An entry lasts at least as long as requested, so round a ttl up to the store's resolution. If
 ///    that is coarser than a millisecond, the test fixture names it. An entry belongs to its owner,
 ///    and outlives the client that created it. `expiry::an_entry_lasts_at_least_its_ttl`,
@@ -71,15 +71,15 @@ pub mod threaded;
 ///    compared. `ownership::a_stranger_cannot_release`, `renewal::a_stranger_cannot_renew`,
 ///    `ownership::the_whole_owner_is_compared`
 /// 6. An error says whether the request may have been applied ([`BackendErrorKind`]). If in doubt,
-///    it may have been. `outages::what_is_said_not_to_be_done_is_not_done`,
+///    it may have been. `outages::a_request_that_is_reported_as_not_applied_was_not_applied`,
 ///    `errors::a_store_that_is_down_is_a_failure_and_never_busy`
 /// 7. The future of a method may be dropped at any point. The outcome of the request is then
 ///    unknown. `lifecycle::a_dropped_call_leaves_the_store_usable`
 /// 8. If the value at the key is not a lock (another type), the answer is
 ///    [`BackendErrorKind::Conflict`], and never "busy". The value is not changed.
-///    `errors::what_is_no_lock_is_a_conflict`. An entry in the store's lock layout that another
-///    program wrote is busy. The store's own tests check that, because no conformance case knows
-///    the layout.
+///    `errors::a_value_that_is_not_a_lock_is_a_conflict`. An entry in the store's lock layout that
+///    another program wrote is busy. The store's own tests check that, because no conformance case
+///    knows the layout.
 ///
 /// `lock-testkit` tests this contract. Each promise, here and below, is followed by the names of
 /// its conformance cases.
@@ -149,7 +149,7 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     /// 4. With fencing, the grant reserves up to `request.tokens` numbers in the same step.
     ///    They are greater than all numbers that were reserved for this key before, also after a
     ///    release, expiry or loss of data.
-    ///    `fencing::blocks_have_the_size_asked_for_and_are_given_once`,
+    ///    `fencing::a_grant_has_at_least_one_token_and_no_more_than_requested`,
     ///    `fencing::tokens_rise_over_a_thousand_grants`, `fencing::tokens_rise_across_expiry`,
     ///    `fencing::tokens_rise_across_eviction`, `outages::tokens_rise_across_a_restart`
     /// 5. Never waits for the holder. `waiting::a_wait_of_zero_is_one_attempt`
@@ -161,7 +161,8 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///    may occur several times, for its owner and for an earlier one.
     ///    `renewal::a_thousand_renewals_are_answered_in_order`
     /// 2. [`Renew::AtLeast`] never shortens the remaining time of an entry; [`Renew::Exactly`] sets
-    ///    it. `renewal::at_least_never_shortens`, `renewal::exactly_shortens`
+    ///    it. `renewal::a_renewal_with_at_least_never_shortens_an_entry`,
+    ///    `renewal::a_renewal_with_exactly_can_shorten_an_entry`
     /// 3. Never recreates an entry that has ended.
     ///    `renewal::renewing_after_an_eviction_does_not_resurrect`
     /// 4. A failure for one key does not affect the renewal of the others. If the keys are on
@@ -179,22 +180,23 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///    `ownership::a_release_frees_the_key`, `ownership::releasing_twice_is_harmless`,
     ///    `ownership::a_late_release_leaves_the_next_holder_alone`
     /// 2. If the store has wake-ups, all subscribers of the key are woken.
-    ///    `waiting::a_release_wakes_all_who_subscribe`
+    ///    `waiting::a_release_wakes_all_subscribers`
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError>;
 
     /// Returns the holder of `key`, or `None` if it is free. Reads only. The answer contains the
     /// remaining time of each entry that the store granted.
-    /// `lifecycle::an_inspection_tells_and_changes_nothing`, `expiry::every_entry_has_an_end`
+    /// `lifecycle::an_inspection_returns_the_holder_and_changes_nothing`,
+    /// `expiry::every_entry_has_an_end`
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
 
     /// The capabilities of this store. They never change.
-    /// `lifecycle::what_is_declared_stays_and_is_there`
+    /// `lifecycle::capabilities_never_change_and_match_the_behaviour`
     fn capabilities(&self) -> Capabilities;
 
     /// The wake-ups of this store: `Some` exactly if [`Capabilities::wakeups`] is set.
     ///
     /// There is no default, because a wrapper that forgot to forward it would make every waiter
-    /// poll. `lifecycle::what_is_declared_stays_and_is_there`
+    /// poll. `lifecycle::capabilities_never_change_and_match_the_behaviour`
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>>;
 
     /// Where the store is, without secrets. A [`Quorum`](crate::Quorum) refuses two members with
@@ -222,7 +224,7 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
 pub trait Wakeups: Debug + Send + Sync {
     /// Subscribes to the wake-ups of `key`, and with `place` also to those for this place in the
     /// store's queue. Resolves when the subscription is active: every later release is notified.
-    /// `waiting::a_release_wakes_all_who_subscribe`
+    /// `waiting::a_release_wakes_all_subscribers`
     async fn subscribe(
         &self,
         key: &LockKey,
@@ -239,7 +241,8 @@ pub trait Wakeups: Debug + Send + Sync {
 pub trait Wakeup: Debug + Send {
     /// Resolves when the key may have become free. This is a hint: the waiter then asks the store.
     ///
-    /// 1. Wake-ups that arrived before the call count. `waiting::a_release_before_the_wait_counts`
+    /// 1. Wake-ups that arrived before the call count.
+    ///    `waiting::a_release_between_subscribing_and_waiting_is_not_missed`
     /// 2. Also resolves when a wake-up may have been missed, for example after a reconnect.
     ///    `outages::a_subscription_outlives_cut_connections`
     /// 3. Cancel safe: dropping the future does not lose a wake-up.

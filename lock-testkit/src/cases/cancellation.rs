@@ -209,7 +209,7 @@ pub async fn a_cancelled_release_is_finished<F: Fixture>(fixture: F) {
 }
 
 /// Dropping `with` at any await point drops its body and releases the lock.
-pub async fn a_cancelled_body_lets_go<F: Fixture>(fixture: F) {
+pub async fn cancelling_with_releases_the_lock<F: Fixture>(fixture: F) {
     let ((_client, locks), keys) = (distant_locks(&fixture).await, Keys::new(&fixture).await);
     let locks = locks.with_op_timeout(ANSWER);
     let with = |_| {
@@ -317,3 +317,5 @@ pub async fn a_storm_of_timeouts_leaves_nothing_behind<F: Fixture>(fixture: F) {
     assert!(last.is_held());
     refused(&oracle, &key, &owner()).await;
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] cancellation);

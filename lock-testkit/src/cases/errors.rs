@@ -16,7 +16,7 @@ use crate::fixture::Fixture;
 
 /// A key that holds something else is a conflict for the backend. It is not busy, and it is not
 /// changed.
-pub async fn what_is_no_lock_is_a_conflict<F: Fixture>(fixture: F) {
+pub async fn a_value_that_is_not_a_lock_is_a_conflict<F: Fixture>(fixture: F) {
     let (client, key, me) = (fixture.client().await, key(&fixture, "k"), owner());
     obstruct(&fixture, &key).await;
     for _ in 0..2 {
@@ -39,7 +39,7 @@ pub async fn what_is_no_lock_is_a_conflict<F: Fixture>(fixture: F) {
 
 /// A key that holds something else is reported as a conflict at once by each call on a lock, not as
 /// held or lost.
-pub async fn what_is_no_lock_is_told_as_a_conflict<F: Fixture>(fixture: F) {
+pub async fn calls_on_a_lock_report_a_conflict_at_once<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
     obstruct(&fixture, &key).await;
     let (lock, asked) = (unrenewed(&locks, &key), Moment::now());
@@ -155,3 +155,5 @@ pub async fn no_guard_and_no_error_prints_an_owner<F: Fixture>(fixture: F) {
         assert!(!printed.contains(token), "an owner is printed: {printed}");
     }
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] errors);

@@ -114,7 +114,7 @@ pub async fn every_entry_has_an_end<F: Fixture>(fixture: F) {
 }
 
 /// An attempt that is dropped at any await point leaves no entry, or one that ends.
-pub async fn a_dropped_attempt_leaves_nothing_without_an_end<F: Fixture>(fixture: F) {
+pub async fn a_dropped_attempt_leaves_no_entry_without_a_ttl<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
     let (mut keys, owner) = (Vec::new(), owner());
     sweep(
@@ -230,7 +230,7 @@ pub async fn a_lock_whose_holder_is_gone_comes_free_after_its_ttl<F: Fixture>(fi
 }
 
 /// A guard that is left to expire is neither renewed nor released. The entry ends with its ttl.
-pub async fn what_is_left_to_expire_ends_with_its_ttl<F: Fixture>(fixture: F) {
+pub async fn a_guard_that_is_left_to_expire_ends_with_its_ttl<F: Fixture>(fixture: F) {
     let (client, a) = watched_locks(&fixture).await;
     let (b, key) = (locks(&fixture).await, key(&fixture, "k"));
     let lock = brief(&a, &key).with_renewal(RenewalPolicy::default());
@@ -248,7 +248,7 @@ pub async fn what_is_left_to_expire_ends_with_its_ttl<F: Fixture>(fixture: F) {
 }
 
 /// The longest allowed ttl works. A ttl out of bounds is refused before anything is sent.
-pub async fn the_longest_ttl_is_kept_and_no_other_ttl_is_sent<F: Fixture>(fixture: F) {
+pub async fn the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
     let lock = unrenewed(&locks, &key);
@@ -380,3 +380,5 @@ pub(super) async fn assert_guard_is_stale(guard: LockGuard) {
     let found = guard.release().await;
     assert!(!matches!(found, Ok(Released::Released)), "{found:?}");
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] expiry);

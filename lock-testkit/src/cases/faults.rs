@@ -26,7 +26,7 @@ fn refusal() -> BackendError {
 
 /// If the answer to an attempt is lost, its outcome is unknown, and its grant is released. A wait
 /// goes on after it, and ends in time if the store never answers.
-pub async fn a_grant_that_nobody_heard_of_is_given_back<F: Fixture>(fixture: F) {
+pub async fn a_grant_whose_answer_is_lost_is_released<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (watched_locks(&fixture).await, fixture.client().await);
     let is_unknown = |error: LockError| {
         assert!(matches!(error, LockError::Unknown { .. }), "{error}");
@@ -56,7 +56,7 @@ pub async fn a_grant_that_nobody_heard_of_is_given_back<F: Fixture>(fixture: F) 
 }
 
 /// A wait ends in time although the store does not answer, and the error is not "busy".
-pub async fn a_wait_ends_in_time_at_a_store_that_stands_still<F: Fixture>(fixture: F) {
+pub async fn a_wait_ends_in_time_while_the_store_is_stalled<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
     let lock = locks.lock(key.name()).with_ttl(HOLD).with_op_timeout(OP);
     stall(&fixture, true).await;
@@ -78,7 +78,7 @@ fn assert_in_time(start: Stopwatch) {
 }
 
 /// An attempt that the store applies only after its first release is released once more.
-pub async fn an_attempt_that_arrives_after_it_was_given_up_does_not_stay<F: Fixture>(fixture: F) {
+pub async fn an_attempt_that_arrives_after_its_release_is_released_again<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (watched_locks(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
     let lock = locks.lock(key.name()).with_ttl(HOLD).with_op_timeout(OP);
@@ -165,7 +165,7 @@ pub async fn requests_that_arrive_twice_are_done_once<F: Fixture>(fixture: F) {
 
 /// A renewal for longer than the grant that arrives twice makes the entry last as long as asked,
 /// and no longer.
-pub async fn a_prolongation_that_arrives_twice_is_done_once<F: Fixture>(fixture: F) {
+pub async fn an_extension_that_arrives_twice_is_applied_once<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (resending(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
     client.on(Op::Renew).always(Effect::Resend);
@@ -247,7 +247,9 @@ pub async fn a_late_copy_that_takes_the_lock_ends_with_its_ttl<F: Fixture>(fixtu
 
 /// If the answer to a hand-over is lost, the lock is released. A hand-over that arrives twice has
 /// the effect of one.
-pub async fn a_hand_over_is_done_once_and_given_back_if_nobody_heard_of_it<F: Fixture>(fixture: F) {
+pub async fn a_hand_over_is_applied_once_and_released_if_its_answer_is_lost<F: Fixture>(
+    fixture: F,
+) {
     let ((client, locks), oracle) = (resending(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
     for effect in [Effect::Resend, Effect::LoseReply(cut())] {
@@ -269,7 +271,7 @@ pub async fn a_hand_over_is_done_once_and_given_back_if_nobody_heard_of_it<F: Fi
 
 /// If one renewal fails, loses its reply or is never answered, another one succeeds before the
 /// entry ends.
-pub async fn a_renewal_that_fails_once_is_made_up_for<F: Fixture>(fixture: F) {
+pub async fn a_failed_renewal_is_repeated_before_the_entry_ends<F: Fixture>(fixture: F) {
     tokio::join!(
         assert_renewed_after(&fixture, Effect::FailBefore(refusal())),
         assert_renewed_after(&fixture, Effect::LoseReply(cut())),
@@ -362,3 +364,5 @@ async fn resending<F: Fixture>(fixture: &F) -> (Faulty<F::Backend>, Locks) {
     let locks = Locks::new(client.clone()).with_prefix(fixture.prefix());
     (client, locks.with_op_timeout(ANSWER))
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] faults);

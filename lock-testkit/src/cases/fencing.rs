@@ -75,7 +75,7 @@ pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
 }
 
 /// A grant has at least one token, and no more than were asked for.
-pub async fn blocks_have_the_size_asked_for_and_are_given_once<F: Fixture>(fixture: F) {
+pub async fn a_grant_has_at_least_one_token_and_no_more_than_requested<F: Fixture>(fixture: F) {
     let client = fixture.client().await;
     let key = key(&fixture, "k");
     let mut newest = 0;
@@ -202,3 +202,5 @@ pub async fn a_guard_that_is_extended_keeps_its_token<F: Fixture>(fixture: F) {
         assert_eq!(guard.release().await.ok(), Some(Released::Released));
     }
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] fencing);

@@ -20,9 +20,7 @@ use crate::gap::Gap;
 
 /// A lock that an operator takes from its holder is free, and the answer names the holder without
 /// its owner. The old holder can neither renew nor release anything.
-pub async fn a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told<F: Fixture>(
-    fixture: F,
-) {
+pub async fn force_frees_the_lock_and_names_its_holder<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
     let (key, old, next) = (key(&fixture, "k"), labelled("old"), owner());
     take(&fixture, &client, &key, &old, HOLD).await;
@@ -56,7 +54,7 @@ pub async fn a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told<F: 
 
 /// Taking a free lock by force reports no holder, and the lock stays free: whether it was never
 /// taken, released, expired or already taken by force.
-pub async fn a_free_lock_is_nobodys_to_be_taken_from<F: Fixture>(fixture: F) {
+pub async fn force_on_a_free_lock_reports_no_holder<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
     let (key, me) = (key(&fixture, "k"), owner());
     let assert_no_holder = async || {
@@ -103,7 +101,7 @@ pub async fn tokens_rise_across_force<F: Fixture>(fixture: F) {
 
 /// The holder learns of the loss with its next renewal. It does not recreate the entry and does not
 /// affect the next holder.
-pub async fn a_holder_hears_that_its_lock_was_taken_by_force<F: Fixture>(fixture: F) {
+pub async fn a_holder_loses_its_lock_at_the_next_renewal_after_force<F: Fixture>(fixture: F) {
     let (operator, locks) = (operator(&fixture).await, locks(&fixture).await);
     let (oracle, key, next) = (fixture.client().await, key(&fixture, "k"), owner());
     let guard = hold(&renewed(&locks, &key)).await;
@@ -121,7 +119,7 @@ pub async fn a_holder_hears_that_its_lock_was_taken_by_force<F: Fixture>(fixture
 }
 
 /// Taking a lock by force wakes its waiters, like a release.
-pub async fn force_wakes_all_who_wait<F: Fixture>(fixture: F) {
+pub async fn force_wakes_all_waiters<F: Fixture>(fixture: F) {
     let (operator, client, key) = (
         operator(&fixture).await,
         fixture.client().await,
@@ -173,7 +171,7 @@ pub async fn force_takes_one_lock_and_no_other<F: Fixture>(fixture: F) {
 }
 
 /// A key that holds something else is a conflict for an operator too, and is not changed.
-pub async fn what_is_no_lock_is_not_taken_by_force<F: Fixture>(fixture: F) {
+pub async fn force_does_not_delete_a_value_that_is_not_a_lock<F: Fixture>(fixture: F) {
     let (operator, client, key) = (
         operator(&fixture).await,
         fixture.client().await,
@@ -203,3 +201,5 @@ pub(super) async fn force(operator: &dyn ForceRelease, key: &LockKey) -> Option<
     let forced = operator.force_release(key).await;
     forced.expect("an operator is answered")
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] force);

@@ -83,7 +83,7 @@ pub async fn a_guard_is_released_wherever_it_is_dropped<F: Fixture>(fixture: F) 
 
 /// A guard that is forgotten and never dropped holds its lock for the longest allowed hold, and no
 /// longer.
-pub async fn a_forgotten_guard_ends_with_the_longest_hold<F: Fixture>(fixture: F) {
+pub async fn a_leaked_guard_ends_at_its_hold_limit<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
     let longest = 3 * TERM / 2;
@@ -124,7 +124,7 @@ pub async fn a_guard_outlives_the_locks_it_came_from<F: Fixture>(fixture: F) {
 
 /// The remaining time of a guard is known without the store. It falls to zero before the entry
 /// ends, although no call is answered.
-pub async fn what_is_left_of_a_guard_is_known_without_the_store<F: Fixture>(fixture: F) {
+pub async fn a_guard_knows_its_remaining_time_without_the_store<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (watched_locks(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
     let guard = hold(&brief(&locks, &key)).await;
@@ -199,7 +199,7 @@ pub async fn two_hundred_locks_of_one_client_are_all_kept<F: Fixture>(fixture: F
 }
 
 /// `with` releases the lock however its body ends, and returns the body's result.
-pub async fn with_lets_go_however_its_body_ends<F: Fixture>(fixture: F) {
+pub async fn with_releases_the_lock_however_its_body_ends<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (distant_locks(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
     let lock = locks.lock(key.name()).with_op_timeout(ANSWER);
@@ -318,3 +318,5 @@ fn assert_lost(result: Result<(), LockError>, key: &LockKey) {
         other => panic!("the lock was lost, and `with` returned {other:?}"),
     }
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] guards);

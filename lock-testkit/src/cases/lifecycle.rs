@@ -114,7 +114,7 @@ pub async fn a_busy_answer_names_the_holder<F: Fixture>(fixture: F) {
 
 /// An inspection returns the same holder as a busy answer, or nothing for a free key, and changes
 /// nothing.
-pub async fn an_inspection_tells_and_changes_nothing<F: Fixture>(fixture: F) {
+pub async fn an_inspection_returns_the_holder_and_changes_nothing<F: Fixture>(fixture: F) {
     let (a, b, key, holder) = (
         fixture.client().await,
         fixture.client().await,
@@ -139,7 +139,7 @@ pub async fn an_inspection_tells_and_changes_nothing<F: Fixture>(fixture: F) {
 
 /// Capabilities are the same for every client and every time, and there are wake-ups exactly if
 /// they are declared.
-pub async fn what_is_declared_stays_and_is_there<F: Fixture>(fixture: F) {
+pub async fn capabilities_never_change_and_match_the_behaviour<F: Fixture>(fixture: F) {
     let (a, b, key, owner) = (
         fixture.client().await,
         fixture.client().await,
@@ -154,7 +154,7 @@ pub async fn what_is_declared_stays_and_is_there<F: Fixture>(fixture: F) {
 }
 
 /// Every declared gap is a real one, and every missing capability is declared.
-pub async fn a_declared_gap_is_one<F: Fixture>(fixture: F) {
+pub async fn declared_gaps_match_what_the_store_lacks<F: Fixture>(fixture: F) {
     let declared = fixture.client().await.capabilities();
     for gap in Gap::ALL {
         let is_gap = fixture.constants().gaps.contains(gap);
@@ -249,7 +249,7 @@ pub async fn a_status_tells_who_holds_the_lock<F: Fixture>(fixture: F) {
 
 /// A shutdown releases all held locks and tells their holders, ends all waits, and refuses later
 /// calls.
-pub async fn a_shutdown_releases_what_is_held_and_refuses_what_is_new<F: Fixture>(fixture: F) {
+pub async fn a_shutdown_releases_held_locks_and_refuses_later_calls<F: Fixture>(fixture: F) {
     let (locks, oracle, next) = (locks(&fixture).await, fixture.client().await, owner());
     let keys: Vec<_> = (0..4).map(|_| key(&fixture, "k")).collect();
     let (free, held) = keys.split_first().expect("four keys");
@@ -414,7 +414,7 @@ pub async fn a_runtime_that_is_shut_down_leaves_no_lock_behind<F: Fixture>(fixtu
 
 /// Everything works on a runtime with one thread, and with a backend behind `dyn LockBackend`.
 /// Other tasks on that thread keep running.
-pub async fn one_thread_is_enough<F: Fixture>(fixture: F) {
+pub async fn locks_work_on_a_runtime_with_one_thread<F: Fixture>(fixture: F) {
     let paused = is_paused(&fixture);
     let life = async move {
         let client = async || {
@@ -462,3 +462,5 @@ pub async fn one_thread_is_enough<F: Fixture>(fixture: F) {
     });
     thread.await.expect("the task did not panic");
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] lifecycle);

@@ -93,7 +93,7 @@ pub async fn a_lock_that_ended_early_is_lost<F: Fixture>(fixture: F) {
 }
 
 /// A guard that lost its lock stays lost if the same client takes the lock again.
-pub async fn a_guard_is_lost_when_the_same_client_took_the_lock_anew<F: Fixture>(fixture: F) {
+pub async fn a_lost_guard_stays_lost_when_its_client_takes_the_lock_again<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
     let others = beside(&fixture, &client);
@@ -139,3 +139,5 @@ fn hold_back_renewals<B>(client: &Faulty<B>) {
     let error = BackendError::transient("renewals are held back");
     client.on(Op::Renew).always(Effect::FailBefore(error));
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] loss);

@@ -35,7 +35,7 @@ const ODD: [&str; 20] = [
 ];
 
 /// A key with any name can be taken, refused, inspected and released.
-pub async fn odd_names_are_names_like_any_other<F: Fixture>(fixture: F) {
+pub async fn keys_with_unusual_characters_work<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
     for odd in ODD {
         let (key, holder) = (key(&fixture, odd), labelled("me"));
@@ -48,7 +48,7 @@ pub async fn odd_names_are_names_like_any_other<F: Fixture>(fixture: F) {
 }
 
 /// A key with any name can be waited for.
-pub async fn odd_names_can_be_waited_for<F: Fixture>(fixture: F) {
+pub async fn keys_with_unusual_characters_get_wakeups<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
     for odd in ODD {
         let (key, holder) = (key(&fixture, odd), owner());
@@ -134,7 +134,7 @@ pub async fn the_longest_key_works<F: Fixture>(fixture: F) {
 
 /// An empty name, or one that is too long, is refused before anything is sent. The longest allowed
 /// name works.
-pub async fn a_name_is_refused_unasked_or_taken_whole<F: Fixture>(fixture: F) {
+pub async fn an_empty_or_too_long_name_is_refused_before_it_is_sent<F: Fixture>(fixture: F) {
     let ((client, locks), start) = (watched_locks(&fixture).await, key(&fixture, ""));
     let locks = locks.with_op_timeout(ANSWER);
     let most = MAX_KEY_BYTES - fixture.prefix().len();
@@ -173,7 +173,7 @@ pub async fn a_name_is_refused_unasked_or_taken_whole<F: Fixture>(fixture: F) {
 
 /// A lock with any name can be taken, waited for and released by guards, and no name forges a line
 /// in a message.
-pub async fn guards_of_odd_names_are_guards_like_any_other<F: Fixture>(fixture: F) {
+pub async fn guards_work_for_names_with_unusual_characters<F: Fixture>(fixture: F) {
     let (a, b) = (
         locks(&fixture).await.with_label("me"),
         locks(&fixture).await,
@@ -229,3 +229,5 @@ pub async fn guards_of_nearly_equal_names_are_held_side_by_side<F: Fixture>(fixt
         assert_eq!(released, Released::Released, "{key}");
     }
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] names);

@@ -70,7 +70,7 @@ pub async fn a_waiter_outlives_cut_connections<F: Fixture>(fixture: F) {
 
 /// If its connection was cut, a call reports truthfully whether it may have been applied: a failed
 /// attempt that is not "unknown" left no entry, and such a release deleted none.
-pub async fn what_is_said_not_to_be_done_is_not_done<F: Fixture>(fixture: F) {
+pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
     let (mut cuts, mut attempts, mut releases) = (Cuts::of(&fixture, &client), 0, 0);
     while let Some(pause) = cuts.next(&[attempts, releases]) {
@@ -103,7 +103,7 @@ pub async fn what_is_said_not_to_be_done_is_not_done<F: Fixture>(fixture: F) {
 /// A client without [`Capabilities::resends`](field@lock_core::Capabilities::resends) does not
 /// repeat a request after its connection was cut: an attempt that was released since does not come
 /// back.
-pub async fn what_was_cut_off_is_not_sent_again<F: Fixture>(fixture: F) {
+pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
     let (mut cuts, mut attempts) = (Cuts::of(&fixture, &client), 0);
     let mut released = Vec::new();
@@ -138,7 +138,7 @@ pub async fn what_was_cut_off_is_not_sent_again<F: Fixture>(fixture: F) {
 
 /// While the store does not answer, calls fail after their timeouts. What the store applies later
 /// leaves nothing behind.
-pub async fn a_stalled_store_is_waited_for_no_longer_than_said<F: Fixture>(fixture: F) {
+pub async fn calls_to_a_stalled_store_fail_after_their_timeout<F: Fixture>(fixture: F) {
     let (locks, key, other) = (
         locks(&fixture).await,
         key(&fixture, "k"),
@@ -180,7 +180,7 @@ pub async fn a_stalled_store_is_waited_for_no_longer_than_said<F: Fixture>(fixtu
 
 /// After a restart of the store, a holder still has its lock or reports the loss, and the lock can
 /// be taken again.
-pub async fn a_holder_keeps_its_lock_through_a_restart_or_hears_of_it<F: Fixture>(fixture: F) {
+pub async fn a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
     let lock = renewed(&locks, &key);
     let guard = hold(&lock).await;
@@ -229,3 +229,5 @@ pub async fn tokens_rise_across_a_restart<F: Fixture>(fixture: F) {
         restart(&fixture).await;
     }
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] outages);

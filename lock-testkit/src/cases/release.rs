@@ -29,7 +29,7 @@ pub async fn a_release_frees_the_lock_and_says_so<F: Fixture>(fixture: F) {
 
 /// If the entry of a guard is gone, its release reports that it had expired, or that another owner
 /// has the lock. This owner keeps it.
-pub async fn a_guard_that_lost_its_entry_says_so<F: Fixture>(fixture: F) {
+pub async fn a_release_reports_that_the_entry_was_lost<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);
     for is_taken in [false, true] {
         let (key, next) = (key(&fixture, "k"), owner());
@@ -105,7 +105,7 @@ pub async fn a_release_that_is_sent_again_leaves_the_next_holder_alone<F: Fixtur
 }
 
 /// A grant with less than the minimum validity left is not returned, and is released.
-pub async fn a_grant_that_comes_too_late_is_given_back<F: Fixture>(fixture: F) {
+pub async fn a_grant_with_too_little_validity_is_released<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
     let lock = unrenewed(&locks, &key).with_min_validity(HOLD - HOLD / 50);
@@ -122,3 +122,5 @@ pub async fn a_grant_that_comes_too_late_is_given_back<F: Fixture>(fixture: F) {
     })
     .await;
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] release);

@@ -121,7 +121,7 @@ pub async fn renewing_after_a_takeover_leaves_the_new_holder_alone<F: Fixture>(f
 }
 
 /// A renewal with `AtLeast` that is late, or asks for less, does not shorten the entry.
-pub async fn at_least_never_shortens<F: Fixture>(fixture: F) {
+pub async fn a_renewal_with_at_least_never_shortens_an_entry<F: Fixture>(fixture: F) {
     let (client, key, owner) = (fixture.client().await, key(&fixture, "k"), owner());
     let asked = Moment::now();
     take(&fixture, &client, &key, &owner, HOLD).await;
@@ -135,7 +135,7 @@ pub async fn at_least_never_shortens<F: Fixture>(fixture: F) {
 }
 
 /// A renewal with `Exactly` sets the end of the entry, earlier or later.
-pub async fn exactly_shortens<F: Fixture>(fixture: F) {
+pub async fn a_renewal_with_exactly_can_shorten_an_entry<F: Fixture>(fixture: F) {
     let (client, key, owner) = (fixture.client().await, key(&fixture, "k"), owner());
     take(&fixture, &client, &key, &owner, HOLD).await;
     for ttl in [HOLD / 2, 2 * HOLD] {
@@ -396,7 +396,7 @@ pub async fn extending_beside_renewals_keeps_the_longer_time<F: Fixture>(fixture
 
 /// Extending a guard that lost its lock reports the reason. It neither recreates the entry nor
 /// takes the next holder's.
-pub async fn extending_what_was_lost_says_so<F: Fixture>(fixture: F) {
+pub async fn extending_a_lost_lock_reports_the_loss<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);
     for is_taken in [false, true] {
         for by_extend in [false, true] {
@@ -548,3 +548,5 @@ async fn assert_stays_away<F: Fixture>(
         assert!(is_free(client, key).await, "a renewal recreated {key}");
     }
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] renewal);

@@ -79,12 +79,13 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
 /// test, the case runs in a process of its own for that. All choices are random and follow from a
 /// seed, which is printed. With `FENCELOCK_SEED` set to it, each task makes the same choices again,
 /// but the result also depends on timing.
-pub async fn after_a_long_time_nothing_is_left<F: Fixture>(fixture: F) {
+pub async fn random_faults_give_no_overlap_and_leave_nothing_behind<F: Fixture>(fixture: F) {
     soak(fixture, async |_| {}).await;
 }
 
-/// Like [`after_a_long_time_nothing_is_left`], while connections are cut all the time.
-pub async fn after_a_long_time_of_cut_connections_nothing_is_left<F: Fixture>(fixture: F) {
+/// Like [`random_faults_give_no_overlap_and_leave_nothing_behind`], while connections are cut all
+/// the time.
+pub async fn cut_connections_give_no_overlap_and_leave_nothing_behind<F: Fixture>(fixture: F) {
     soak(fixture, async |fixture| cut_connections(fixture).await).await;
 }
 
@@ -257,3 +258,5 @@ impl<B> Worker<B> {
         self.client.on(op).next(effect);
     }
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] scale);

@@ -32,7 +32,7 @@ pub(super) fn patient() -> LockOptions {
 }
 
 /// Each release wakes all subscribers of the key, at all clients.
-pub async fn a_release_wakes_all_who_subscribe<F: Fixture>(fixture: F) {
+pub async fn a_release_wakes_all_subscribers<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
     let key = key(&fixture, "k");
     let mut all = [
@@ -49,7 +49,7 @@ pub async fn a_release_wakes_all_who_subscribe<F: Fixture>(fixture: F) {
 }
 
 /// A release between subscribing and waiting is not missed.
-pub async fn a_release_before_the_wait_counts<F: Fixture>(fixture: F) {
+pub async fn a_release_between_subscribing_and_waiting_is_not_missed<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
     let key = key(&fixture, "k");
     let mut wakeup = subscribe(&b, &key).await;
@@ -154,7 +154,7 @@ pub async fn a_hundred_waiters_are_all_served<F: Fixture>(fixture: F) {
 }
 
 /// Waiters that time out or are dropped do not get the lock, and do not delay the others.
-pub async fn waiters_that_go_do_not_keep_the_others_waiting<F: Fixture>(fixture: F) {
+pub async fn waiters_that_give_up_do_not_delay_the_others<F: Fixture>(fixture: F) {
     let (key, holder) = (key(&fixture, "k"), fixture.client().await);
     let me = owner();
     take(&fixture, &holder, &key, &me, HOLD).await;
@@ -194,7 +194,7 @@ pub async fn waiters_that_go_do_not_keep_the_others_waiting<F: Fixture>(fixture:
 
 /// A thousand waiters time out after their wait, not before, and their errors name the holder. The
 /// holder's entry does not change.
-pub async fn a_wait_that_is_over_says_who_holds_the_lock<F: Fixture>(fixture: F) {
+pub async fn a_wait_that_times_out_names_the_holder<F: Fixture>(fixture: F) {
     // By then, the store must have named the holder to one waiter of each client. This waiter tells
     // the others.
     let wait = 4 * OP;
@@ -260,7 +260,7 @@ pub async fn a_wait_of_zero_is_one_attempt<F: Fixture>(fixture: F) {
 
 /// `acquire` and `with` make as many attempts as the retry policy says, with its delays between
 /// them. Then the lock is busy.
-pub async fn retries_are_made_as_often_as_was_asked<F: Fixture>(fixture: F) {
+pub async fn attempts_follow_the_retry_policy<F: Fixture>(fixture: F) {
     let ((client, locks), key) = (watched_locks(&fixture).await, key(&fixture, "k"));
     let (holder, me) = (fixture.client().await, owner());
     take(&fixture, &holder, &key, &me, HOLD).await;
@@ -314,7 +314,7 @@ pub async fn a_waiter_is_served_when_the_holder_has_died<F: Fixture>(fixture: F)
 }
 
 /// A waiter gets the lock although its wake-ups are lost, or it cannot subscribe.
-pub async fn a_waiter_that_nobody_wakes_is_served<F: Fixture>(fixture: F) {
+pub async fn a_waiter_is_served_although_wakeups_are_lost<F: Fixture>(fixture: F) {
     let error = BackendError::transient("part of the case");
     for effect in [
         Effect::Honest,
@@ -407,7 +407,7 @@ pub async fn waiters_are_served_in_the_order_they_came<F: Fixture>(fixture: F) {
 /// are. The live ones are served in order.
 ///
 /// A hundred waiters die; a thousand with `FENCELOCK_LONG`.
-pub async fn those_who_died_in_line_keep_nobody_waiting<F: Fixture>(fixture: F) {
+pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixture: F) {
     let holder = fixture.client().await;
     // This client keeps its connections and becomes silent.
     let frozen = fixture.client().await;
@@ -540,3 +540,5 @@ pub(crate) async fn take_and_release<F: Fixture>(
     take(fixture, client, key, &owner, HOLD).await;
     assert_eq!(release(client, key, &owner).await, Ownership::Held);
 }
+
+crate::former_names::former_names!([crate::former_names::aliases] waiting);

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::Once;
 use std::{env, thread};
 
-use lock_testkit::{CASES, Gap};
+use lock_testkit::{CASES, Case, Gap};
 
 use crate::broken::Flaw::*;
 use crate::broken::{BrokenStore, FLAW, Flaw, LEAKS, TABLE, Verdict};
@@ -28,7 +28,7 @@ fn rejection<const PAUSED: bool>(name: &str, flaw: Flaw) -> Option<String> {
             default(panic);
         }));
     });
-    let case = CASES.iter().find(|case| case.to_string() == name);
+    let case = CASES.iter().find(|case| case.path() == name);
     let case = *case.unwrap_or_else(|| panic!("there is no case {name}"));
     assert!(
         case.lacks::<BrokenStore<PAUSED>>().is_empty(),
@@ -106,7 +106,7 @@ fn flaws_are_caught_in_real_time_too() {
         (EndsEarly, "expiry::an_entry_lasts_at_least_its_ttl"),
         (
             SetsThenExpires,
-            "expiry::a_dropped_attempt_leaves_nothing_without_an_end",
+            "expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl",
         ),
         (
             StaysLockedWhenDropped,
@@ -114,15 +114,15 @@ fn flaws_are_caught_in_real_time_too() {
         ),
         (
             ReportsLostGrantsAsNotApplied,
-            "outages::what_is_said_not_to_be_done_is_not_done",
+            "outages::a_request_that_is_reported_as_not_applied_was_not_applied",
         ),
         (
             ReportsLostReleasesAsNotApplied,
-            "outages::what_is_said_not_to_be_done_is_not_done",
+            "outages::a_request_that_is_reported_as_not_applied_was_not_applied",
         ),
         (
             SendsAgainWhenCut,
-            "outages::what_was_cut_off_is_not_sent_again",
+            "outages::a_request_is_not_repeated_after_its_connection_was_cut",
         ),
         (
             ReportsCutsAsBusy,
@@ -141,7 +141,10 @@ fn flaws_are_caught_in_real_time_too() {
             "guards::two_hundred_locks_of_one_client_are_all_kept",
         ),
         (ForgetsOneOfMany, "scale::many_locks_are_held_at_once"),
-        (BlocksTheThread, "lifecycle::one_thread_is_enough"),
+        (
+            BlocksTheThread,
+            "lifecycle::locks_work_on_a_runtime_with_one_thread",
+        ),
     ];
     let missed: Vec<_> = thread::scope(|scope| {
         let threads = rows.map(|(flaw, case)| {
@@ -173,7 +176,7 @@ fn every_case_catches_something() {
     let idle: Vec<_> = CASES
         .iter()
         .filter(|case| !case.needs.contains(&Gap::Processes))
-        .map(ToString::to_string)
+        .map(Case::path)
         .filter(|case| !tested.contains(case.as_str()))
         .collect();
     assert!(idle.is_empty(), "no verdict on any flaw for {idle:#?}");

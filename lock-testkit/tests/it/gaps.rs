@@ -106,7 +106,7 @@ impl Fixture for SlowToStart {
 }
 
 fn case(name: &str) -> Case {
-    *CASES.iter().find(|case| case.name == name).unwrap()
+    *CASES.iter().find(|case| case.test == name).unwrap()
 }
 
 /// The panic message of `run`.
@@ -135,8 +135,11 @@ fn a_capability_that_is_lacking_and_not_declared_fails_with_advice() {
 #[test]
 fn a_hook_that_is_lacking_and_not_declared_fails_with_advice() {
     let message = panic_message(|| {
-        let case = case("what_is_no_lock_is_a_conflict");
-        run_case::<Least<false>, _>(case, cases::errors::what_is_no_lock_is_a_conflict);
+        let case = case("a_value_that_is_not_a_lock_is_a_conflict");
+        run_case::<Least<false>, _>(
+            case,
+            cases::errors::a_value_that_is_not_a_lock_is_a_conflict,
+        );
     });
     assert!(
         message.contains("`Fixture::obstruct`") && message.contains("`Gap::Obstruct`"),
@@ -176,12 +179,36 @@ fn an_ability_that_is_not_declared_is_not_tested() {
 
 #[test]
 fn a_declared_gap_that_is_none_fails() {
-    let case = case("a_declared_gap_is_one");
-    run_case::<Least<true>, _>(case, cases::lifecycle::a_declared_gap_is_one);
+    let case = case("declared_gaps_match_what_the_store_lacks");
+    run_case::<Least<true>, _>(
+        case,
+        cases::lifecycle::declared_gaps_match_what_the_store_lacks,
+    );
     let message = panic_message(|| {
-        run_case::<Forgetful, _>(case, cases::lifecycle::a_declared_gap_is_one);
+        run_case::<Forgetful, _>(
+            case,
+            cases::lifecycle::declared_gaps_match_what_the_store_lacks,
+        );
     });
     assert!(message.contains("Gap::Evict"), "{message}");
+}
+
+#[test]
+fn a_renamed_case_works_by_its_former_name_and_is_listed_once() {
+    let former = lock_testkit::case!(lifecycle a_declared_gap_is_one);
+    assert_eq!(former, case("declared_gaps_match_what_the_store_lacks"));
+    assert_eq!(former.to_string(), "lifecycle::a_declared_gap_is_one");
+    let listed = CASES
+        .iter()
+        .filter(|case| case.name == "a_declared_gap_is_one");
+    assert_eq!(listed.collect::<Vec<_>>(), [&former]);
+    former.run::<Least<true>>();
+    let message = panic_message(|| {
+        run_case::<Forgetful, _>(former, cases::lifecycle::a_declared_gap_is_one);
+    });
+    assert!(message.contains("Gap::Evict"), "{message}");
+    let report = Report::of::<Least<true>>().to_string();
+    assert!(report.contains(&former.path()) && !report.contains(former.name));
 }
 
 #[test]
@@ -275,7 +302,7 @@ fn hooks(case: &Case) -> Vec<Gap> {
         case.promise
     );
     let source = std::fs::read_to_string(file).unwrap();
-    let start = format!("pub async fn {}<", case.name);
+    let start = format!("pub async fn {}<", case.test);
     let (_, body) = source.split_once(&start).unwrap();
     let (body, _) = body.split_once("\n}\n").unwrap();
     let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';

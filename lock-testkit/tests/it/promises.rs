@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use lock_testkit::CASES;
+use lock_testkit::{CASES, Case};
 
 /// A paragraph or a list item in the documentation of a trait.
 struct Promise {
@@ -58,7 +58,7 @@ fn names(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn each_numbered_promise_names_cases_that_exist() {
-    let cases: HashSet<_> = CASES.iter().map(ToString::to_string).collect();
+    let cases: HashSet<_> = CASES.iter().map(Case::path).collect();
     let promises: Vec<_> = [
         "backend/mod.rs",
         "backend/capabilities.rs",

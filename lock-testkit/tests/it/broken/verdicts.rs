@@ -44,7 +44,7 @@ impl Verdict {
 /// `&`.
 const VERDICTS: &str = r#"
 cancellation::a_cancelled_acquire_of_a_free_lock_leaves_nothing_behind | OwnedByTheTask | is free again
-cancellation::a_cancelled_body_lets_go | OwnedByTheTask | is free again
+cancellation::cancelling_with_releases_the_lock | OwnedByTheTask | is free again
 cancellation::a_cancelled_extension_leaves_a_deadline_that_is_safe | RenewsInTwoSteps | but its guard lasts
 cancellation::a_cancelled_hand_over_loses_nothing | OwnedByTheTask | is free again
 cancellation::a_cancelled_release_is_finished | OwnedByTheTask | is free again
@@ -58,8 +58,8 @@ counted::there_are_exactly_as_many_holders_as_allowed | ChecksThenSets | of 16 a
 errors::a_store_that_is_down_is_a_failure_and_never_busy | ReportsRefusalsAsBusy | is busy
 errors::no_guard_and_no_error_prints_an_owner | PrintsOwners | an owner is printed
 errors::no_owner_is_ever_printed | PrintsOwners | an owner is printed
-errors::what_is_no_lock_is_a_conflict | ReportsConflictsAsBusy | a key that holds something else is a conflict: Busy(
-errors::what_is_no_lock_is_told_as_a_conflict | ReportsConflictsAsBusy | is busy
+errors::a_value_that_is_not_a_lock_is_a_conflict | ReportsConflictsAsBusy | a key that holds something else is a conflict: Busy(
+errors::calls_on_a_lock_report_a_conflict_at_once | ReportsConflictsAsBusy | is busy
 exclusion::a_busy_answer_touches_nothing | ProlongsWhenBusy | a refused attempt prolonged the entry
 exclusion::a_held_key_is_busy_for_everybody_else | GrantsWhatIsHeld | is held and was granted again
 exclusion::a_held_lock_is_busy_and_says_who_holds_it | BusyIsAnError | expected a busy error, got
@@ -70,7 +70,7 @@ exclusion::of_many_concurrent_attempts_one_is_granted | ReportsContentionAsBusy 
 exclusion::of_many_concurrent_attempts_one_is_granted | ChecksThenSets | of 16 concurrent attempts
 exclusion::small_histories_are_linearizable | InspectsAReplica | the answers are not linearizable
 exclusion::two_holds_never_overlap | ChecksThenSets | two holds at a time
-expiry::a_dropped_attempt_leaves_nothing_without_an_end | SetsThenExpires | did not happen within 10s: the entry of a dropped attempt ends
+expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl | SetsThenExpires | did not happen within 10s: the entry of a dropped attempt ends
 expiry::a_holder_that_was_frozen_leaves_the_next_one_alone | DeletesWithoutComparing | Ok(Released)
 expiry::a_lock_whose_holder_is_gone_comes_free_after_its_ttl | EndsEarly | the lock came free before the ttl was over
 expiry::a_ttl_counts_from_the_attempt_that_was_granted | TtlCountsFromTheFirstAttempt | but its guard lasts
@@ -80,24 +80,24 @@ expiry::an_entry_lasts_at_least_its_ttl | RoundsTheTtlDown | an entry for 10.5ms
 expiry::an_entry_outlives_its_guard | TtlCountsFromTheLastAnswer | but its guard lasts
 expiry::an_entry_outlives_the_client_that_took_it | EndsWithItsClient | should be held and is free
 expiry::every_entry_has_an_end | HasNoEnd | has no end
-expiry::the_longest_ttl_is_kept_and_no_other_ttl_is_sent | CapsTheTtlAtAnHour | and should last 86
+expiry::the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused | CapsTheTtlAtAnHour | and should last 86
 expiry::the_shortest_ttls_end_and_leave_nothing | RoundsTtlsToWholeSeconds | an entry for 10ms lasts
-expiry::what_is_left_to_expire_ends_with_its_ttl | EndsEarly | the entry ended before its ttl was over
-faults::a_grant_that_nobody_heard_of_is_given_back | OwnedByTheTask | is free again
-faults::a_hand_over_is_done_once_and_given_back_if_nobody_heard_of_it | RefusesARepeatedHandOver | Resend led to Err(Lost
+expiry::a_guard_that_is_left_to_expire_ends_with_its_ttl | EndsEarly | the entry ended before its ttl was over
+faults::a_grant_whose_answer_is_lost_is_released | OwnedByTheTask | is free again
+faults::a_hand_over_is_applied_once_and_released_if_its_answer_is_lost | RefusesARepeatedHandOver | Resend led to Err(Lost
 faults::a_late_copy_leaves_the_next_holder_alone | DeletesWithoutComparing | should be held and is free
 faults::a_late_copy_shortens_nothing | AtLeastShortens | and should last
 faults::a_late_copy_that_takes_the_lock_ends_with_its_ttl | NeverEnds | is free again
 faults::a_lock_that_cannot_be_renewed_is_lost_before_its_entry_ends | EndsEarly | but its guard lasts
-faults::a_prolongation_that_arrives_twice_is_done_once | RenewalsAddUp | but 60s was requested
+faults::an_extension_that_arrives_twice_is_applied_once | RenewalsAddUp | but 60s was requested
 faults::a_release_that_failed_is_done_later | OwnedByTheTask | is free again
-faults::a_renewal_that_fails_once_is_made_up_for | RenewsOnce | but its guard lasts
-faults::a_wait_ends_in_time_at_a_store_that_stands_still | BlocksTheThread | a wait of 1s took
-faults::an_attempt_that_arrives_after_it_was_given_up_does_not_stay | ReleasesOnlyOnce | is free again
+faults::a_failed_renewal_is_repeated_before_the_entry_ends | RenewsOnce | but its guard lasts
+faults::a_wait_ends_in_time_while_the_store_is_stalled | BlocksTheThread | a wait of 1s took
+faults::an_attempt_that_arrives_after_its_release_is_released_again | ReleasesOnlyOnce | is free again
 faults::an_attempt_that_was_cut_off_is_never_busy | ReportsCutsAsBusy | a free lock was reported as busy
 faults::requests_that_arrive_twice_are_done_once | RepeatsAreBusy | the second copy belongs to the same owner
 fencing::a_guard_that_is_extended_keeps_its_token | RenewsAwayTheToken | Some(FencingToken(1)), then Some(FencingToken(1))
-fencing::blocks_have_the_size_asked_for_and_are_given_once | ClaimsTooManyTokens | for 1 tokens
+fencing::a_grant_has_at_least_one_token_and_no_more_than_requested | ClaimsTooManyTokens | for 1 tokens
 fencing::each_guard_carries_a_greater_token | GivesOneTokenForEver | Some(FencingToken(1)), then Some(FencingToken(1))
 fencing::tokens_fit_into_53_bits | TokensAreNanoseconds | FencingRange { first: FencingToken(1152921504606846977)
 fencing::tokens_rise_across_eviction | KeepsTokensInTheEntry | after FencingRange
@@ -105,19 +105,19 @@ fencing::tokens_rise_across_expiry | KeepsTokensInTheEntry | ) } after 3
 fencing::tokens_rise_across_expiry | ForgetsTokensWhenAClientComes | after
 fencing::tokens_rise_over_a_thousand_grants | TokensAreTimesOnly | came before FencingRange
 fencing::tokens_rise_over_a_thousand_grants | GivesOneTokenForEver | came before FencingRange
-force::a_free_lock_is_nobodys_to_be_taken_from | ForceInventsAHolder | a free lock has no holder
-force::a_holder_hears_that_its_lock_was_taken_by_force | ForceKeepsTheEntry | is not lost within
-force::a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told | ForceKeepsTheEntry | the lock is still held
+force::force_on_a_free_lock_reports_no_holder | ForceInventsAHolder | a free lock has no holder
+force::a_holder_loses_its_lock_at_the_next_renewal_after_force | ForceKeepsTheEntry | is not lost within
+force::force_frees_the_lock_and_names_its_holder | ForceKeepsTheEntry | the lock is still held
 force::force_takes_one_lock_and_no_other | ForceMatchesPrefixes | should be held and is free
-force::force_wakes_all_who_wait | ForceSendsNoWakeUps | not woken within
+force::force_wakes_all_waiters | ForceSendsNoWakeUps | not woken within
 force::tokens_rise_across_force | ForceReservesNoToken | , then FencingRange
-force::what_is_no_lock_is_not_taken_by_force | ForceTakesWhatIsNoLock | something that is not a lock was taken by force
-guards::a_forgotten_guard_ends_with_the_longest_hold | NeverEnds | is free again
+force::force_does_not_delete_a_value_that_is_not_a_lock | ForceTakesWhatIsNoLock | something that is not a lock was taken by force
+guards::a_leaked_guard_ends_at_its_hold_limit | NeverEnds | is free again
 guards::a_guard_is_released_wherever_it_is_dropped | OwnedByTheTask | is free again
 guards::a_guard_outlives_the_locks_it_came_from | RenewsUntilAClientEnds | the guard should still be renewed
 guards::two_hundred_locks_of_one_client_are_all_kept | RenewsTheFirstOfABatch | but its guard lasts
-guards::what_is_left_of_a_guard_is_known_without_the_store | EndsEarly | but its guard lasts
-guards::with_lets_go_however_its_body_ends | OwnedByTheTask | is free again
+guards::a_guard_knows_its_remaining_time_without_the_store | EndsEarly | but its guard lasts
+guards::with_releases_the_lock_however_its_body_ends | OwnedByTheTask | is free again
 guards::with_says_that_the_lock_was_lost | DeletesWithoutComparing | the lock was lost, and `with` returned Ok(())
 hand_over::a_hand_over_from_a_stranger_is_refused | HandsOverFromAnyOwner | a stranger handed the lock over
 hand_over::a_hand_over_of_a_free_key_is_refused | HandsOverWhatHasEnded | a lock that had ended was handed over
@@ -128,44 +128,44 @@ hand_over::a_ticket_works_once | HandsOverFromAnyOwner | resumed twice
 lifecycle::a_busy_answer_names_the_holder | CutsLongLabels | xxxx
 lifecycle::a_busy_answer_names_the_holder | HidesTheLabel | left: None & right: Some("web-1")
 lifecycle::a_busy_answer_names_the_holder | ReportsTheWholeTtl | busy reported 30s
-lifecycle::a_declared_gap_is_one | HidesFencing | missing fencing tokens
+lifecycle::declared_gaps_match_what_the_store_lacks | HidesFencing | missing fencing tokens
 lifecycle::a_dropped_call_leaves_the_store_usable | StaysLockedWhenDropped | an attempt is answered: BackendError
 lifecycle::first_calls_of_many_clients_are_answered | FirstCallsCollide | an attempt is answered
 lifecycle::two_hundred_holds_leave_no_task_behind | LeavesATask | tasks alive
 lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing | RepeatsOutliveTheEntry | should be held and is free
 lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing | RepeatsShorten | and should last
 lifecycle::a_runtime_that_is_shut_down_leaves_no_lock_behind | NeverEnds | is free again
-lifecycle::a_shutdown_releases_what_is_held_and_refuses_what_is_new | KeepsTheEntryOnRelease | is still held
+lifecycle::a_shutdown_releases_held_locks_and_refuses_later_calls | KeepsTheEntryOnRelease | is still held
 lifecycle::a_status_tells_who_holds_the_lock | InspectionDeletes | the lock is held
-lifecycle::an_inspection_tells_and_changes_nothing | InspectionDeletes | the lock is held
+lifecycle::an_inspection_returns_the_holder_and_changes_nothing | InspectionDeletes | the lock is held
 lifecycle::losses_leave_no_task_behind | LeavesATask | tasks alive
-lifecycle::one_thread_is_enough | BlocksTheThread | the only thread was blocked for
-lifecycle::what_is_declared_stays_and_is_there | DeclaresMissingWakeUps | left: false & right: true
-loss::a_guard_is_lost_when_the_same_client_took_the_lock_anew | RenewsForStrangers | is not lost within
+lifecycle::locks_work_on_a_runtime_with_one_thread | BlocksTheThread | the only thread was blocked for
+lifecycle::capabilities_never_change_and_match_the_behaviour | DeclaresMissingWakeUps | left: false & right: true
+loss::a_lost_guard_stays_lost_when_its_client_takes_the_lock_again | RenewsForStrangers | is not lost within
 loss::a_lock_that_ended_early_is_lost | RecreatesOnRenewal | is not lost within
 loss::a_lock_that_was_deleted_is_lost_and_not_brought_back | RecreatesOnRenewal | is not lost within
 loss::a_lock_that_was_taken_over_is_lost_and_left_alone | RenewsForStrangers | is not lost within
 loss::a_lost_lock_can_be_taken_again_beside_the_old_guard | DeletesWithoutComparing | should be held and is free
-names::a_name_is_refused_unasked_or_taken_whole | CutsLongKeys | the lock is free: Busy
+names::an_empty_or_too_long_name_is_refused_before_it_is_sent | CutsLongKeys | the lock is free: Busy
 names::guards_of_nearly_equal_names_are_held_side_by_side | NormalizesNames | is busy
-names::guards_of_odd_names_are_guards_like_any_other | ListensForTrimmedNames | was not woken
+names::guards_work_for_names_with_unusual_characters | ListensForTrimmedNames | was not woken
 names::nearly_equal_names_are_different_locks | IgnoresCase | should be free and is busy
-names::odd_names_are_names_like_any_other | RefusesControlCharacters | an attempt is answered: BackendError
-names::odd_names_can_be_waited_for | ListensForTrimmedNames | not woken within
+names::keys_with_unusual_characters_work | RefusesControlCharacters | an attempt is answered: BackendError
+names::keys_with_unusual_characters_get_wakeups | ListensForTrimmedNames | not woken within
 names::prefix_and_name_together_are_the_key | LocksNamesWithoutPrefix | is held and was granted again
 names::the_longest_key_works | CutsLongKeys | should be free and is busy
 names::the_same_name_under_two_prefixes_is_two_locks | LocksNamesWithoutPrefix | is busy
 outages::a_held_lock_outlives_cut_connections | NeverReconnects | should be held and is free
-outages::a_holder_keeps_its_lock_through_a_restart_or_hears_of_it | ForgetsAndRenews | the lock is renewed or lost
-outages::a_holder_keeps_its_lock_through_a_restart_or_hears_of_it | NeverReconnects | should be granted
+outages::a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart | ForgetsAndRenews | the lock is renewed or lost
+outages::a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart | NeverReconnects | should be granted
 outages::a_lock_outlives_a_restart | ForgetsOnRestart | should be held and is free
-outages::a_stalled_store_is_waited_for_no_longer_than_said | ReportsStallsAsBusy | is busy
+outages::calls_to_a_stalled_store_fail_after_their_timeout | ReportsStallsAsBusy | is busy
 outages::a_subscription_outlives_cut_connections | LosesSubscriptionsWhenCut | not woken within
 outages::a_waiter_outlives_cut_connections | NeverReconnects | assertion failed: next.is_ok_and(|next| next.is_held())
 outages::tokens_rise_across_a_restart | ForgetsTokensOnRestart | Some(FencingToken(1)), then Some(FencingToken(1))
-outages::what_is_said_not_to_be_done_is_not_done | ReportsLostGrantsAsNotApplied | a request was applied, and its error denies it: connection reset
-outages::what_is_said_not_to_be_done_is_not_done | ReportsLostReleasesAsNotApplied | is held and was granted again
-outages::what_was_cut_off_is_not_sent_again | SendsAgainWhenCut | an attempt was repeated without `Capabilities::resends`
+outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLostGrantsAsNotApplied | a request was applied, and its error denies it: connection reset
+outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLostReleasesAsNotApplied | is held and was granted again
+outages::a_request_is_not_repeated_after_its_connection_was_cut | SendsAgainWhenCut | an attempt was repeated without `Capabilities::resends`
 ownership::a_guard_may_go_to_other_tasks_and_threads | OwnedByTheTask | left: Some(TakenOver) & right: Some(Released)
 ownership::a_late_release_leaves_the_next_holder_alone | DeletesWithoutComparing | left: Held & right: Taken
 ownership::a_late_release_leaves_the_next_holder_alone | RemembersEndedEntries | left: Taken & right: Absent
@@ -174,8 +174,8 @@ ownership::a_release_frees_the_key | ReleasesAllOfItsOwner | is held and was gra
 ownership::a_stranger_cannot_release | DeletesWithoutComparing | left: Held & right: Taken
 ownership::releasing_twice_is_harmless | DeletesWithoutComparing | left: Held & right: Taken
 ownership::the_whole_owner_is_compared | ComparesTheTokenOnly | left: Held & right: Taken
-release::a_grant_that_comes_too_late_is_given_back | OwnedByTheTask | the late grant is released
-release::a_guard_that_lost_its_entry_says_so | DeletesWithoutComparing | left: Some(Released) & right: Some(TakenOver)
+release::a_grant_with_too_little_validity_is_released | OwnedByTheTask | the late grant is released
+release::a_release_reports_that_the_entry_was_lost | DeletesWithoutComparing | left: Some(Released) & right: Some(TakenOver)
 release::a_release_frees_the_lock_and_says_so | KeepsTheEntryOnRelease | a lock that was released is free: Busy
 release::a_release_that_is_sent_again_leaves_the_next_holder_alone | DeletesWithoutComparing | should be held and is free
 release::a_stale_guard_leaves_the_next_holder_alone | DeletesWithoutComparing | left: Some(Released) & right: Some(TakenOver)
@@ -188,18 +188,18 @@ renewal::a_renewal_whose_answer_is_lost_is_repeated | RenewalsAddUp | the entry 
 renewal::a_stranger_cannot_renew | RenewsForStrangers | left: Held & right: Taken
 renewal::a_thousand_renewals_are_answered_in_order | AnswersByKey | left: Taken & right: Held
 renewal::a_thousand_renewals_are_answered_in_order | AnswersInAnyOrder | left: Absent & right: Held
-renewal::at_least_never_shortens | AtLeastShortens | and should last
-renewal::exactly_shortens | ExactlyIsAtLeast | was requested
+renewal::a_renewal_with_at_least_never_shortens_an_entry | AtLeastShortens | and should last
+renewal::a_renewal_with_exactly_can_shorten_an_entry | ExactlyIsAtLeast | was requested
 renewal::extending_beside_renewals_keeps_the_longer_time | ReadsThenRenews | but its guard lasts
-renewal::extending_what_was_lost_says_so | RenewsForStrangers | a lost lock was extended: ()
+renewal::extending_a_lost_lock_reports_the_loss | RenewsForStrangers | a lost lock was extended: ()
 renewal::one_key_that_fails_does_not_keep_the_others_from_being_renewed | OneErrorFailsAll | [Err(BackendError { kind: Conflict
 renewal::renewing_after_a_release_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent
 renewal::renewing_after_a_takeover_leaves_the_new_holder_alone | RenewsForStrangers | left: Held & right: Taken
 renewal::renewing_after_an_eviction_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent
 renewal::renewing_after_the_end_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent
 renewal::renewing_after_the_end_does_not_resurrect | RenewsWhatHasEnded | left: Held & right: Absent
-scale::after_a_long_time_nothing_is_left | LeaksMemory | memory keeps growing
-scale::after_a_long_time_of_cut_connections_nothing_is_left | LeaksMemory | memory keeps growing
+scale::random_faults_give_no_overlap_and_leave_nothing_behind | LeaksMemory | memory keeps growing
+scale::cut_connections_give_no_overlap_and_leave_nothing_behind | LeaksMemory | memory keeps growing
 scale::many_locks_are_held_at_once | ForgetsOneOfMany | one of many is lost
 shared::a_release_ends_one_reader | DeletesWithoutComparing | left: Held & right: Taken
 shared::a_release_ends_one_reader | ReleasesAllHolders | one of two readers is left
@@ -219,20 +219,20 @@ shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one | GivesEach
 shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one | GivesOneTokenForEver | after FencingRange
 shared::readers_that_wait_get_the_lock_together | SendsNoWakeUps | the readers do not hold the lock together
 waiting::a_hundred_waiters_are_all_served | UnsubscribesAll | all waiters are served
-waiting::a_release_before_the_wait_counts | MissesWakeUpsBeforeTheWait | not woken within
-waiting::a_release_wakes_all_who_subscribe | NeverConfirmsASubscription | not subscribed within
+waiting::a_release_between_subscribing_and_waiting_is_not_missed | MissesWakeUpsBeforeTheWait | not woken within
+waiting::a_release_wakes_all_subscribers | NeverConfirmsASubscription | not subscribed within
 waiting::a_wait_of_zero_is_one_attempt | TriesForAWhile | a wait of zero took 100ms
 waiting::a_wait_of_zero_is_one_attempt | WaitsForTheHolder | may or may not have done it
-waiting::a_wait_that_is_over_says_who_holds_the_lock | BusyIsAnError | expected a timeout, got
+waiting::a_wait_that_times_out_names_the_holder | BusyIsAnError | expected a timeout, got
 waiting::a_waiter_is_served_after_a_release | KeepsTheEntryOnRelease | the waiter is served
 waiting::a_waiter_is_served_beside_a_greedy_one | FavoursTheLastHolder | the waiter is served in the end
 waiting::a_waiter_is_served_when_the_holder_has_died | EndsEarly | granted after
-waiting::a_waiter_that_nobody_wakes_is_served | AnswersFromACache | the waiter is served
+waiting::a_waiter_is_served_although_wakeups_are_lost | AnswersFromACache | the waiter is served
 waiting::an_unfinished_wait_can_be_dropped | LosesTheWakeUpOfADroppedWait | not woken within
 waiting::dropping_one_subscription_leaves_the_others | UnsubscribesAll | not woken within
-waiting::retries_are_made_as_often_as_was_asked | WakesForNoReason |  attempts
-waiting::those_who_died_in_line_keep_nobody_waiting | NeverSkipsDeadWaiters | dead waiters delay the live ones
-waiting::those_who_died_in_line_keep_nobody_waiting | WaitsForEachDeadWaiter | dead waiters delay the live ones
+waiting::attempts_follow_the_retry_policy | WakesForNoReason |  attempts
+waiting::dead_waiters_delay_the_queue_by_at_most_a_minute | NeverSkipsDeadWaiters | dead waiters delay the live ones
+waiting::dead_waiters_delay_the_queue_by_at_most_a_minute | WaitsForEachDeadWaiter | dead waiters delay the live ones
 waiting::waiters_are_served_in_the_order_they_came | IgnoresTheQueue | the waiters are not served in order: [6
-waiting::waiters_that_go_do_not_keep_the_others_waiting | WakesTheFirstOfAllOnly | a waiter that stays is served
+waiting::waiters_that_give_up_do_not_delay_the_others | WakesTheFirstOfAllOnly | a waiter that stays is served
 "#;

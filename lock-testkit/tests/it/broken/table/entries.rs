@@ -34,8 +34,8 @@ pub(super) const ENTRIES: &[Row] = &[
         &[
             "exclusion::a_held_lock_is_busy_and_says_who_holds_it",
             "waiting::a_wait_of_zero_is_one_attempt",
-            "waiting::retries_are_made_as_often_as_was_asked",
-            "waiting::a_wait_that_is_over_says_who_holds_the_lock",
+            "waiting::attempts_follow_the_retry_policy",
+            "waiting::a_wait_that_times_out_names_the_holder",
         ],
     ),
     (
@@ -44,7 +44,7 @@ pub(super) const ENTRIES: &[Row] = &[
             "exclusion::a_held_key_is_busy_for_everybody_else",
             "exclusion::a_held_lock_is_busy_and_says_who_holds_it",
             "waiting::a_wait_of_zero_is_one_attempt",
-            "waiting::a_wait_that_is_over_says_who_holds_the_lock",
+            "waiting::a_wait_that_times_out_names_the_holder",
         ],
     ),
     (TriesForAWhile, &["waiting::a_wait_of_zero_is_one_attempt"]),
@@ -57,7 +57,7 @@ pub(super) const ENTRIES: &[Row] = &[
         &[
             "exclusion::a_lock_is_not_reentrant",
             "exclusion::a_held_key_is_busy_for_everybody_else",
-            "loss::a_guard_is_lost_when_the_same_client_took_the_lock_anew",
+            "loss::a_lost_guard_stays_lost_when_its_client_takes_the_lock_again",
             "loss::a_lost_lock_can_be_taken_again_beside_the_old_guard",
             "release::a_stale_guard_leaves_the_next_holder_alone",
         ],
@@ -67,13 +67,13 @@ pub(super) const ENTRIES: &[Row] = &[
         NeverEnds,
         &[
             "expiry::a_lock_whose_holder_is_gone_comes_free_after_its_ttl",
-            "expiry::what_is_left_to_expire_ends_with_its_ttl",
+            "expiry::a_guard_that_is_left_to_expire_ends_with_its_ttl",
             "expiry::the_shortest_ttls_end_and_leave_nothing",
             "expiry::a_holder_that_was_frozen_leaves_the_next_one_alone",
             "expiry::an_entry_ends_by_itself",
             "lifecycle::a_runtime_that_is_shut_down_leaves_no_lock_behind",
             "waiting::a_waiter_is_served_when_the_holder_has_died",
-            "guards::a_forgotten_guard_ends_with_the_longest_hold",
+            "guards::a_leaked_guard_ends_at_its_hold_limit",
             "faults::a_late_copy_that_takes_the_lock_ends_with_its_ttl",
             "counted::a_waiter_takes_the_place_of_a_holder_that_died",
         ],
@@ -88,12 +88,12 @@ pub(super) const ENTRIES: &[Row] = &[
         &[
             "expiry::an_entry_outlives_its_guard",
             "expiry::a_lock_whose_holder_is_gone_comes_free_after_its_ttl",
-            "expiry::what_is_left_to_expire_ends_with_its_ttl",
+            "expiry::a_guard_that_is_left_to_expire_ends_with_its_ttl",
             "expiry::an_entry_lasts_at_least_its_ttl",
             "faults::a_lock_that_cannot_be_renewed_is_lost_before_its_entry_ends",
             "waiting::a_waiter_is_served_when_the_holder_has_died",
             "guards::a_guard_outlives_the_locks_it_came_from",
-            "guards::what_is_left_of_a_guard_is_known_without_the_store",
+            "guards::a_guard_knows_its_remaining_time_without_the_store",
         ],
     ),
     (
@@ -108,7 +108,7 @@ pub(super) const ENTRIES: &[Row] = &[
     ),
     (
         CapsTheTtlAtAnHour,
-        &["expiry::the_longest_ttl_is_kept_and_no_other_ttl_is_sent"],
+        &["expiry::the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused"],
     ),
     (
         RoundsTtlsToWholeSeconds,
@@ -116,7 +116,7 @@ pub(super) const ENTRIES: &[Row] = &[
     ),
     (
         SetsThenExpires,
-        &["expiry::a_dropped_attempt_leaves_nothing_without_an_end"],
+        &["expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl"],
     ),
     (
         EndsWithItsClient,
@@ -128,10 +128,10 @@ pub(super) const ENTRIES: &[Row] = &[
         &[
             "release::a_release_frees_the_lock_and_says_so",
             "waiting::a_waiter_is_served_after_a_release",
-            "release::a_grant_that_comes_too_late_is_given_back",
-            "lifecycle::a_shutdown_releases_what_is_held_and_refuses_what_is_new",
+            "release::a_grant_with_too_little_validity_is_released",
+            "lifecycle::a_shutdown_releases_held_locks_and_refuses_later_calls",
             "ownership::a_release_frees_the_key",
-            "waiting::a_waiter_that_nobody_wakes_is_served",
+            "waiting::a_waiter_is_served_although_wakeups_are_lost",
             "cancellation::a_cancelled_acquire_of_a_free_lock_leaves_nothing_behind",
             "cancellation::a_cancelled_release_is_finished",
             "faults::a_release_that_failed_is_done_later",
@@ -147,7 +147,7 @@ pub(super) const ENTRIES: &[Row] = &[
             "ownership::a_stranger_cannot_release",
             "ownership::releasing_twice_is_harmless",
             "ownership::a_late_release_leaves_the_next_holder_alone",
-            "release::a_guard_that_lost_its_entry_says_so",
+            "release::a_release_reports_that_the_entry_was_lost",
             "faults::a_late_copy_leaves_the_next_holder_alone",
             "guards::with_says_that_the_lock_was_lost",
             "shared::a_release_ends_one_reader",
@@ -175,22 +175,22 @@ pub(super) const ENTRIES: &[Row] = &[
         OwnedByTheTask,
         &[
             "faults::a_release_that_failed_is_done_later",
-            "release::a_grant_that_comes_too_late_is_given_back",
+            "release::a_grant_with_too_little_validity_is_released",
             "ownership::a_guard_may_go_to_other_tasks_and_threads",
             "cancellation::a_cancelled_acquire_of_a_free_lock_leaves_nothing_behind",
             "cancellation::a_cancelled_wait_for_a_lock_that_comes_free_leaves_nothing_behind",
             "cancellation::a_cancelled_release_is_finished",
-            "cancellation::a_cancelled_body_lets_go",
+            "cancellation::cancelling_with_releases_the_lock",
             "cancellation::a_cancelled_hand_over_loses_nothing",
-            "faults::a_grant_that_nobody_heard_of_is_given_back",
+            "faults::a_grant_whose_answer_is_lost_is_released",
             "guards::a_guard_is_released_wherever_it_is_dropped",
-            "guards::with_lets_go_however_its_body_ends",
-            "faults::a_hand_over_is_done_once_and_given_back_if_nobody_heard_of_it",
+            "guards::with_releases_the_lock_however_its_body_ends",
+            "faults::a_hand_over_is_applied_once_and_released_if_its_answer_is_lost",
         ],
     ),
     (
         ReleasesOnlyOnce,
-        &["faults::an_attempt_that_arrives_after_it_was_given_up_does_not_stay"],
+        &["faults::an_attempt_that_arrives_after_its_release_is_released_again"],
     ),
     (
         ReleasesAllOfItsOwner,
@@ -208,13 +208,13 @@ pub(super) const ENTRIES: &[Row] = &[
             "renewal::extending_beside_renewals_keeps_the_longer_time",
             "renewal::a_renewal_prolongs",
             "cancellation::a_cancelled_extension_leaves_a_deadline_that_is_safe",
-            "faults::a_renewal_that_fails_once_is_made_up_for",
+            "faults::a_failed_renewal_is_repeated_before_the_entry_ends",
             "guards::a_guard_outlives_the_locks_it_came_from",
         ],
     ),
     (
         RenewsOnce,
-        &["faults::a_renewal_that_fails_once_is_made_up_for"],
+        &["faults::a_failed_renewal_is_repeated_before_the_entry_ends"],
     ),
     (
         RenewsInTwoSteps,
@@ -223,9 +223,9 @@ pub(super) const ENTRIES: &[Row] = &[
     (
         RenewsForStrangers,
         &[
-            "renewal::extending_what_was_lost_says_so",
+            "renewal::extending_a_lost_lock_reports_the_loss",
             "loss::a_lock_that_was_taken_over_is_lost_and_left_alone",
-            "loss::a_guard_is_lost_when_the_same_client_took_the_lock_anew",
+            "loss::a_lost_guard_stays_lost_when_its_client_takes_the_lock_again",
             "renewal::a_stranger_cannot_renew",
             "renewal::renewing_after_a_takeover_leaves_the_new_holder_alone",
             "faults::a_late_copy_leaves_the_next_holder_alone",
@@ -235,20 +235,20 @@ pub(super) const ENTRIES: &[Row] = &[
     (
         RecreatesOnRenewal,
         &[
-            "renewal::extending_what_was_lost_says_so",
+            "renewal::extending_a_lost_lock_reports_the_loss",
             "loss::a_lock_that_was_deleted_is_lost_and_not_brought_back",
             "loss::a_lock_that_ended_early_is_lost",
             "renewal::renewing_after_the_end_does_not_resurrect",
             "renewal::renewing_after_a_release_does_not_resurrect",
             "renewal::renewing_after_an_eviction_does_not_resurrect",
-            "force::a_holder_hears_that_its_lock_was_taken_by_force",
+            "force::a_holder_loses_its_lock_at_the_next_renewal_after_force",
             "guards::with_says_that_the_lock_was_lost",
         ],
     ),
     (
         AtLeastShortens,
         &[
-            "renewal::at_least_never_shortens",
+            "renewal::a_renewal_with_at_least_never_shortens_an_entry",
             "faults::a_late_copy_shortens_nothing",
         ],
     ),
@@ -256,7 +256,7 @@ pub(super) const ENTRIES: &[Row] = &[
         ExactlyIsAtLeast,
         &[
             "renewal::a_guard_is_prolonged_and_shortened_and_never_free",
-            "renewal::exactly_shortens",
+            "renewal::a_renewal_with_exactly_can_shorten_an_entry",
         ],
     ),
     (
@@ -279,7 +279,7 @@ pub(super) const ENTRIES: &[Row] = &[
         &[
             "renewal::a_renewal_whose_answer_is_lost_is_repeated",
             "renewal::a_renewal_prolongs",
-            "faults::a_prolongation_that_arrives_twice_is_done_once",
+            "faults::an_extension_that_arrives_twice_is_applied_once",
         ],
     ),
     (
@@ -287,7 +287,7 @@ pub(super) const ENTRIES: &[Row] = &[
         &[
             "loss::a_lock_that_was_deleted_is_lost_and_not_brought_back",
             "loss::a_lock_that_ended_early_is_lost",
-            "renewal::extending_what_was_lost_says_so",
+            "renewal::extending_a_lost_lock_reports_the_loss",
             "renewal::renewing_after_a_release_does_not_resurrect",
         ],
     ),
@@ -354,7 +354,7 @@ pub(super) const ENTRIES: &[Row] = &[
     ),
     (
         ClaimsTooManyTokens,
-        &["fencing::blocks_have_the_size_asked_for_and_are_given_once"],
+        &["fencing::a_grant_has_at_least_one_token_and_no_more_than_requested"],
     ),
     (TokensAreNanoseconds, &["fencing::tokens_fit_into_53_bits"]),
     (

@@ -9,7 +9,7 @@ pub(super) const SERVICE: &[Row] = &[
     (
         SendsNoWakeUps,
         &[
-            "waiting::a_release_wakes_all_who_subscribe",
+            "waiting::a_release_wakes_all_subscribers",
             "waiting::a_waiter_is_served_after_a_release",
             "waiting::a_waiter_is_served_beside_a_greedy_one",
             "shared::readers_that_wait_get_the_lock_together",
@@ -17,7 +17,7 @@ pub(super) const SERVICE: &[Row] = &[
     ),
     (
         MissesWakeUpsBeforeTheWait,
-        &["waiting::a_release_before_the_wait_counts"],
+        &["waiting::a_release_between_subscribing_and_waiting_is_not_missed"],
     ),
     (
         LosesTheWakeUpOfADroppedWait,
@@ -33,30 +33,30 @@ pub(super) const SERVICE: &[Row] = &[
     (
         ListensForTrimmedNames,
         &[
-            "names::odd_names_can_be_waited_for",
-            "names::guards_of_odd_names_are_guards_like_any_other",
+            "names::keys_with_unusual_characters_get_wakeups",
+            "names::guards_work_for_names_with_unusual_characters",
         ],
     ),
     (
         WakesTheFirstOfAllOnly,
         &[
-            "waiting::waiters_that_go_do_not_keep_the_others_waiting",
-            "waiting::a_release_wakes_all_who_subscribe",
+            "waiting::waiters_that_give_up_do_not_delay_the_others",
+            "waiting::a_release_wakes_all_subscribers",
             "waiting::a_hundred_waiters_are_all_served",
         ],
     ),
-    (WakesOnce, &["waiting::a_release_wakes_all_who_subscribe"]),
+    (WakesOnce, &["waiting::a_release_wakes_all_subscribers"]),
     (
         WakesForNoReason,
-        &["waiting::retries_are_made_as_often_as_was_asked"],
+        &["waiting::attempts_follow_the_retry_policy"],
     ),
     (
         NeverConfirmsASubscription,
-        &["waiting::a_release_wakes_all_who_subscribe"],
+        &["waiting::a_release_wakes_all_subscribers"],
     ),
     (
         AnswersFromACache,
-        &["waiting::a_waiter_that_nobody_wakes_is_served"],
+        &["waiting::a_waiter_is_served_although_wakeups_are_lost"],
     ),
     (
         UnsubscribingDeletesTheEntry,
@@ -71,11 +71,11 @@ pub(super) const SERVICE: &[Row] = &[
     ),
     (
         NeverSkipsDeadWaiters,
-        &["waiting::those_who_died_in_line_keep_nobody_waiting"],
+        &["waiting::dead_waiters_delay_the_queue_by_at_most_a_minute"],
     ),
     (
         WaitsForEachDeadWaiter,
-        &["waiting::those_who_died_in_line_keep_nobody_waiting"],
+        &["waiting::dead_waiters_delay_the_queue_by_at_most_a_minute"],
     ),
     (
         FavoursTheLastHolder,
@@ -85,8 +85,8 @@ pub(super) const SERVICE: &[Row] = &[
     (
         RefusesControlCharacters,
         &[
-            "names::odd_names_are_names_like_any_other",
-            "names::guards_of_odd_names_are_guards_like_any_other",
+            "names::keys_with_unusual_characters_work",
+            "names::guards_work_for_names_with_unusual_characters",
         ],
     ),
     (
@@ -115,7 +115,7 @@ pub(super) const SERVICE: &[Row] = &[
         CutsLongKeys,
         &[
             "names::the_longest_key_works",
-            "names::a_name_is_refused_unasked_or_taken_whole",
+            "names::an_empty_or_too_long_name_is_refused_before_it_is_sent",
         ],
     ),
     (
@@ -151,30 +151,30 @@ pub(super) const SERVICE: &[Row] = &[
         RefusesARepeatedHandOver,
         &[
             "hand_over::a_repeated_hand_over_answers_the_same_grant",
-            "faults::a_hand_over_is_done_once_and_given_back_if_nobody_heard_of_it",
+            "faults::a_hand_over_is_applied_once_and_released_if_its_answer_is_lost",
         ],
     ),
     // force
     (
         ForceKeepsTheEntry,
         &[
-            "force::a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told",
-            "force::a_holder_hears_that_its_lock_was_taken_by_force",
-            "force::force_wakes_all_who_wait",
+            "force::force_frees_the_lock_and_names_its_holder",
+            "force::a_holder_loses_its_lock_at_the_next_renewal_after_force",
+            "force::force_wakes_all_waiters",
             "force::force_takes_one_lock_and_no_other",
         ],
     ),
     (
         ForceInventsAHolder,
-        &["force::a_free_lock_is_nobodys_to_be_taken_from"],
+        &["force::force_on_a_free_lock_reports_no_holder"],
     ),
     (
         ForceHidesTheHolder,
-        &["force::a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told"],
+        &["force::force_frees_the_lock_and_names_its_holder"],
     ),
     (
         ForceReportsTheOwner,
-        &["force::a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told"],
+        &["force::force_frees_the_lock_and_names_its_holder"],
     ),
     (
         ForceGivesTheHoldersToken,
@@ -184,18 +184,18 @@ pub(super) const SERVICE: &[Row] = &[
     (
         ForceGivesNoToken,
         &[
-            "force::a_lock_that_was_taken_by_force_is_free_and_whose_it_was_is_told",
+            "force::force_frees_the_lock_and_names_its_holder",
             "force::tokens_rise_across_force",
         ],
     ),
-    (ForceSendsNoWakeUps, &["force::force_wakes_all_who_wait"]),
+    (ForceSendsNoWakeUps, &["force::force_wakes_all_waiters"]),
     (
         ForceMatchesPrefixes,
         &["force::force_takes_one_lock_and_no_other"],
     ),
     (
         ForceTakesWhatIsNoLock,
-        &["force::what_is_no_lock_is_not_taken_by_force"],
+        &["force::force_does_not_delete_a_value_that_is_not_a_lock"],
     ),
     // lifecycle
     (
@@ -230,7 +230,7 @@ pub(super) const SERVICE: &[Row] = &[
         &[
             "exclusion::a_held_lock_is_busy_and_says_who_holds_it",
             "lifecycle::a_busy_answer_names_the_holder",
-            "waiting::a_wait_that_is_over_says_who_holds_the_lock",
+            "waiting::a_wait_that_times_out_names_the_holder",
         ],
     ),
     (
@@ -245,7 +245,7 @@ pub(super) const SERVICE: &[Row] = &[
         InspectionDeletes,
         &[
             "lifecycle::a_status_tells_who_holds_the_lock",
-            "lifecycle::an_inspection_tells_and_changes_nothing",
+            "lifecycle::an_inspection_returns_the_holder_and_changes_nothing",
         ],
     ),
     (
@@ -254,7 +254,7 @@ pub(super) const SERVICE: &[Row] = &[
     ),
     (
         DeclaresMissingWakeUps,
-        &["lifecycle::what_is_declared_stays_and_is_there"],
+        &["lifecycle::capabilities_never_change_and_match_the_behaviour"],
     ),
     (
         FirstCallsCollide,
@@ -272,19 +272,22 @@ pub(super) const SERVICE: &[Row] = &[
             "cancellation::a_storm_of_timeouts_leaves_nothing_behind",
         ],
     ),
-    (NeedsManyThreads, &["lifecycle::one_thread_is_enough"]),
+    (
+        NeedsManyThreads,
+        &["lifecycle::locks_work_on_a_runtime_with_one_thread"],
+    ),
     (
         BlocksTheThread,
         &[
-            "faults::a_wait_ends_in_time_at_a_store_that_stands_still",
-            "lifecycle::one_thread_is_enough",
+            "faults::a_wait_ends_in_time_while_the_store_is_stalled",
+            "lifecycle::locks_work_on_a_runtime_with_one_thread",
         ],
     ),
     (
         HidesFencing,
         &[
-            "lifecycle::a_declared_gap_is_one",
-            "lifecycle::what_is_declared_stays_and_is_there",
+            "lifecycle::declared_gaps_match_what_the_store_lacks",
+            "lifecycle::capabilities_never_change_and_match_the_behaviour",
         ],
     ),
     // scale
@@ -292,8 +295,8 @@ pub(super) const SERVICE: &[Row] = &[
     (
         LeaksMemory,
         &[
-            "scale::after_a_long_time_nothing_is_left",
-            "scale::after_a_long_time_of_cut_connections_nothing_is_left",
+            "scale::random_faults_give_no_overlap_and_leave_nothing_behind",
+            "scale::cut_connections_give_no_overlap_and_leave_nothing_behind",
         ],
     ),
     // errors
@@ -314,8 +317,8 @@ pub(super) const SERVICE: &[Row] = &[
     (
         ReportsConflictsAsBusy,
         &[
-            "errors::what_is_no_lock_is_told_as_a_conflict",
-            "errors::what_is_no_lock_is_a_conflict",
+            "errors::calls_on_a_lock_report_a_conflict_at_once",
+            "errors::a_value_that_is_not_a_lock_is_a_conflict",
         ],
     ),
     (
@@ -332,16 +335,16 @@ pub(super) const SERVICE: &[Row] = &[
         &[
             "outages::a_held_lock_outlives_cut_connections",
             "outages::a_waiter_outlives_cut_connections",
-            "outages::a_holder_keeps_its_lock_through_a_restart_or_hears_of_it",
+            "outages::a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart",
         ],
     ),
     (
         ReportsLostGrantsAsNotApplied,
-        &["outages::what_is_said_not_to_be_done_is_not_done"],
+        &["outages::a_request_that_is_reported_as_not_applied_was_not_applied"],
     ),
     (
         ReportsLostReleasesAsNotApplied,
-        &["outages::what_is_said_not_to_be_done_is_not_done"],
+        &["outages::a_request_that_is_reported_as_not_applied_was_not_applied"],
     ),
     (
         LosesSubscriptionsWhenCut,
@@ -349,7 +352,7 @@ pub(super) const SERVICE: &[Row] = &[
     ),
     (
         ReportsStallsAsBusy,
-        &["outages::a_stalled_store_is_waited_for_no_longer_than_said"],
+        &["outages::calls_to_a_stalled_store_fail_after_their_timeout"],
     ),
     (
         ReportsCutsAsBusy,
@@ -357,12 +360,12 @@ pub(super) const SERVICE: &[Row] = &[
     ),
     (
         SendsAgainWhenCut,
-        &["outages::what_was_cut_off_is_not_sent_again"],
+        &["outages::a_request_is_not_repeated_after_its_connection_was_cut"],
     ),
     (ForgetsOnRestart, &["outages::a_lock_outlives_a_restart"]),
     (
         ForgetsAndRenews,
-        &["outages::a_holder_keeps_its_lock_through_a_restart_or_hears_of_it"],
+        &["outages::a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart"],
     ),
     (
         ForgetsTokensOnRestart,
