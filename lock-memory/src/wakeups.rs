@@ -35,25 +35,6 @@ impl Store {
     }
 }
 
-/// Wake-ups for waiters of one key.
-#[derive(Default)]
-#[must_use = "`send` wakes the waiters"]
-pub(crate) struct PendingWakeups {
-    /// For the leading waiters of the queue.
-    pub(crate) leading: Vec<watch::Sender<()>>,
-    /// For all subscribers without a place.
-    pub(crate) others: Option<watch::Sender<()>>,
-}
-
-impl PendingWakeups {
-    /// Wakes the waiters. No mutex may be held, because this runs the wakers of other code.
-    pub(crate) fn send(self) {
-        for changes in self.leading.iter().chain(&self.others) {
-            changes.send_replace(());
-        }
-    }
-}
-
 #[async_trait]
 impl Wakeups for MemoryBackend {
     async fn subscribe(

@@ -1,29 +1,24 @@
 //! The waiters of a backend, and how a message wakes them.
 
+mod registry;
 mod subscriptions;
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::HashMap;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::FutureExt;
-use futures_util::future::try_join_all;
-use lock_core::backend::kit::{PerRuntime, Subscribers, Subscription};
+use lock_core::backend::kit::PerRuntime;
 use lock_core::{BackendError, Deadline, LockKey, Moment, Wakeup};
-use tokio::sync::mpsc::UnboundedSender;
 
-use self::subscriptions::Subscribe;
+use self::registry::{Channels, LeftWaiters, Registration, WakeupRegistry};
 use crate::connect::endpoint::Address;
 use crate::driver::Client;
 use crate::locks::keys;
 use crate::topology::{Deployment, MAX_REDIRECTIONS};
-
-/// How many wake-ups are kept for waiters that are not here yet.
-const MAX_EARLY: usize = 100;
 
 /// How many waiters are remembered that have left their queues.
 const MAX_LEFT: usize = 100;
@@ -49,9 +44,6 @@ struct Registries<C: Client> {
     left: Weak<LeftWaiters>,
 }
 
-/// The last waiters that have left their queues: the number, and how it leaves again.
-type LeftWaiters = Mutex<VecDeque<(u64, Box<dyn FnOnce() + Send>)>>;
-
 type Nodes<C> = HashMap<Option<Address>, Arc<WakeupRegistry<C>>>;
 
 impl<C: Client> Registries<C> {
@@ -64,16 +56,8 @@ impl<C: Client> Registries<C> {
             return Ok(Arc::clone(registry));
         }
         // Nodes may leave the cluster for good.
-        nodes.retain(|_, registry| {
-            Arc::strong_count(registry) > 1 || registry.state().task.is_some()
-        });
-        let registry = Arc::new(WakeupRegistry {
-            deployment: Arc::clone(&self.deployment),
-            node: node.clone(),
-            waiters: Subscribers::default(),
-            state: Mutex::default(),
-            left: Weak::clone(&self.left),
-        });
+        nodes.retain(|_, registry| Arc::strong_count(registry) > 1 || registry.has_task());
+        let registry = WakeupRegistry::new(&self.deployment, node.clone(), &self.left);
         nodes.insert(node, Arc::clone(&registry));
         Ok(registry)
     }
@@ -97,160 +81,6 @@ impl<C: Client> Registries<C> {
                 return result;
             }
         }
-    }
-}
-
-/// The waiters of one runtime at one server. Waiters of one channel share a subscription.
-pub(crate) struct WakeupRegistry<C: Client> {
-    pub(crate) deployment: Arc<Deployment<C>>,
-    /// The node of a cluster.
-    pub(crate) node: Option<Address>,
-    /// By channel. A waiter is added only under the mutex of `state`.
-    pub(crate) waiters: Subscribers<Turn>,
-    state: Mutex<State>,
-    left: Weak<LeftWaiters>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The channels with a subscription that is in force. Some have no waiters: another wait for
-    /// the same lock often follows.
-    active: HashSet<String>,
-    /// The last wake-ups for waiters that are not here yet, because their attempt was answered
-    /// later.
-    early: VecDeque<u64>,
-    /// The task that has the connection.
-    task: Option<UnboundedSender<Subscribe>>,
-}
-
-/// The channels of a lock that a waiter listens to.
-#[derive(Clone)]
-struct Channels {
-    /// Its messages wake all waiters.
-    all: String,
-    /// Its messages name one waiter of this backend.
-    one: Option<String>,
-}
-
-impl Channels {
-    fn iter(&self) -> impl Iterator<Item = &String> {
-        std::iter::once(&self.all).chain(&self.one)
-    }
-}
-
-/// What a waiter's wake-ups say about its turn.
-pub(crate) struct Turn {
-    /// The number of a waiter that is in the lock's queue.
-    number: Option<u64>,
-    /// How many milliseconds the waiter lets others try first after its next wake-up.
-    delay: AtomicU64,
-}
-
-impl<C: Client> WakeupRegistry<C> {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Wakes the waiters of `channel` that this message is for: see `lua/queue.lua`.
-    pub(crate) fn wake(&self, channel: &str, message: &str) {
-        let Some((number, delay)) = message.split_once(' ') else {
-            // Waiters in the queue have their turn, and leave a window to the others.
-            let is_meant = |turn: &Turn| message != "window" || turn.number.is_none();
-            self.waiters.wake_if(channel, is_meant);
-            return;
-        };
-        // A `ping` has no delay. It only asks whether there is a subscriber.
-        let (Ok(number), Ok(delay)) = (number.parse(), delay.parse()) else {
-            return;
-        };
-        let mut state = self.state();
-        let is_meant = |turn: &Turn| {
-            let is_meant = turn.number == Some(number);
-            if is_meant {
-                turn.delay.store(delay, Ordering::Relaxed);
-            }
-            is_meant
-        };
-        if self.waiters.wake_if(channel, is_meant) {
-            return;
-        }
-        state.early.truncate(MAX_EARLY);
-        state.early.push_front(number);
-        drop(state);
-        // Perhaps it has left, and a late copy of an attempt has put it back.
-        let left = self.left.upgrade().and_then(|left| {
-            let mut left = left.lock().unwrap_or_else(PoisonError::into_inner);
-            let index = left.iter().position(|(gone, _)| *gone == number)?;
-            left.remove(index)
-        });
-        if let Some((_, leave_again)) = left {
-            leave_again();
-        }
-    }
-
-    /// Records that the subscription to `channel` is in force.
-    pub(crate) fn activate(&self, channel: String) {
-        self.state().active.insert(channel);
-    }
-
-    pub(crate) fn is_active(&self, channel: &str) -> bool {
-        self.state().active.contains(channel)
-    }
-
-    /// Forgets all subscriptions, and returns them.
-    pub(crate) fn take_active(&self) -> HashSet<String> {
-        std::mem::take(&mut self.state().active)
-    }
-
-    /// Forgets those of `channels` that have no waiters, and returns them.
-    pub(crate) fn take_unused(&self, channels: &HashSet<String>) -> Vec<String> {
-        let mut state = self.state();
-        let is_unused =
-            |channel: &String| channels.contains(channel) && !self.waiters.contains(channel);
-        state.active.extract_if(is_unused).collect()
-    }
-
-    /// The subscriptions without waiters.
-    pub(crate) fn unused(&self) -> HashSet<String> {
-        let state = self.state();
-        let unused = state.active.iter();
-        let unused = unused.filter(|channel| !self.waiters.contains(channel));
-        unused.cloned().collect()
-    }
-
-    /// Whether there are more than `most` subscriptions without waiters. Costs the same for any
-    /// number of waiters, but counts too few while subscriptions are being made.
-    pub(crate) fn has_unused(&self, most: usize) -> bool {
-        let state = self.state();
-        state.active.len().saturating_sub(self.waiters.len()) > most
-    }
-
-    /// Whether there is a subscription to `channel`, or will be one.
-    fn is_used(&self, channel: &str) -> bool {
-        self.is_active(channel) || self.waiters.contains(channel)
-    }
-
-    /// Sends a command to the task. `start` makes the channel of a new task if there is none.
-    pub(crate) fn send_command(
-        &self,
-        command: Subscribe,
-        start: impl FnOnce() -> UnboundedSender<Subscribe>,
-    ) {
-        let mut state = self.state();
-        state.task.take_if(|task| task.is_closed());
-        // If the task is ending, the command is dropped, and the caller sees that its answer will
-        // not come.
-        let _ = state.task.get_or_insert_with(start).send(command);
-    }
-
-    /// Forgets the task if there are no waiters, so that the next command starts a new one.
-    pub(crate) fn forget_idle_task(&self) -> bool {
-        let mut state = self.state();
-        let is_idle = self.waiters.is_empty();
-        if is_idle {
-            state.task = None;
-        }
-        is_idle
     }
 }
 
@@ -429,46 +259,5 @@ impl<C: Client> Wakeup for Waiter<C> {
 impl<C: Client> fmt::Debug for Waiter<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Waiter({:?})", self.registration.channels.all)
-    }
-}
-
-/// A waiter's entry in a registry.
-struct Registration<C: Client> {
-    registry: Arc<WakeupRegistry<C>>,
-    channels: Channels,
-    subscription: Subscription<Turn>,
-}
-
-impl<C: Client> Registration<C> {
-    fn new(registry: &Arc<WakeupRegistry<C>>, channels: &Channels, number: Option<u64>) -> Self {
-        let mut state = registry.state();
-        let delay = AtomicU64::new(0);
-        let subscription = registry
-            .waiters
-            .subscribe(channels.iter(), Turn { number, delay });
-        if let Some(index) = state.early.iter().position(|early| Some(*early) == number) {
-            state.early.remove(index);
-            registry
-                .waiters
-                .wake_if(&channels.all, |turn| turn.number == number);
-        }
-        drop(state);
-        Self {
-            registry: Arc::clone(registry),
-            channels: channels.clone(),
-            subscription,
-        }
-    }
-
-    /// Returns when the subscriptions are in force.
-    async fn confirm(&self) -> Result<(), BackendError> {
-        let confirmed = self.channels.iter();
-        let confirmed = confirmed.map(|channel| subscriptions::confirm(&self.registry, channel));
-        try_join_all(confirmed).await?;
-        if self.subscription.data().number.is_none() {
-            // The caller tries to take the lock after that, so earlier wake-ups do not count.
-            let _ = self.subscription.woken().now_or_never();
-        }
-        Ok(())
     }
 }

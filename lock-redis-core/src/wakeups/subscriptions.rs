@@ -20,11 +20,11 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, Sleep};
 
+use super::registry::WakeupRegistry;
 use crate::connect::endpoint::Address;
 use crate::driver::{Client, Event, Subscriber as _};
 use crate::errors::failure::Failure;
 use crate::topology::Deployment;
-use crate::wakeups::WakeupRegistry;
 
 /// How often the connection is pinged. After two of these intervals without waiters it is closed.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,12 +35,12 @@ const MAX_UNUSED: usize = 1024;
 
 /// A command to the task: a channel has a new waiter. The answer comes when the subscription is in
 /// force.
-pub(crate) struct Subscribe(String, Answer);
+pub(super) struct Subscribe(String, Answer);
 
 type Answer = oneshot::Sender<Result<(), BackendError>>;
 
 /// Returns when the subscription to `channel`, which has a waiter already, is in force.
-pub(crate) async fn confirm<C: Client>(
+pub(super) async fn confirm<C: Client>(
     registry: &Arc<WakeupRegistry<C>>,
     channel: &str,
 ) -> Result<(), BackendError> {
