@@ -34,11 +34,13 @@ pub trait Connector: Display + Send + Sync + 'static {
 /// demoted. Clones share it.
 ///
 /// ```
-/// use lock_core::backend::BackendError;
 /// use lock_core::backend::kit::{Connector, Reconnecting};
+/// use lock_core::backend::{BackendError, Moment};
 /// # struct Client;
 /// # enum Reply { Done, NotThePrimary }
-/// # impl Client { async fn send(&self, _: &str) -> Result<Reply, BackendError> { Ok(Reply::Done) } }
+/// # impl Client {
+/// #     async fn send(&self, _: &str) -> Result<Reply, BackendError> { Ok(Reply::Done) }
+/// # }
 ///
 /// async fn send<C>(connection: &Reconnecting<C>, request: &str) -> Result<Reply, BackendError>
 /// where
@@ -46,7 +48,7 @@ pub trait Connector: Display + Send + Sync + 'static {
 /// {
 ///     let client = connection.get().await?;
 ///     // If this future is dropped before the reply, the connection may count as silent.
-///     let pending = connection.pending_reply(&client, lock_core::backend::Moment::now());
+///     let pending = connection.pending_reply(&client, Moment::now());
 ///     let reply = client.send(request).await;
 ///     pending.finish();
 ///     if matches!(reply, Ok(Reply::NotThePrimary) | Err(_)) {
