@@ -39,14 +39,15 @@
 //!
 //! | Question | Answer |
 //! |---|---|
-//! | Where is a lock renewed? | `engine/lease/renewal.rs` decides when, and applies the answers. `engine/lease/renewal_batch.rs` sends the requests. `engine/schedule.rs` runs both on the thread of the library (`runtime/threads.rs`), if the store supports that. |
+//! | Where is a lock renewed? | `engine/lease/renewal.rs` decides when, and applies the answers. `engine/lease/renewal_batch.rs` sends the requests. `engine/schedule/` runs both on the thread of the library (`runtime/threads.rs`), if the store supports that. |
 //! | How does a holder learn that its lock is lost? | `engine/lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits for the end. `engine/lease/renewal.rs` ends the lease if the store answers that the entry is gone or has another owner. `api/body.rs` then drops the work of `with`, `run`, `#[locked]` and elections. For a set, `api/lock_set/watch.rs` does that. |
 //! | What happens when a guard is dropped? | `api/guard.rs` calls `Lease::release_in_background` in `engine/lease/release.rs`. It hands the lease off to a waiter of this process (`engine/lease/handoff.rs`), or `engine/release/cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry ends with its ttl. |
-//! | What happens when a runtime ends? | If the store works on any runtime, `engine/schedule.rs` goes on renewing the locks whose guards live on, and `runtime/spawner.rs` moves unfinished releases to the thread of the library. |
-//! | What does a shutdown do to held locks? | `Locks::shutdown` in `api/locks.rs` calls `Lease::shut_down` in `engine/lease/release.rs` for each lease, which releases its entry in the background. `engine/store_handle.rs` rejects new requests, and knows when those in flight are answered. |
+//! | What happens when a runtime ends? | If the store works on any runtime, `engine/schedule/` goes on renewing the locks whose guards live on, and `runtime/spawner.rs` moves unfinished releases to the thread of the library. |
+//! | What does a shutdown do to held locks? | `Locks::shutdown` in `api/locks.rs` calls `Lease::shut_down` in `engine/lease/release.rs` for each lease, which releases its entry in the background. `engine/shutdown/` rejects new requests, waits for those in flight, and has the rule that lets no lock escape. |
 //! | Where are readers and semaphores handled? | In the store: each attempt says how many holders it accepts ([`AcquireRequest::at_most`]). In the wait queue of this process, several of them are the head together (`engine/queue/group.rs`). |
 //! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `types/error/mod.rs` decides. `engine/acquire/wait.rs` gives up if it is false. For Redis, see `errors/server_error.rs` in `lock-redis-core`. |
 //! | How does a waiter learn that the lock is free? | From the previous holder in the same process: `engine/queue/`. From the store: `engine/acquire/wait.rs` waits for a wake-up, and also tries again on a timer. `engine/subscription.rs` keeps the subscription and the place in the store's queue, which the next waiter of this process inherits. |
+//! | Why does no process starve on a store without a queue? | An overtaken waiter claims the next turn (`engine/acquire/claim.rs`), and a process that takes the lock again and again checks for claims (`engine/queue/claim_check.rs`). |
 //! | How is one attempt sent? | `engine/acquire/attempt.rs` |
 //! | What do all locks on one backend have in common? | `engine/context.rs`: the handle of the store, the wait queues, and a schedule per runtime |
 //! | How does a lock over several stores work? | `quorum/` is a backend made of backends. |
@@ -73,7 +74,8 @@
 //! queue  schedule     wait queues; timers
 //! subscription        wake-ups, and the place in the store's queue
 //! release             releases in the background
-//! store_handle        the backend, and its requests in flight
+//! store_handle        the backend and its capabilities
+//! shutdown            the requests in flight, and the order of steps at a shutdown
 //! ```
 //!
 //! # Features
@@ -110,10 +112,11 @@ pub use types::{fencing, name};
 
 pub use api::election::{Election, Leader, LeaderWatch, Term};
 pub use api::global::with_lock;
-pub use api::guard::{LockGuard, LossHandle};
+pub use api::guard::LockGuard;
 pub use api::lock::{DistributedLock, Lock};
 pub use api::lock_set::{LockSet, LockSetGuard};
 pub use api::locks::Locks;
+pub use api::loss_handle::LossHandle;
 pub use api::ticket::Ticket;
 #[doc(inline)]
 pub use policy::{LockOptions, RenewalPolicy, RetryPolicy};

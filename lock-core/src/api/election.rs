@@ -3,8 +3,9 @@
 use std::ops::AsyncFnOnce;
 use std::time::Duration;
 
-use crate::api::guard::{LockGuard, LossHandle};
+use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
+use crate::api::loss_handle::LossHandle;
 use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
 use crate::runtime::timer;
 use crate::types::error::{LockError, LossReason};

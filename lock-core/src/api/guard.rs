@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::api::body::run_while_held;
+use crate::api::loss_handle::LossHandle;
 use crate::api::ticket::Ticket;
-use crate::engine::lease::Lease;
+use crate::engine::lease::{Lease, NewLease};
 use crate::policy::GuardPolicy;
 use crate::runtime::clock::Moment;
 use crate::telemetry;
@@ -55,23 +56,21 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    /// A guard that the caller has not received yet: dropping it releases the lock, whatever the
-    /// policy is.
-    pub(crate) fn new(lease: Arc<Lease>) -> Self {
-        Self {
-            lease,
-            policy: Some(GuardPolicy::Release),
-        }
+    /// The guard of a lease that the caller receives now.
+    pub(crate) fn new(lease: NewLease) -> Self {
+        let lease = lease.receive();
+        let policy = Some(lease.options().guard());
+        Self { lease, policy }
     }
 
-    /// Applies the policy, because the caller receives the guard now.
+    /// Applies the policy to a [`withheld`](Self::withheld) guard, which the caller receives now.
     pub(crate) fn received(mut self) -> Self {
         self.policy = Some(self.lease.options().guard());
         self
     }
 
-    /// The opposite of [`received`](Self::received): the caller gets the guard later, together with
-    /// others.
+    /// Marks a guard that the caller gets later, together with others. Until then, dropping it
+    /// releases the lock, whatever the policy is.
     pub(crate) fn withheld(mut self) -> Self {
         self.policy = Some(GuardPolicy::Release);
         self
@@ -171,9 +170,7 @@ impl LockGuard {
     /// dropped.
     #[must_use]
     pub fn loss(&self) -> LossHandle {
-        LossHandle {
-            lease: Arc::clone(&self.lease),
-        }
+        LossHandle::new(Arc::clone(&self.lease))
     }
 
     /// Reports progress: see
@@ -384,20 +381,20 @@ impl LockGuard {
         self.check()?;
         let ended = match period {
             Some(period) => self.keep_for(period).await,
-            None => self.release_by_policy().await.and_then(|held| held),
+            None => self.release_by_policy().await,
         };
         after_work(ended, period)
     }
 
-    /// Releases the lock as the policy says. The inner result is an error if the store reports that
-    /// the lock was lost before. A lock that is left to expire counts as released.
-    pub(crate) async fn release_by_policy(self) -> Result<Result<(), LockError>, LockError> {
+    /// Releases the lock as the policy says. The error is [`LockError::Lost`] if the store reports
+    /// that the lock was lost before. A lock that is left to expire counts as released.
+    pub(crate) async fn release_by_policy(self) -> Result<(), LockError> {
         if self.policy == Some(GuardPolicy::LeaveToExpire) {
-            return Ok(Ok(()));
+            return Ok(());
         }
         let key = self.key().clone();
         let loss = self.release().await?.loss();
-        Ok(loss.map_or(Ok(()), |reason| Err(LockError::Lost { key, reason })))
+        loss.map_or(Ok(()), |reason| Err(LockError::Lost { key, reason }))
     }
 
     /// Turns the lock into a ticket, with which another process can
@@ -488,42 +485,6 @@ impl fmt::Debug for LockGuard {
             .field("key", self.key())
             .field("fencing", &self.fencing_token())
             .field("remaining", &self.remaining())
-            .finish_non_exhaustive()
-    }
-}
-
-/// Waits for the loss of a lock, in any task. It neither holds nor renews the lock.
-#[derive(Clone)]
-pub struct LossHandle {
-    lease: Arc<Lease>,
-}
-
-impl LossHandle {
-    /// Resolves with the reason when the lock is lost or its guard is gone.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect.
-    pub async fn lost(&self) -> LossReason {
-        self.lease.ended().await
-    }
-
-    /// Whether the lock is still held: see [`LockGuard::is_held`].
-    #[must_use]
-    pub fn is_held(&self) -> bool {
-        !self.lease.remaining().is_zero()
-    }
-
-    /// See [`LockGuard::checkpoint`].
-    pub(crate) fn checkpoint(&self) {
-        self.lease.checkpoint();
-    }
-}
-
-impl fmt::Debug for LossHandle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LossHandle")
-            .field("held", &self.is_held())
             .finish_non_exhaustive()
     }
 }

@@ -54,7 +54,7 @@ pub fn lock_all(
 pub async fn acquire(lock: Result<DistributedLock, LockError>) -> Result<LockGuard, LockError> {
     let lock = lock?;
     lock.check_period()?;
-    lock.acquirer()?.acquire().await
+    lock.acquirer()?.acquire().await.map(LockGuard::new)
 }
 
 /// Acquires the locks of a function with several keys.

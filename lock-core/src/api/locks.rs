@@ -12,11 +12,10 @@ use crate::api::lock_set::LockSet;
 use crate::api::ticket::Ticket;
 use crate::backend::LockBackend;
 use crate::engine::acquire::Acquirer;
-use crate::engine::lease::Context;
+use crate::engine::lease::{Context, Lease};
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
 };
-use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::error::LockError;
 use crate::types::name::LockName;
@@ -212,6 +211,7 @@ impl Locks {
         Acquirer::new(&self.context, key, &self.options, 1)?
             .resume(ticket.owner())
             .await
+            .map(LockGuard::new)
     }
 
     /// Stops using the backend, for this `Locks` and all clones. Call it at the end of `main`, so
@@ -238,27 +238,12 @@ impl Locks {
     /// # Ok(()) }
     /// ```
     pub async fn shutdown(&self) -> bool {
-        self.context.close();
-        let start = Moment::now();
-        loop {
-            let mut found = false;
-            for lease in self.context.leases() {
-                found |= lease.shut_down();
-            }
-            let left = SHUTDOWN_LIMIT.saturating_sub(start.elapsed());
-            let is_over = found && left.is_zero();
-            if is_over || !self.idle_within(left).await {
-                return false;
-            }
-            // A lease that was about to be scheduled at the first look is in a schedule by now, or
-            // was released.
-            if !found {
-                return true;
-            }
-        }
+        let done = pin!(self.context.shut_down(Lease::shut_down));
+        timer::timeout(SHUTDOWN_LIMIT, done).await.is_some()
     }
 
     /// Waits until no request is in flight, at most for `limit`. Returns whether that is so.
+    #[cfg(feature = "blocking")]
     pub(crate) async fn idle_within(&self, limit: Duration) -> bool {
         let idle = pin!(self.context.store.idle());
         timer::timeout(limit, idle).await.is_some()

@@ -14,6 +14,7 @@ pub(crate) mod lock_set;
 #[doc(hidden)]
 pub mod locked;
 pub(crate) mod locks;
+pub(crate) mod loss_handle;
 #[cfg(feature = "mock")]
 pub mod mock;
 pub(crate) mod ticket;

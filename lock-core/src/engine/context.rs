@@ -24,7 +24,8 @@ pub(crate) struct Context<L: Holding + Scheduled> {
     pub(crate) misuse: MisuseLog,
     /// The process that created these locks.
     process: u32,
-    /// One for each runtime, which are few.
+    /// One schedule for each runtime. The kit's `PerRuntime` does not fit here: a schedule must
+    /// outlive its runtime while guards do, and `PerRuntime` would add a task to each runtime.
     schedules: RwLock<Vec<(Id, Arc<Schedule<L>>)>>,
 }
 
@@ -32,7 +33,7 @@ impl<L: Holding + Scheduled> Context<L> {
     pub(crate) fn new(backend: Arc<dyn LockBackend>) -> Arc<Self> {
         let store = StoreHandle::new(backend);
         Arc::new(Self {
-            queues: WaitQueues::new(store.yields_to_other_processes()),
+            queues: WaitQueues::new(store.wakeups.is_some(), store.capabilities.order),
             store: Arc::new(store),
             misuse: MisuseLog::default(),
             process: std::process::id(),
@@ -75,17 +76,21 @@ impl<L: Holding + Scheduled> Context<L> {
     }
 
     /// All leases that are held, and some that have just ended.
-    pub(crate) fn leases(&self) -> Vec<Arc<L>> {
+    fn leases(&self) -> Vec<Arc<L>> {
         let schedules = self.schedules.read();
         let schedules = schedules.unwrap_or_else(PoisonError::into_inner);
         let leases = schedules.iter().flat_map(|(_, schedule)| schedule.items());
         leases.collect()
     }
 
-    /// Rejects all new requests from now on, and wakes all waiters.
-    pub(crate) fn close(&self) {
-        self.store.close();
-        self.queues.close();
+    /// Rejects new requests, wakes all waiters, and calls `release` for each lease. Then waits
+    /// until no request is in flight.
+    pub(crate) async fn shut_down(&self, release: impl FnMut(&Arc<L>)) {
+        let release_all = || {
+            self.queues.close();
+            self.leases().iter().for_each(release);
+        };
+        self.store.shut_down(release_all).await;
     }
 }
 

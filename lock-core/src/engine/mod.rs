@@ -6,5 +6,6 @@ pub(crate) mod lease;
 pub(crate) mod queue;
 pub(crate) mod release;
 pub(crate) mod schedule;
+mod shutdown;
 pub(crate) mod store_handle;
 pub(crate) mod subscription;

@@ -2,38 +2,32 @@
 //! capabilities, and the requests in flight.
 
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::Poll;
 
-use tokio::sync::Notify;
-
-use crate::backend::{Capabilities, LockBackend, UNLIMITED, Wakeups};
+use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
 use crate::engine::release::pending::PendingReleases;
-use crate::telemetry::catch_panic;
+use crate::engine::shutdown::{Call, InFlight};
 use crate::telemetry::loss_log::LossLog;
-use crate::types::error::LockError;
+use crate::types::error::{BackendError, LockError};
 use crate::types::key::LockKey;
+use crate::types::released::Released;
+
+/// Work at the store that a shutdown waits for. `C` is a value that leads to the [`StoreHandle`].
+pub(crate) type InFlightCall<C = Arc<StoreHandle>> = Call<C>;
 
 /// A backend, and whether it may still be used.
-///
-/// # Shutdown
-///
-/// A request first counts itself in `calls` and then checks `closed`. A shutdown first sets
-/// `closed` and then reads `calls`. All of these accesses are sequentially consistent, so that
-/// either the request sees the shutdown, or the shutdown sees the request and waits for it.
 pub(crate) struct StoreHandle {
     pub(crate) backend: Arc<dyn LockBackend>,
     pub(crate) capabilities: Capabilities,
     pub(crate) wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
-    /// Of locks without a position in a wait queue, and of places in the store's queue.
+    /// The unanswered releases of locks without a position in a wait queue, and of places in the
+    /// store's queue.
     pub(crate) pending_releases: Arc<PendingReleases>,
-    closed: AtomicBool,
-    closing: Notify,
-    calls: AtomicUsize,
-    idle: Notify,
-    /// The number of tasks that wait for `idle`.
-    idle_waiters: AtomicUsize,
+    in_flight: InFlight,
 }
 
 impl StoreHandle {
@@ -44,18 +38,8 @@ impl StoreHandle {
             backend,
             losses: LossLog::default(),
             pending_releases: Arc::default(),
-            closed: AtomicBool::new(false),
-            closing: Notify::new(),
-            calls: AtomicUsize::new(0),
-            idle: Notify::new(),
-            idle_waiters: AtomicUsize::new(0),
+            in_flight: InFlight::default(),
         }
-    }
-
-    /// Whether this process must pause now and then so that others can get a lock: the store wakes
-    /// their waiters, but does not serve them in order.
-    pub(crate) fn yields_to_other_processes(&self) -> bool {
-        self.wakeups.is_some() && !self.capabilities.order
     }
 
     /// Counts a request, or a series of them, as in flight until the result is dropped.
@@ -70,33 +54,31 @@ impl StoreHandle {
 
     /// The number of requests in flight.
     pub(crate) fn calls(&self) -> usize {
-        self.calls.load(Ordering::SeqCst)
+        self.in_flight.calls()
     }
 
     /// Waits until no request is in flight, also in the background of the backend.
     pub(crate) async fn idle(&self) {
-        let _waiter = IdleWaiter::new(&self.idle_waiters);
-        loop {
-            let idle = self.idle.notified();
-            if self.calls() == 0 {
-                break;
-            }
-            idle.await;
-        }
-        // Last, because each call can leave requests there.
+        self.in_flight.idle().await;
+        self.backend_idle().await;
+    }
+
+    /// Rejects new requests from now on, runs `release_scheduled`, and waits like
+    /// [`idle`](Self::idle).
+    pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
+        self.in_flight.shut_down(release_scheduled).await;
+        self.backend_idle().await;
+    }
+
+    /// Waits for the requests that finished calls have left in the background of the backend.
+    async fn backend_idle(&self) {
         if self.capabilities.background {
             self.backend.idle().await;
         }
     }
 
-    /// Rejects all new requests from now on.
-    pub(crate) fn close(&self) {
-        self.closed.store(true, Ordering::SeqCst);
-        catch_panic(|| self.closing.notify_waiters());
-    }
-
     pub(crate) fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::SeqCst)
+        self.in_flight.is_closed()
     }
 
     pub(crate) fn check_open(&self, key: &LockKey) -> Result<(), LockError> {
@@ -136,12 +118,37 @@ impl StoreHandle {
 
     /// Waits until a shutdown begins.
     pub(crate) async fn closed(&self) {
-        loop {
-            let closing = self.closing.notified();
-            if self.is_closed() {
-                return;
+        self.in_flight.closed().await;
+    }
+
+    /// The output of `future`, or `None` if a shutdown begins first.
+    pub(crate) async fn unless_closed<F: Future + Unpin>(
+        &self,
+        mut future: F,
+    ) -> Option<F::Output> {
+        let mut closed = pin!(self.closed());
+        poll_fn(|context| {
+            if closed.as_mut().poll(context).is_ready() {
+                return Poll::Ready(None);
             }
-            closing.await;
+            Pin::new(&mut future).poll(context).map(Some)
+        })
+        .await
+    }
+
+    /// Interprets the store's answer to a release.
+    pub(crate) fn released(
+        &self,
+        key: &LockKey,
+        answer: Result<Ownership, BackendError>,
+    ) -> Result<Released, LockError> {
+        match answer {
+            Ok(Ownership::Held) => Ok(Released::Released),
+            // This may be the answer to a second copy of the request.
+            Ok(Ownership::Absent) if self.capabilities.resends => Ok(Released::Released),
+            Ok(Ownership::Absent) => Ok(Released::Expired),
+            Ok(Ownership::Taken) => Ok(Released::TakenOver),
+            Err(error) => Err(LockError::from_backend(key, error)),
         }
     }
 }
@@ -154,52 +161,14 @@ impl fmt::Debug for StoreHandle {
     }
 }
 
-impl AsRef<Self> for StoreHandle {
-    fn as_ref(&self) -> &Self {
-        self
+impl AsRef<InFlight> for StoreHandle {
+    fn as_ref(&self) -> &InFlight {
+        &self.in_flight
     }
 }
 
-/// A request that [`StoreHandle::idle`] waits for.
-#[derive(Debug)]
-pub(crate) struct InFlightCall<C: AsRef<StoreHandle> = Arc<StoreHandle>>(C);
-
-impl<C: AsRef<StoreHandle>> InFlightCall<C> {
-    pub(crate) fn new(store: C) -> Self {
-        store.as_ref().calls.fetch_add(1, Ordering::SeqCst);
-        Self(store)
-    }
-
-    /// The value with which the call was created.
-    pub(crate) fn get(&self) -> &C {
-        &self.0
-    }
-}
-
-impl<C: AsRef<StoreHandle>> Drop for InFlightCall<C> {
-    fn drop(&mut self) {
-        let store = self.0.as_ref();
-        // A waiter counts itself in `idle_waiters` before it reads `calls`.
-        if store.calls.fetch_sub(1, Ordering::SeqCst) == 1
-            && store.idle_waiters.load(Ordering::SeqCst) > 0
-        {
-            catch_panic(|| store.idle.notify_waiters());
-        }
-    }
-}
-
-/// Counts a task that waits until no request is in flight.
-struct IdleWaiter<'a>(&'a AtomicUsize);
-
-impl<'a> IdleWaiter<'a> {
-    fn new(waiters: &'a AtomicUsize) -> Self {
-        waiters.fetch_add(1, Ordering::SeqCst);
-        Self(waiters)
-    }
-}
-
-impl Drop for IdleWaiter<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+impl AsRef<InFlight> for Arc<StoreHandle> {
+    fn as_ref(&self) -> &InFlight {
+        &self.in_flight
     }
 }

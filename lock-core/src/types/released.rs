@@ -1,8 +1,6 @@
 //! The result of a release.
 
-use crate::backend::Ownership;
-use crate::types::error::{BackendError, LockError, LossReason};
-use crate::types::key::LockKey;
+use crate::types::error::LossReason;
 
 /// The result of a release: whether the lock was held until then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,22 +25,6 @@ impl Released {
             Self::Released => None,
             Self::Expired => Some(LossReason::Absent),
             Self::TakenOver => Some(LossReason::Taken),
-        }
-    }
-
-    /// Interprets the store's answer to a release. `resends` is the capability of that name.
-    pub(crate) fn from_answer(
-        resends: bool,
-        key: &LockKey,
-        answer: Result<Ownership, BackendError>,
-    ) -> Result<Self, LockError> {
-        match answer {
-            Ok(Ownership::Held) => Ok(Self::Released),
-            // This may be the answer to a second copy of the request.
-            Ok(Ownership::Absent) if resends => Ok(Self::Released),
-            Ok(Ownership::Absent) => Ok(Self::Expired),
-            Ok(Ownership::Taken) => Ok(Self::TakenOver),
-            Err(error) => Err(LockError::from_backend(key, error)),
         }
     }
 }

@@ -160,7 +160,7 @@ fn a_waiter_on_a_runtime_that_ends_does_not_block_others() {
         stays.block_on(async {
             guard.release().await.unwrap();
             for waiting in waiting {
-                let guard = timeout(CLAIM / 2, waiting).await.unwrap();
+                let guard = timeout(OFFER / 2, waiting).await.unwrap();
                 guard.unwrap().unwrap().release().await.unwrap();
             }
         });
@@ -190,7 +190,7 @@ fn a_runtime_that_stops_does_not_block_others() {
         driven.block_on(async {
             guard.release().await.unwrap();
             for waiting in waiting {
-                let guard = timeout(10 * CLAIM, waiting).await.unwrap();
+                let guard = timeout(10 * OFFER, waiting).await.unwrap();
                 guard.unwrap().unwrap().release().await.unwrap();
             }
             // The same for a waiter that comes later.
@@ -198,11 +198,11 @@ fn a_runtime_that_stops_does_not_block_others() {
                 loop {
                     match lock.try_acquire().await {
                         Ok(guard) => break guard,
-                        Err(_) => sleep(CLAIM / 4).await,
+                        Err(_) => sleep(OFFER / 4).await,
                     }
                 }
             };
-            let guard = timeout(10 * CLAIM, later).await.unwrap();
+            let guard = timeout(10 * OFFER, later).await.unwrap();
             guard.release().await.unwrap();
         });
         // It gets the lock when its runtime runs again.
@@ -223,7 +223,7 @@ async fn a_waiter_that_is_not_polled_is_skipped_and_keeps_its_place() {
     let mut guards = Vec::new();
     for (n, waiting) in waiting.into_iter().enumerate() {
         let (guard, took) = timed(waiting).await;
-        let limit = if n == 0 { 3 * CLAIM } else { CLAIM / 4 };
+        let limit = if n == 0 { 3 * OFFER } else { OFFER / 4 };
         assert!(took < limit, "{n}: {took:?}");
         let guard = guard.unwrap().unwrap();
         if n < 2 {
@@ -259,7 +259,7 @@ async fn a_thousand_waiters_that_are_not_polled_cost_little() {
         guard.release().await.unwrap();
     }
     let took = start.elapsed();
-    assert!(took < 15 * CLAIM, "{took:?}");
+    assert!(took < 15 * OFFER, "{took:?}");
     drop(stopped);
     assert_quiet(&backend, &leaks, CLEAN).await;
 }
@@ -388,7 +388,7 @@ async fn a_release_that_is_not_polled_delays_the_queue_by_one_op_timeout() {
     let polled = poll_fn(|context| Poll::Ready(release.as_mut().poll(context))).await;
     assert!(polled.is_pending());
     let (guard, took) = timed(waiting).await;
-    assert!(took < OP + 3 * CLAIM, "{took:?}");
+    assert!(took < OP + 3 * OFFER, "{took:?}");
     drop(guard.unwrap().unwrap());
     drop(release);
 }

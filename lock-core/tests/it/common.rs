@@ -113,8 +113,8 @@ pub(crate) fn owners(records: &[Record]) -> Vec<Owner> {
         .collect()
 }
 
-/// How long an offer is reserved for one waiter: `CLAIM_TIMEOUT` in `engine/queue/mod.rs`.
-pub(crate) const CLAIM: Duration = Duration::from_millis(250);
+/// How long an offer is reserved for one waiter: `OFFER_TIMEOUT` in `engine/queue/mod.rs`.
+pub(crate) const OFFER: Duration = Duration::from_millis(250);
 
 /// A task that waits for a lock.
 pub(crate) type Waiting = JoinHandle<Result<LockGuard, LockError>>;

@@ -25,7 +25,9 @@ async fn forever(_: Term) {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_resigns_is_followed_at_once() {
-    let backend = Scripted::honest();
+    // Without a queue, an overtaken candidate's claim would use up a token.
+    let with_queue = Scripted::honest().capabilities().with_order(true);
+    let backend = Scripted::honest().with_capabilities(with_queue);
     let (start, terms) = (Moment::now(), Mutex::new(Vec::new()));
     let lead = async |election: Election| {
         let body = async |term: Term| {

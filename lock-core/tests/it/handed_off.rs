@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use lock_core::{DistributedLock, LocalHandoff, LockGuard};
 use lock_testkit::Scripted;
 
-use crate::common::{CLAIM, acquiring, lock, poll_once};
+use crate::common::{OFFER, acquiring, lock, poll_once};
 
 #[path = "held/mod.rs"]
 mod held;
@@ -41,7 +41,7 @@ async fn take(backend: &Scripted, lock: &DistributedLock) -> LockGuard {
             return guard;
         }
         // Only a test in real time may try again, after the machine has stalled.
-        assert!(start.elapsed() >= CLAIM, "one lease");
+        assert!(start.elapsed() >= OFFER, "one lease");
         guard.release().await.unwrap();
     }
 }

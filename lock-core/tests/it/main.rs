@@ -42,4 +42,5 @@ mod runtimes;
 mod set_cost;
 mod shared;
 mod shutdown;
+mod starvation;
 mod waiting;

@@ -139,7 +139,7 @@ async fn a_single_attempt_leaves_the_place_to_the_next_waiter() {
     }
     assert!(first.await.unwrap().unwrap_err().is_busy());
     // The next waiter does not run, so the attempt takes its turn.
-    sleep(CLAIM + MS).await;
+    sleep(OFFER + MS).await;
     let trying = spawn(async move { lock.try_acquire().await });
     let single = backend.next_call().await;
     assert_eq!(place_of(single.request()), None);

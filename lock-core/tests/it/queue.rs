@@ -227,7 +227,7 @@ async fn an_attempt_behind_waiters_is_busy_and_names_the_holder() {
     let lock = lock(&backend);
     backend.steal("k", TTL);
     let head = waiter(&lock);
-    sleep(SECOND).await;
+    sleep(90 * MS).await;
     let calls = backend.calls().len();
     let busy = lock.try_acquire().await.unwrap_err();
     let holder = busy.holder().unwrap();
@@ -253,6 +253,22 @@ async fn an_attempt_behind_a_waiter_is_not_busy_while_the_store_is_down() {
                 assert!(error.is_retryable() && !error.is_busy(), "{error:?}");
             }
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_behind_a_waiter_repeats_no_busy_answer_that_is_older_than_100_ms() {
+    // While the waiter pauses, and while its next attempt is unanswered.
+    for age in [110 * MS, 1500 * MS] {
+        let backend = Scripted::honest();
+        let lock = lock(&backend);
+        backend.steal("k", TTL);
+        let _head = waiter(&lock);
+        sleep(MS).await;
+        backend.on(Op::Acquire).always(Effect::HangBefore);
+        sleep(age).await;
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
     }
 }
 
@@ -342,7 +358,7 @@ async fn a_wait_in_the_queue_ends_in_time() {
     let backend = Scripted::honest();
     let lock = lock(&backend);
     let _guard = lock.acquire().await.unwrap();
-    for wait in [MS, 10 * MS, CLAIM, SECOND, 10 * SECOND] {
+    for wait in [MS, 10 * MS, OFFER, SECOND, 10 * SECOND] {
         let (answer, took) = timed(lock.clone().with_wait(wait).acquire()).await;
         let Err(LockError::TimedOut { waited, .. }) = answer else {
             panic!("{answer:?}")

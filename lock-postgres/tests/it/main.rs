@@ -21,5 +21,6 @@ mod disk;
 mod fixture;
 mod hosts;
 mod processes;
+mod starvation;
 mod support;
 mod table;

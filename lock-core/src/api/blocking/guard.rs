@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Inner;
-use crate::api::guard::LossHandle;
+use crate::api::loss_handle::LossHandle;
 use crate::api::ticket::Ticket;
 use crate::runtime::timer;
 use crate::types::error::{LockError, LossReason};

@@ -134,10 +134,11 @@ impl DistributedLock {
 
     /// Tries once to take the lock. Takes at most two operation timeouts.
     ///
-    /// If this process holds the lock or waits for it already, through the same
-    /// [`Locks`](crate::Locks) or a clone, the answer is "busy" without a round trip. If it has
-    /// just dropped the guard, the attempt first waits for the release. Only the store knows the
-    /// holders and waiters of [`shared`](Self::shared) locks.
+    /// If this process holds the lock or hands it to its next waiter, through the same
+    /// [`Locks`](crate::Locks) or a clone, the answer is "busy" without a round trip. So it is if
+    /// the store has said "busy" to such a waiter within the last 100 ms. If the process has just
+    /// dropped the guard, the attempt first waits for the release. Only the store knows the holders
+    /// and waiters of [`shared`](Self::shared) locks.
     ///
     /// # Errors
     ///
@@ -164,7 +165,7 @@ impl DistributedLock {
     /// ```
     pub async fn try_acquire(&self) -> Result<LockGuard, LockError> {
         self.warn_of_period();
-        self.acquirer()?.try_acquire().await
+        self.acquirer()?.try_acquire().await.map(LockGuard::new)
     }
 
     /// Takes the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the wait
@@ -196,7 +197,7 @@ impl DistributedLock {
     /// ```
     pub async fn acquire(&self) -> Result<LockGuard, LockError> {
         self.warn_of_period();
-        self.acquirer()?.acquire().await
+        self.acquirer()?.acquire().await.map(LockGuard::new)
     }
 
     /// Returns the holder of the lock; `None` if it is free. Takes at most one operation timeout.

@@ -37,7 +37,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
         self.check_period()?;
-        let guard = self.acquirer()?.acquire().await?;
+        let guard = self.acquirer()?.acquire().await.map(LockGuard::new)?;
         let result = guard.run_until_lost(body(&guard)).await?;
         guard.finish(result.is_err(), self.period).await?;
         result
@@ -71,7 +71,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
         self.check_period()?;
-        let guard = self.acquirer()?.try_acquire().await?;
+        let guard = self.acquirer()?.try_acquire().await.map(LockGuard::new)?;
         let result = guard.run_until_lost(body(&guard)).await?;
         guard.finish(result.is_err(), self.period).await?;
         result
@@ -101,7 +101,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> T,
     {
         self.check_period()?;
-        let guard = self.acquirer()?.acquire().await?;
+        let guard = self.acquirer()?.acquire().await.map(LockGuard::new)?;
         let output = guard.run_until_lost(body(&guard)).await?;
         guard.finish(false, self.period).await?;
         Ok(output)

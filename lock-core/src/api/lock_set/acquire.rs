@@ -40,6 +40,14 @@ struct Taken {
     last_report: Moment,
 }
 
+/// Why one pass over the locks of a set has failed.
+enum SetFailure {
+    /// A lock was not granted, and its retries are used up.
+    NotGranted(LockError),
+    /// A lock was granted, but did not last until all others were granted too.
+    Lost(LockError),
+}
+
 impl<'a> SetAcquirer<'a> {
     pub(super) fn new(set: &'a LockSet, waits: bool) -> Self {
         Self {
@@ -56,8 +64,9 @@ impl<'a> SetAcquirer<'a> {
         let mut delays = self.set.options.retry().delays();
         loop {
             let lost = match self.take_all().await {
-                Ok(answer) => return answer,
-                Err(lost) => lost,
+                Ok(guard) => return Ok(guard),
+                Err(SetFailure::NotGranted(error)) => return Err(error),
+                Err(SetFailure::Lost(lost)) => lost,
             };
             let retry = self.retry_left();
             let may_retry = self.waits && !retry.is_single();
@@ -72,22 +81,22 @@ impl<'a> SetAcquirer<'a> {
         }
     }
 
-    /// The outer result is an error if a lock was taken, but did not last until all others were
-    /// taken too.
-    async fn take_all(&self) -> Result<Result<LockSetGuard, LockError>, LockError> {
+    /// Takes the locks in order, in batches of growing size.
+    async fn take_all(&self) -> Result<LockSetGuard, SetFailure> {
         let mut taken = Taken::new(&self.set.options);
         let mut size = 1;
         loop {
             let rest = self.set.locks.get(taken.guards.len()..).unwrap_or_default();
             if rest.is_empty() {
-                return taken.finish().await.map(Ok);
+                return taken.finish().await.map_err(SetFailure::Lost);
             }
             let batch = rest.get(..size).unwrap_or(rest);
             let options = self.set.options.clone().with_retry(self.retry_left());
             let is_last_try = !self.waits || batch.len() == 1 || options.retry().is_single();
             let attempts = batch.iter();
             let attempts = attempts.map(|lock| self.take(lock, &options, is_last_try));
-            let answers = taken.hold_during(join_all(attempts.collect())).await?;
+            let answers = taken.hold_during(join_all(attempts.collect())).await;
+            let answers = answers.map_err(SetFailure::Lost)?;
             self.retries.end_wait();
             // The guards after the first error are dropped, which releases their locks.
             let mut answers = answers.into_iter();
@@ -98,7 +107,7 @@ impl<'a> SetAcquirer<'a> {
                     if let LockError::TimedOut { waited, .. } = &mut error {
                         *waited = self.start.elapsed();
                     }
-                    return Ok(Err(error));
+                    return Err(SetFailure::NotGranted(error));
                 }
             };
         }
@@ -117,7 +126,7 @@ impl<'a> SetAcquirer<'a> {
         } else {
             acquirer.try_acquire().await
         };
-        guard.map(LockGuard::withheld)
+        guard.map(|lease| LockGuard::new(lease).withheld())
     }
 
     /// The policy for the rest of the call.

@@ -167,7 +167,6 @@ impl LockSetGuard {
 
     async fn release_by_policy(self) -> Vec<Result<(), LockError>> {
         let released = self.guards.into_iter().map(LockGuard::release_by_policy);
-        let released = join_in_batches(released.collect()).await;
-        released.into_iter().map(|held| held?).collect()
+        join_in_batches(released.collect()).await
     }
 }

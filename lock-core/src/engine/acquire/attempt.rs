@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::Acquirer;
-use crate::api::guard::LockGuard;
 use crate::backend::{AcquireRequest, Attempt, Grant, Place};
-use crate::engine::lease::{Context, Lease, QueueHead, Schedule};
+use crate::engine::lease::{Context, Lease, NewLease, QueueHead, Schedule};
 use crate::engine::queue::AttemptFailure;
 use crate::engine::release::cleanup::CleanupGuard;
+use crate::engine::store_handle::InFlightCall;
 use crate::engine::subscription::{PlaceGuard, StoreSession};
 use crate::policy::{ResolvedOptions, validity};
 use crate::runtime::clock::Moment;
@@ -59,7 +59,7 @@ impl Acquirer<'_> {
         from: Option<Owner>,
         now: Moment,
         waits: bool,
-    ) -> Result<LockGuard, Box<FailedAttempt>> {
+    ) -> Result<NewLease, Box<FailedAttempt>> {
         let owner = match self.schedule.owners().fresh(self.options.label()) {
             Ok(owner) => owner,
             Err(error) => return Err(FailedAttempt::error(error, None, head)),
@@ -86,14 +86,12 @@ impl Acquirer<'_> {
 fn run_attempt(
     attempt: PendingAttempt,
     mut head: Option<QueueHead>,
-) -> impl Future<Output = Result<LockGuard, Box<FailedAttempt>>> + Send + 'static {
+) -> impl Future<Output = Result<NewLease, Box<FailedAttempt>>> + Send + 'static {
     async move {
-        let _call = attempt.context.store.owned_call();
-        if attempt.context.store.is_closed() {
-            // The shutdown began before the call was counted, so it does not wait.
+        let Some(call) = InFlightCall::begin(Arc::clone(&attempt.context.store)) else {
             let error = LockError::Closed { key: attempt.key };
             return Err(FailedAttempt::error(error, None, head));
-        }
+        };
         let cleanup = attempt.cleanup();
         let answer = attempt.send(&mut head).await;
         match answer {
@@ -112,8 +110,8 @@ fn run_attempt(
                 if !is_late && !is_closed {
                     cleanup.cancel();
                     let lease = attempt.into_lease(grant, now);
-                    lease.activate(head, now);
-                    return Ok(LockGuard::new(lease));
+                    lease.activate(&call, head, now);
+                    return Ok(NewLease::new(lease));
                 }
                 let released = cleanup.granted().start();
                 let key = attempt.key;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `attempt.rs` | one request to the store |
 //! | `wait.rs` | when to send the next one, and when to give up |
+//! | `claim.rs` | how a waiter gets its turn on a store without a queue |
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,8 +12,7 @@ use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
 
-use crate::api::guard::LockGuard;
-use crate::engine::lease::{Context, QueueHead, QueuedWaiter, Schedule};
+use crate::engine::lease::{Context, Entered, NewLease, QueueHead, Schedule};
 use crate::engine::queue::{AttemptFailure, EnterError, HandoffRequirements};
 use crate::policy::{LocalHandoff, LockOptions, ResolvedOptions, RetryCounter};
 use crate::runtime::clock::Moment;
@@ -25,6 +25,7 @@ use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
 mod attempt;
+mod claim;
 #[cfg(all(test, feature = "mock"))]
 #[allow(clippy::unwrap_used, clippy::panic, reason = "tests with helpers")]
 mod entropy_tests;
@@ -46,8 +47,12 @@ pub(crate) struct Acquirer<'a> {
     counter: Option<&'a RetryCounter>,
 }
 
-/// The result of entering the wait queue.
-type Entered = Result<QueueHead, QueuedWaiter>;
+/// The result of a waiter's try to accept a lease from the previous holder.
+enum Handoff {
+    Accepted(NewLease),
+    /// The lease does not suit the waiter, which is back in the queue at its earlier rank.
+    Requeued(Entered),
+}
 
 /// What the retry loop does next.
 enum NextStep {
@@ -87,25 +92,25 @@ impl<'a> Acquirer<'a> {
     }
 
     /// Tries once.
-    pub(crate) async fn try_acquire(&self) -> Result<LockGuard, LockError> {
+    pub(crate) async fn try_acquire(&self) -> Result<NewLease, LockError> {
         self.run(|start| self.attempt_once(start)).await
     }
 
     /// Tries once to take the lock over from `from`.
-    pub(crate) async fn resume(&self, from: &Owner) -> Result<LockGuard, LockError> {
+    pub(crate) async fn resume(&self, from: &Owner) -> Result<NewLease, LockError> {
         self.run(|start| self.take_over(from, start)).await
     }
 
     /// Tries until an attempt is granted, the policy gives up, or an error cannot be fixed by a
     /// retry.
-    pub(crate) async fn acquire(&self) -> Result<LockGuard, LockError> {
+    pub(crate) async fn acquire(&self) -> Result<NewLease, LockError> {
         self.run(|start| self.attempt_until_granted(start)).await
     }
 
     /// Runs an acquisition that starts now, and reports its outcome.
-    async fn run<F>(&self, acquire: impl FnOnce(Moment) -> F) -> Result<LockGuard, LockError>
+    async fn run<F>(&self, acquire: impl FnOnce(Moment) -> F) -> Result<NewLease, LockError>
     where
-        F: Future<Output = Result<LockGuard, LockError>>,
+        F: Future<Output = Result<NewLease, LockError>>,
     {
         // Many attempts are answered without waiting. A task that tries in a loop must still let
         // others run, such as the holder.
@@ -116,7 +121,7 @@ impl<'a> Acquirer<'a> {
         reporter.finish(result)
     }
 
-    async fn attempt_once(&self, start: Moment) -> Result<LockGuard, LockError> {
+    async fn attempt_once(&self, start: Moment) -> Result<NewLease, LockError> {
         let entered = self.enter_once(start).await;
         let (head, now) = entered.map_err(|failure| failure.into_error(self.key))?;
         let result = self.attempt(Some(head), None, now, false).await;
@@ -165,8 +170,8 @@ impl<'a> Acquirer<'a> {
         };
         let entered = queues.enter_or_enqueue(self.key, start, timeout, requirements);
         let mut waiter = match entered {
-            Ok(head) => return Ok((head, start)),
-            Err(waiter) => waiter,
+            Entered::Head(head) => return Ok((head, start)),
+            Entered::Waiter(waiter) => waiter,
         };
         let offered = timer::timeout(limit, pin!(waiter.offered())).await;
         match offered {
@@ -184,7 +189,7 @@ impl<'a> Acquirer<'a> {
         }
     }
 
-    async fn take_over(&self, from: &Owner, start: Moment) -> Result<LockGuard, LockError> {
+    async fn take_over(&self, from: &Owner, start: Moment) -> Result<NewLease, LockError> {
         // Without the wait queue: only the ticket's owner can have the lock.
         let result = self.attempt(None, Some(from.clone()), start, false).await;
         result.map_err(|failed| match failed.failure {
@@ -204,7 +209,7 @@ impl<'a> Acquirer<'a> {
         })
     }
 
-    async fn attempt_until_granted(&self, start: Moment) -> Result<LockGuard, LockError> {
+    async fn attempt_until_granted(&self, start: Moment) -> Result<NewLease, LockError> {
         let timeout = self.resolved.op_timeout();
         let (queues, mut now) = (&self.context.queues, start);
         let is_single = self.options.retry().is_single();
@@ -212,7 +217,7 @@ impl<'a> Acquirer<'a> {
             match self.enter_once(start).await {
                 Ok((head, at)) => {
                     now = at;
-                    Ok(head)
+                    Entered::Head(head)
                 }
                 Err(failure) => return Err(failure.into_timeout(self.key, start.elapsed())),
             }
@@ -220,11 +225,13 @@ impl<'a> Acquirer<'a> {
             queues.enter_or_enqueue(self.key, start, timeout, self.requirements())
         };
         let next = match entered {
-            Err(waiter) => NextStep::Attempt(Err(waiter)),
-            Ok(head) => match self.attempt(Some(head), None, now, !is_single).await {
-                Ok(guard) => return Ok(guard),
-                Err(failed) => NextStep::Wait(failed),
-            },
+            Entered::Head(head) if is_single || !head.is_claim_check_due(now) => {
+                match self.attempt(Some(head), None, now, !is_single).await {
+                    Ok(lease) => return Ok(lease),
+                    Err(failed) => NextStep::Wait(failed),
+                }
+            }
+            entered => NextStep::Attempt(entered),
         };
         let _waiting = WaitingCaller::new();
         // Boxed, so that the future of a lock that is free stays small.
@@ -235,56 +242,56 @@ impl<'a> Acquirer<'a> {
         &self,
         start: Moment,
         mut next: NextStep,
-    ) -> Result<LockGuard, LockError> {
+    ) -> Result<NewLease, LockError> {
         let mut retries = RetryLoop::new(self, start);
-        let timeout = self.resolved.op_timeout();
-        let mut now = None;
+        // When the head last stopped waiting. `None` for a task that has just become the head.
+        let mut ready_at = None;
         loop {
-            let failed = match next {
-                NextStep::Wait(failed) => failed,
+            let head = match next {
+                // Boxed, because most waiters get a hand-off and never wait for the store.
+                NextStep::Wait(failed) => Box::pin(retries.wait_for_retry(*failed)).await?,
                 NextStep::Attempt(entered) => {
-                    let head = match entered {
-                        Ok(head) => head,
-                        Err(waiter) => {
-                            now = None;
+                    let mut head = match entered {
+                        Entered::Head(head) => head,
+                        Entered::Waiter(waiter) => {
+                            ready_at = None;
                             retries.wait_in_queue(waiter).await?
                         }
                     };
                     if head.lease.is_some() {
-                        match self.accept_handoff(head).await {
-                            Ok(guard) => return Ok(guard),
-                            Err(entered) => next = NextStep::Attempt(entered?),
+                        match self.accept_handoff(head).await? {
+                            Handoff::Accepted(lease) => return Ok(lease),
+                            Handoff::Requeued(entered) => next = NextStep::Attempt(entered),
                         }
                         continue;
                     }
-                    let now = now.take().unwrap_or_else(Moment::now);
-                    match self.attempt(Some(head), None, now, true).await {
-                        Ok(guard) => return Ok(guard),
-                        Err(failed) => failed,
+                    let is_new_head = ready_at.is_none();
+                    let now = ready_at.take().unwrap_or_else(Moment::now);
+                    if !is_new_head || !head.is_claim_check_due(now) {
+                        match self.attempt(Some(head), None, now, true).await {
+                            Ok(lease) => return Ok(lease),
+                            Err(failed) => next = NextStep::Wait(failed),
+                        }
+                        continue;
                     }
+                    Box::pin(self.give_way(&mut head, start)).await?;
+                    head
                 }
             };
-            // Boxed, because most waiters get a hand-off and never wait for the store.
-            let head = Box::pin(retries.wait_for_retry(*failed)).await?;
-            let retry_at = Moment::now();
-            now = Some(retry_at);
-            next = NextStep::Attempt(if head.heartbeat(retry_at, timeout, false) {
-                Ok(head)
+            let (now, timeout) = (Moment::now(), self.resolved.op_timeout());
+            ready_at = Some(now);
+            next = NextStep::Attempt(if head.heartbeat(now, timeout, false) {
+                Entered::Head(head)
             } else {
                 head.requeue(timeout, self.requirements())
             });
         }
     }
 
-    /// Accepts the lease that the previous holder handed off to `head`. If that fails, the caller
-    /// waits again, unless the locks are shut down.
-    async fn accept_handoff(
-        &self,
-        mut head: QueueHead,
-    ) -> Result<LockGuard, Result<Entered, LockError>> {
+    /// Accepts the lease that the previous holder handed off to `head`. Fails if a shutdown has
+    /// begun.
+    async fn accept_handoff(&self, mut head: QueueHead) -> Result<Handoff, LockError> {
         let timeout = self.resolved.op_timeout();
-        // A shutdown waits for a lease that changes hands.
-        let call = self.context.store.call();
         let (requirements, now) = (self.requirements(), Moment::now());
         let accepted = head.lease.as_ref().and_then(|lease| {
             // The previous holder has checked the limits, but for the waiter to which it offered
@@ -296,30 +303,30 @@ impl<'a> Acquirer<'a> {
             }
             lease.accept(&self.schedule, self.key, self.resolved, now)
         });
-        let Some(lease) = accepted else {
+        let Some((call, lease)) = accepted else {
             // This returns the lease.
-            return Err(Ok(head.requeue(timeout, requirements)));
+            return Ok(Handoff::Requeued(head.requeue(timeout, requirements)));
         };
         head.lease = None;
         let rank = head.rank;
-        lease.activate(Some(head), now);
+        lease.activate(&call, Some(head), now);
         drop(call);
-        let guard = LockGuard::new(Arc::clone(&lease));
+        let new_lease = NewLease::new(Arc::clone(&lease));
         // After a shutdown has started, the lease was released or is about to be.
-        self.context.store.check_open(self.key).map_err(Err)?;
+        self.context.store.check_open(self.key)?;
         if lease.has_usual_validity(&now) {
-            return Ok(guard);
+            return Ok(Handoff::Accepted(new_lease));
         }
         let is_renewed = Box::pin(lease.renew_fully()).await.is_ok();
         if is_renewed && lease.validity_left(&Moment::now()) >= self.resolved.min_validity() {
-            return Ok(guard);
+            return Ok(Handoff::Accepted(new_lease));
         }
         // A new grant may still succeed. The caller gets its place in the queue back before the
         // release wakes the next waiter.
         let queues = &self.context.queues;
         let entered = queues.reenter(self.key, rank, timeout, self.requirements());
         lease.release_on(&self.schedule, LossReason::Released);
-        Err(Ok(entered))
+        Ok(Handoff::Requeued(entered))
     }
 
     /// Whether others may hold the lock at the same time.
@@ -356,12 +363,12 @@ impl<'a> OutcomeReporter<'a> {
         }
     }
 
-    /// Reports `result`, and makes its guard ready for the caller.
-    fn finish(mut self, result: Result<LockGuard, LockError>) -> Result<LockGuard, LockError> {
+    /// Reports `result`, and returns it.
+    fn finish(mut self, result: Result<NewLease, LockError>) -> Result<NewLease, LockError> {
         self.is_reported = true;
         telemetry::acquired(self.key, self.start, &result);
         self.losses.check();
-        result.map(LockGuard::received)
+        result
     }
 }
 

@@ -1,15 +1,15 @@
 //! Waiting between attempts: in the wait queue of this process, and as its head until the store
 //! wakes the caller, the holder's entry should end, or the retry policy says so.
 
-use std::future::{Future, pending, poll_fn};
-use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 use super::Acquirer;
 use super::attempt::FailedAttempt;
+use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
 use crate::engine::lease::{QueueHead, QueuedWaiter};
-use crate::engine::queue::AttemptFailure;
+use crate::engine::queue::{AttemptFailure, Turn};
 use crate::engine::store_handle::StoreHandle;
 use crate::engine::subscription::{StoreSession, Subscription};
 use crate::policy::{Delays, MIN_DELAY};
@@ -18,6 +18,7 @@ use crate::runtime::duration::scale;
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::LockError;
+use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
 /// The random part of the recheck interval.
@@ -44,6 +45,7 @@ pub(super) struct RetryLoop<'a> {
     last_attempt: Moment,
     /// The last attempt followed a wake-up, and found the lock busy.
     woken_in_vain: bool,
+    claimant: Claimant,
 }
 
 /// What ends a pause, unless a wake-up comes first.
@@ -71,6 +73,7 @@ impl<'a> RetryLoop<'a> {
             expiry_pause: MIN_DELAY,
             last_attempt: start,
             woken_in_vain: false,
+            claimant: Claimant::default(),
         }
     }
 
@@ -79,12 +82,14 @@ impl<'a> RetryLoop<'a> {
         &mut self,
         waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
+        // Only a head sends attempts, so a former head cannot use the turn that it has claimed.
+        self.claimant = Claimant::default();
         let head = self.wait_for_position(waiter).await?;
         let pause = head.pause.min(self.time_left().unwrap_or(Duration::MAX));
         if !pause.is_zero() && head.lease.is_none() {
             let timeout = pause.saturating_add(self.acquirer.resolved.op_timeout());
             head.heartbeat(Moment::now(), timeout, false);
-            let closed = pin!(unless_closed(self.store(), pending::<()>()));
+            let closed = pin!(self.store().closed());
             timer::timeout(pause, closed).await;
             self.store().check_open(self.key())?;
         }
@@ -99,8 +104,8 @@ impl<'a> RetryLoop<'a> {
         loop {
             let now = Moment::now();
             let mut pause = match waiter.check(now, retry.longest_delay()) {
-                Ok(head) => return Ok(head),
-                Err(pause) => pause,
+                Turn::Now(head) => return Ok(head),
+                Turn::CheckIn(pause) => pause,
             };
             if retry.is_counted() {
                 // Each delay uses up an attempt, because the lock is still busy then.
@@ -191,6 +196,9 @@ impl<'a> RetryLoop<'a> {
             (delay, WakeReason::RetryDelay)
         };
         if let AttemptFailure::Busy { holder, .. } = &failure {
+            if self.claim_turn(holder, has_wakeups) && has_wakeups {
+                next = earlier(next, (MAX_CLAIMANT_PAUSE, WakeReason::Recheck));
+            }
             if let Some(recheck) = recheck {
                 next = earlier(next, (recheck, WakeReason::Recheck));
             }
@@ -227,6 +235,19 @@ impl<'a> RetryLoop<'a> {
             WakeReason::Recheck => {}
         }
         Ok(head)
+    }
+
+    /// Claims the next turn after a busy answer, if the store keeps no queue and other processes
+    /// have overtaken the caller. Returns whether they have.
+    fn claim_turn(&mut self, holder: &Holder, has_wakeups: bool) -> bool {
+        let acquirer = self.acquirer;
+        // The lock would stay free for long while a waiter with longer delays sleeps.
+        let delay = acquirer.options.retry().longest_delay();
+        let is_prompt = has_wakeups || delay.is_some_and(|delay| delay <= MAX_CLAIMANT_PAUSE);
+        if !is_prompt || acquirer.is_shared() || acquirer.context.queues.is_in_order() {
+            return false;
+        }
+        self.claimant.record_busy(acquirer, holder)
     }
 
     fn key(&self) -> &'a LockKey {
@@ -300,7 +321,7 @@ impl<'a> RetryLoop<'a> {
                 }
                 wakeups.subscribe(self.key(), place.as_ref()).await
             });
-            let subscribe = pin!(unless_closed(self.store(), subscribe));
+            let subscribe = pin!(self.store().unless_closed(subscribe));
             timer::timeout(limit, subscribe).await
         };
         let is_active = matches!(answer, Some(Some(Ok(_))));
@@ -332,23 +353,11 @@ impl<'a> RetryLoop<'a> {
                 _ => pending().await,
             }
         });
-        let woken = pin!(unless_closed(self.store(), woken));
+        let woken = pin!(self.store().unless_closed(woken));
         let woken = timer::timeout(pause, woken).await;
         self.store().check_open(self.key())?;
         Ok(woken.is_some())
     }
-}
-
-/// The output of `future`, or `None` if a shutdown begins first.
-async fn unless_closed<F: Future + Unpin>(store: &StoreHandle, mut future: F) -> Option<F::Output> {
-    let mut closed = pin!(store.closed());
-    poll_fn(|context| {
-        if closed.as_mut().poll(context).is_ready() {
-            return Poll::Ready(None);
-        }
-        Pin::new(&mut future).poll(context).map(Some)
-    })
-    .await
 }
 
 fn earlier(one: (Duration, WakeReason), other: (Duration, WakeReason)) -> (Duration, WakeReason) {

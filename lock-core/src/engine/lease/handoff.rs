@@ -1,5 +1,5 @@
-//! Passing a lease to the next waiter of this process without a round trip: the store's entry
-//! stays, and a new guard relies on it.
+//! The hand-off: the next waiter of this process gets the lease without a round trip. The store's
+//! entry stays, and a new guard relies on it.
 //!
 //! Each guard has its own [`Lease`]. The new one has the key, owner and deadline of the old one,
 //! and the next fencing token.
@@ -8,17 +8,19 @@
 //!    while its state is locked, so that two guards are never valid at once.
 //! 2. Until the waiter runs, the entry is [`Offered`](EntryState::Offered): no guard relies on it,
 //!    and it is not renewed.
-//! 3. Exactly one of these ends the offer, because they use the same mutex: the waiter
-//!    [accepts](Lease::accept) the lease; the waiter leaves or does not run in time, and the lease
-//!    is [returned](Lease::return_unclaimed) and offered to the next one or released; or a
-//!    [shutdown](Lease::shut_down) releases it.
+//! 3. Exactly one of three events ends the offer, because each locks the lease's state:
+//!    - The waiter [accepts](Lease::accept) the lease.
+//!    - The waiter leaves, or does not run in time. The lease is then
+//!      [offered again](Lease::offer_again) or released.
+//!    - A [shutdown](Lease::shut_down) releases the lease.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use super::state::{EntryState, State, StateGuard};
 use super::{HeadSlot, Lease, SIGNAL_LEAD, Schedule};
-use crate::engine::queue::{AfterUnlock, CLAIM_TIMEOUT, HandoffRequirements, Holding};
+use crate::engine::queue::{AfterUnlock, HandoffRequirements, Holding, OFFER_TIMEOUT};
+use crate::engine::store_handle::InFlightCall;
 use crate::policy::{GuardPolicy, ResolvedOptions, validity};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
@@ -28,7 +30,7 @@ use crate::types::fencing::{FencingRange, FencingToken};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
-/// The hand-offs of one grant so far.
+/// Counts the hand-offs since the store granted the lock, for the limits of `LocalHandoff`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HandoffChain {
     /// When the store granted the lock.
@@ -73,31 +75,37 @@ impl Holding for Lease {
             self.shut_down();
             return;
         };
-        // The waiter's runtime works, while that of the previous holder may not.
+        // Prefer the current runtime for a release: it is running, while the previous holder's
+        // runtime may be blocked or gone.
         let here = self.context.schedule(&self.key).ok();
-        self.return_unclaimed(slot, here.as_ref().unwrap_or(&self.schedule));
+        let schedule = here.as_ref().unwrap_or(&self.schedule);
+        let call = self.context.store.call();
+        self.reschedule(&call, || self.offer_again(slot, schedule));
     }
 }
 
 impl Lease {
-    /// Hands the lease off to the next waiter. Returns whether there was one that may get it, now
-    /// or in an earlier call.
+    /// Hands the lease off to the next waiter. Returns whether the lease is on offer now, from this
+    /// call or an earlier one. If not, the caller must release it.
     ///
-    /// The lease must be valid. No request may be in flight or of unknown outcome, and the entry
+    /// A hand-off needs a valid lease, with no request in flight or of unknown outcome. The entry
     /// must not last longer than the waiter's ttl.
     pub(super) fn try_hand_off(self: &Arc<Self>) -> bool {
         if self.next_fencing().is_none() || self.context.store.is_closed() {
             return false;
         }
-        // Before any change, because it panics where tokio's clock is gone.
+        // Read before any change, because the clock panics while a runtime is being destroyed.
         let now = Moment::now();
-        // A shutdown waits for a lease that changes hands.
-        let _call = self.context.store.call();
+        self.reschedule(&self.context.store.call(), || self.hand_off(now))
+    }
+
+    /// Ends the lease for its guard and offers it to the next waiter, in one step.
+    fn hand_off(self: &Arc<Self>, now: Moment) -> bool {
         let after = {
             let mut state = self.state();
             if state.entry == EntryState::Offered {
-                // The caller dropped the future of its release, and with it the guard. The waiter
-                // may still accept the lease.
+                // `release` has offered the lease already. Its future was dropped, and now the
+                // guard is dropped too. The waiter may still accept the lease.
                 return true;
             }
             self.check_deadline(&mut state, now);
@@ -119,14 +127,13 @@ impl Lease {
             after
         };
         after.run();
-        self.end_if_closed();
         true
     }
 
     /// Offers the lease to the next waiter, if there is one that may get it.
     ///
-    /// The state stays locked meanwhile. A waiter that sees the offer at once cannot accept it
-    /// before the caller has finished its changes.
+    /// The caller has locked the lease's state. So a waiter that sees the offer at once cannot
+    /// accept the lease before the caller has ended it for the old guard.
     fn offer(self: &Arc<Self>, state: &mut State, now: Moment) -> Option<AfterUnlock<Self>> {
         let accepts = |requirements: &HandoffRequirements| {
             requirements.match_lease(&self.options, &self.owner)
@@ -154,7 +161,8 @@ impl Lease {
             && requirements.handoff.allows(handoffs, elapsed)
     }
 
-    /// The fencing tokens for the next guard and those after it; `None` if they are used up.
+    /// The fencing tokens for the next guard and those after it. The outer `None` means that the
+    /// tokens are used up, and the inner one that the store has no tokens.
     fn next_fencing(&self) -> Option<Option<FencingRange>> {
         let Some(range) = self.fencing else {
             return Some(None);
@@ -163,9 +171,9 @@ impl Lease {
         (next <= range.last()).then(|| Some(FencingRange::new(next, range.last())))
     }
 
-    /// Schedules a check for an offer that is not accepted in time.
+    /// Schedules the withdrawal of the offer, in case the waiter does not accept it in time.
     fn schedule_offer_check(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
-        let after = CLAIM_TIMEOUT.min(state.deadline.left(&now));
+        let after = OFFER_TIMEOUT.min(state.deadline.left(&now));
         let old = state.schedule_slot;
         let slot = self.schedule.insert(self, old, now, after, Duration::ZERO);
         state.schedule_slot = Some(slot);
@@ -176,30 +184,28 @@ impl Lease {
         if self.context.queues.withdraw_offer(&self.key, self) {
             return;
         }
-        // A waiter is about to accept the lease. Until then a shutdown must find it in the
-        // schedule.
-        {
-            let mut state = self.state();
-            if state.entry == EntryState::Offered && !state.deadline.left(&now).is_zero() {
-                self.schedule_offer_check(&mut state, now);
-            }
+        // A waiter has taken the offer, but has not accepted the lease yet. Until it does, the
+        // lease stays in the schedule, where a shutdown finds it.
+        let mut state = self.state();
+        if state.entry == EntryState::Offered && !state.deadline.left(&now).is_zero() {
+            self.schedule_offer_check(&mut state, now);
         }
-        self.end_if_closed();
     }
 
     /// Accepts the lease for a new guard with `options`, which starts `now`. Returns `None` if the
     /// lease is not on offer any more.
     ///
-    /// The new lease is not scheduled yet. Until it is, the caller must count as a call in flight.
+    /// The new lease is not scheduled yet. The caller must pass the returned call to
+    /// [`activate`](Self::activate).
     pub(crate) fn accept(
         &self,
         schedule: &Arc<Schedule>,
         key: &LockKey,
         options: ResolvedOptions,
         now: Moment,
-    ) -> Option<Arc<Self>> {
+    ) -> Option<(InFlightCall, Arc<Self>)> {
         let fencing = self.next_fencing()?;
-        let state = {
+        let (call, state) = InFlightCall::unschedule(Arc::clone(self.store()), || {
             let mut old = self.state();
             if old.entry != EntryState::Offered || old.deadline.left(&now) <= SIGNAL_LEAD {
                 return None;
@@ -210,10 +216,11 @@ impl Lease {
             }
             let mut state = State::new(old.confirmed_at, old.ttl, now);
             (state.deadline, state.latest_expiry) = (old.deadline, old.latest_expiry);
-            state
-        };
+            Some(state)
+        });
+        let state = state?;
         telemetry::handed_off(&self.key);
-        Some(Arc::new(Self {
+        let lease = Arc::new(Self {
             context: Arc::clone(&self.context),
             schedule: Arc::clone(schedule),
             key: key.clone(),
@@ -223,11 +230,13 @@ impl Lease {
             options,
             changed: OnceLock::new(),
             state: Mutex::new(state),
-        }))
+        });
+        Some((call, lease))
     }
 
-    /// Whether the new guard has the validity that a guard usually has. That is two thirds of the
-    /// ttl, as between two renewals, and all of it if the lease is not renewed or not released.
+    /// Whether the lease has as much time left as a guard usually has, so that it needs no renewal
+    /// before the caller gets it. That is two thirds of the ttl, the least between two renewals. A
+    /// lease that is not renewed, or is left to expire, needs its whole validity.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
         let (options, ttl) = (&self.options, self.options.ttl());
         let is_renewed = options.renewal_interval(ttl).is_some();
@@ -247,14 +256,13 @@ impl Lease {
 
     /// Offers a lease that was not accepted to another waiter, or releases it on the runtime of
     /// `schedule`.
-    fn return_unclaimed(self: &Arc<Self>, slot: HeadSlot, schedule: &Arc<Schedule>) {
+    fn offer_again(self: &Arc<Self>, slot: HeadSlot, schedule: &Arc<Schedule>) {
         let now = Moment::now();
-        // A shutdown waits for a lease that is not scheduled.
-        let _call = self.context.store.call();
         let after = {
             let mut state = self.state();
             if state.entry != EntryState::Offered {
-                // Before `slot` is dropped.
+                // Unlock the state before `slot` is dropped, because that drop wakes the next
+                // waiter.
                 drop(state);
                 return;
             }
@@ -274,10 +282,7 @@ impl Lease {
             after
         };
         match after {
-            Some(after) => {
-                after.run();
-                self.end_if_closed();
-            }
+            Some(after) => after.run(),
             None => self.release_on(schedule, LossReason::Released),
         }
     }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Lease;
+use super::answer::RenewalAnswer;
 use super::release::{ReleasePlan, Successor};
-use super::update::outcome_of;
-use crate::backend::{Ownership, Renew};
+use crate::backend::Renew;
 use crate::engine::store_handle::InFlightCall;
 use crate::policy::MIN_TTL;
 use crate::runtime::clock::{Deadline, Moment};
@@ -15,24 +15,24 @@ use crate::runtime::shield::Shield;
 use crate::runtime::spawner::{EndDelay, Job};
 use crate::runtime::timer;
 use crate::telemetry;
-use crate::types::error::{BackendError, BackendErrorKind, LockError, LossReason};
+use crate::types::error::{BackendError, LockError, LossReason};
 
-/// A call that keeps a lock for a period. If it is dropped before it runs, it runs in the
-/// background. Until then the lease is renewed.
+/// The future of `keep_for`, before its first poll. The lease is renewed until then. If the future
+/// is dropped before that poll, its work is done in the background.
 struct KeepCall {
     lease: Arc<Lease>,
     period: Duration,
     has_begun: bool,
 }
 
-/// Sets the end of the entry of a lease that is closed.
+/// The job that makes the entry of a closed lease end with the period.
 struct KeepEntry {
-    /// The next waiter gets the position in the queue after the answer.
+    /// Holds the next waiter of this process back until the store has answered.
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
     /// The end of the period.
     end: Deadline,
-    /// Requests are retried until the lock would have ended.
+    /// The lease's last deadline. Failed requests are retried until then.
     last_try: Deadline,
 }
 
@@ -51,11 +51,9 @@ impl Lease {
         call.run()
     }
 
-    /// Closes the lease for the rest of `period`. Returns `None` and leaves it open if the period
-    /// is over.
+    /// Closes the lease, and returns the job that keeps its entry for the rest of `period`. If the
+    /// period is over, returns `None` and leaves the lease open.
     fn close_for(self: &Arc<Self>, period: Duration) -> Result<Option<KeepEntry>, LockError> {
-        // Before the lease leaves the schedule: a shutdown finds either it or this call.
-        let call = InFlightCall::new(Arc::clone(self));
         let time_left = self.check_held()?;
         let now = Moment::now();
         let end = self.state().granted.after(period);
@@ -64,7 +62,9 @@ impl Lease {
         }
         self.context.store.check_any_ttl(&self.key, "keep_for")?;
         match self.close(LossReason::Released) {
-            ReleasePlan::Send { successor, .. } => Ok(Some(KeepEntry {
+            ReleasePlan::Send {
+                successor, call, ..
+            } => Ok(Some(KeepEntry {
                 _successor: successor,
                 call,
                 end,
@@ -74,46 +74,38 @@ impl Lease {
         }
     }
 
-    /// Lets the entry end at `end`.
+    /// Asks the store to end the entry at `end`, and retries until `last_try`.
     async fn end_entry_at(
         self: &Arc<Self>,
         end: Deadline,
         last_try: Deadline,
     ) -> Result<(), LockError> {
-        // A renewal in flight might change the entry afterwards. After an operation timeout the
-        // call goes on without its answer.
+        // Wait for a renewal in flight, because it could extend the entry after this request. After
+        // one operation timeout, go on without its answer.
         let _permit = self.begin_update().await;
         let timeout = self.options.op_timeout();
         let pause = divide(timeout, 4);
         let mut unknown = None;
         loop {
             let ttl = end.left(&Moment::now()).max(MIN_TTL);
-            let requests = [self.renew_request(ttl, Renew::Exactly, timeout)];
-            let renew = self.context.store.backend.renew(&requests);
-            let answer = timer::timeout(timeout, renew).await;
-            let answer = answer.and_then(|answers| answers.into_iter().next());
-            telemetry::renewed(&self.key, outcome_of(answer.as_ref()));
-            // A request without an answer may have ended the entry with the period, as it should.
-            if matches!(answer, Some(Ok(Ownership::Absent | Ownership::Taken)))
+            let answer = self.send_renewal(ttl, Renew::Exactly, timeout).await;
+            // The period is over, and an earlier unanswered request may have ended the entry as
+            // intended. So a missing entry does not prove that the lock was lost.
+            if matches!(answer, RenewalAnswer::Lost(_))
                 && end.left(&Moment::now()).is_zero()
                 && let Some(unknown) = unknown
             {
                 break Err(unknown);
             }
             let error = match answer {
-                // An earlier request may still shorten the entry.
-                Some(Ok(Ownership::Held)) if self.state().deadline_capped => {
+                // A late copy of an earlier shortening may still end the entry too soon.
+                RenewalAnswer::Held if self.state().deadline_capped => {
                     break Err(self.unknown_outcome());
                 }
-                Some(Ok(Ownership::Held)) => break Ok(()),
-                Some(Ok(Ownership::Absent)) => break Err(self.lost(LossReason::Absent)),
-                Some(Ok(Ownership::Taken)) => break Err(self.lost(LossReason::Taken)),
-                // Another value has replaced the entry.
-                Some(Err(error)) if error.kind() == BackendErrorKind::Conflict => {
-                    break Err(self.lost(LossReason::Taken));
-                }
-                Some(Err(error)) => error,
-                None => BackendError::no_answer("renew", timeout),
+                RenewalAnswer::Held => break Ok(()),
+                RenewalAnswer::Lost(reason) => break Err(self.lost(reason)),
+                RenewalAnswer::Failed(error) | RenewalAnswer::Unknown(error) => error,
+                RenewalAnswer::Missing => BackendError::no_answer("renew", timeout),
             };
             let error = LockError::from_backend(&self.key, error);
             let is_last = !error.is_retryable() || last_try.left(&Moment::now()) <= pause;
@@ -141,7 +133,8 @@ impl KeepCall {
         loss.map_or(Ok(()), |reason| Err(lease.lost(reason)))
     }
 
-    /// Returns `None` if the period is over. The caller must release the lease then.
+    /// Closes the lease. Returns `None` if the period is over, and the caller must then release the
+    /// lease. After an error, the entry ends with its ttl.
     fn begin(&mut self) -> Result<Option<KeepEntry>, LockError> {
         let entry = self.lease.close_for(self.period);
         self.has_begun = true;
@@ -170,7 +163,8 @@ impl Drop for KeepCall {
         if !self.has_begun {
             telemetry::catch_panic(|| self.run_in_background());
         }
-        // The clock panics while a runtime or thread is being destroyed.
+        // `run_in_background` has panicked, because the clock does so while a runtime or thread is
+        // being destroyed. Stop the renewals at least.
         if !self.has_begun {
             self.lease.leave_to_expire();
         }

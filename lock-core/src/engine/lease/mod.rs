@@ -3,10 +3,11 @@
 //! | File | Contents |
 //! |---|---|
 //! | `state.rs` | the data behind the lease's mutex, and its arithmetic |
-//! | `renewal.rs` | when the lease is renewed, and what an answer means |
+//! | `renewal.rs` | when the lease is renewed, and what happens after the answer |
+//! | `answer.rs` | the meaning of the store's answer to a renewal |
 //! | `renewal_batch.rs` | one request for all leases that are due |
 //! | `update.rs` | extending and shortening on request of the holder |
-//! | `handoff.rs` | passing the lease to the next waiter of this process |
+//! | `handoff.rs` | the hand-off of the lease to the next waiter of this process |
 //! | `release.rs` | the end: released by the holder or a shutdown, left to expire, or moved to another process |
 //! | `keep.rs` | the end of work that runs once per period |
 
@@ -19,7 +20,8 @@ use tokio::sync::Notify;
 use crate::engine::context;
 use crate::engine::queue;
 use crate::engine::schedule;
-use crate::engine::store_handle::StoreHandle;
+use crate::engine::shutdown::InFlight;
+use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::policy::{ResolvedOptions, validity};
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
@@ -28,6 +30,7 @@ use crate::types::fencing::FencingRange;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
+mod answer;
 mod handoff;
 mod keep;
 mod release;
@@ -39,14 +42,16 @@ mod update;
 use handoff::HandoffChain;
 use state::{State, StateGuard};
 
-/// What all locks on one backend share. Locks with several holders are not meant.
+// The generic types of the lower modules, for leases.
 pub(crate) type Context = context::Context<Lease>;
 pub(crate) type Schedule = schedule::Schedule<Lease>;
+pub(crate) type Entered = queue::Entered<Lease>;
 pub(crate) type QueueHead = queue::QueueHead<Lease>;
 pub(crate) type QueuedWaiter = queue::QueuedWaiter<Lease>;
 type HeadSlot = queue::HeadSlot<Lease>;
 
-/// A loss is signalled this much before the deadline, because timers are late by up to this.
+/// The holder is told of a loss this much before the deadline, because a timer can fire this much
+/// too late.
 const SIGNAL_LEAD: Duration = Duration::from_millis(1);
 
 /// The minimum pause before a renewal is retried.
@@ -54,29 +59,59 @@ const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// One grant and everything that is known about it. Each held lock has one, so it is kept small.
 ///
-/// Renewing many locks mostly waits for memory. So the fields that a renewal uses are next to each
-/// other, in this order.
+/// Renewing many locks spends most of its time on cache misses. So `repr(C)` keeps the fields in
+/// this order, in which those that a renewal reads are next to each other.
 #[repr(C)]
 pub(crate) struct Lease {
     state: Mutex<State>,
     options: ResolvedOptions,
     context: Arc<Context>,
-    /// Of the runtime on which the lock was acquired.
+    /// The schedule of the runtime on which the lock was acquired.
     schedule: Arc<Schedule>,
     key: LockKey,
     owner: Owner,
-    /// The first token belongs to this guard. The others are for the guards that get the lease
-    /// handed off.
+    /// The fencing tokens of the grant. The first one belongs to this lease's guard, and each
+    /// hand-off uses the next one.
     fencing: Option<FencingRange>,
     chain: HandoffChain,
-    /// Notified when the lease ends, when its deadline falls, and when an update ends that another
-    /// task waits for. Created for the first task that waits.
+    /// Wakes waiting tasks when the lease ends, when its deadline moves earlier, and when an update
+    /// ends that another task waits for. The first task that waits creates it.
     changed: OnceLock<Box<Notify>>,
 }
 
-impl AsRef<StoreHandle> for Arc<Lease> {
-    fn as_ref(&self) -> &StoreHandle {
-        &self.context.store
+impl AsRef<InFlight> for Arc<Lease> {
+    fn as_ref(&self) -> &InFlight {
+        self.context.store.as_ref()
+    }
+}
+
+/// A lease that the caller has not received yet. Dropping it releases the lock, whatever the guard
+/// policy is.
+pub(crate) struct NewLease {
+    lease: Arc<Lease>,
+    is_received: bool,
+}
+
+impl NewLease {
+    pub(crate) fn new(lease: Arc<Lease>) -> Self {
+        Self {
+            lease,
+            is_received: false,
+        }
+    }
+
+    /// Returns the lease. From now on, the caller is responsible for its end.
+    pub(crate) fn receive(mut self) -> Arc<Lease> {
+        self.is_received = true;
+        Arc::clone(&self.lease)
+    }
+}
+
+impl Drop for NewLease {
+    fn drop(&mut self) {
+        if !self.is_received {
+            self.lease.release_in_background();
+        }
     }
 }
 
@@ -131,10 +166,21 @@ impl Lease {
         StateGuard::new(state, &self.changed)
     }
 
-    /// Takes the position in the wait queue, which the lease keeps while it is held.
+    /// Takes the head position of the wait queue out of the lease. Dropping the result lets the
+    /// next waiter ask the store.
     fn take_head_slot(&self, state: &mut State) -> Option<HeadSlot> {
         let generation = std::mem::take(&mut state.queue_generation);
         HeadSlot::restore(&self.context.queues, &self.key, generation)
+    }
+
+    /// Runs `change`, which puts this lease into its schedule, and releases the lease if a shutdown
+    /// has begun. The lease's state must not be locked.
+    fn reschedule<T>(
+        self: &Arc<Self>,
+        call: &InFlightCall<impl AsRef<InFlight>>,
+        change: impl FnOnce() -> T,
+    ) -> T {
+        call.reschedule(change, || self.shut_down())
     }
 
     // Validity
@@ -146,7 +192,7 @@ impl Lease {
         let now = Moment::now();
         let remaining = state.remaining(&self.options, now);
         if remaining.is_zero() {
-            // What the caller has seen is final.
+            // End the lease now, so that a late answer to a renewal cannot make it valid again.
             self.check_deadline(&mut state, now);
         }
         remaining
@@ -176,7 +222,8 @@ impl Lease {
 
     /// Waits until the lease has ended, and returns the reason.
     pub(crate) async fn ended(&self) -> LossReason {
-        // Before the first check, so that an end after it is noticed.
+        // The `Notify` must exist before the first check, or an end after that check would wake
+        // nobody.
         let changed = self.changed.get_or_init(Box::default);
         loop {
             let changed = pin!(changed.notified());
@@ -189,12 +236,13 @@ impl Lease {
         }
     }
 
-    /// The holder reports progress.
+    /// Records that the holder has made progress, for `RenewalPolicy::while_progressing`.
     pub(crate) fn checkpoint(self: &Arc<Self>) {
         let now = Moment::now();
         let mut state = self.state();
         if state.is_stuck(&self.options, now) {
-            // The next scheduled check might come after the deadline.
+            // Renewals had stopped for lack of progress. Renew at once, because the next scheduled
+            // renewal might come after the deadline.
             self.schedule_at(&mut state, now, Duration::ZERO, Duration::ZERO);
         }
         match &mut state.last_progress {
@@ -205,7 +253,8 @@ impl Lease {
 
     // The end
 
-    /// Ends the lease for its holder. The first reason stays.
+    /// Ends the lease for its holder, and removes it from the schedule. A lease that has ended
+    /// before keeps its first reason.
     fn end<'a>(&'a self, state: &mut StateGuard<'a>, reason: LossReason) {
         if state.ended.is_none() {
             state.end(self, reason);
@@ -229,12 +278,13 @@ impl Lease {
         }
     }
 
-    /// The store confirmed that the entry lasts for `ttl` from `sent` on.
+    /// Moves the deadline after the store has confirmed that the entry lasts for `ttl`, counted
+    /// from `sent`.
     ///
-    /// `now` may be slightly in the past, because a caller that has seen the lease end since then
-    /// has also ended it.
+    /// `now` may be slightly in the past. That cannot revive a lease: a caller that has seen the
+    /// deadline pass since then has also ended the lease.
     fn confirm<'a>(&'a self, state: &mut StateGuard<'a>, now: Moment, sent: Moment, ttl: Duration) {
-        // First, because a lease that the holder has seen end stays ended.
+        // Check the old deadline first: an answer that comes after it must not revive the lease.
         self.check_deadline(state, now);
         state.outcome_unknown = false;
         if state.ended.is_some() || state.deadline_capped {
@@ -276,7 +326,7 @@ mod tests {
         assert!(size_of::<Lease>() <= 328, "{}", size_of::<Lease>());
     }
 
-    /// The clock is read once for all answers of a batch, perhaps before a holder looks.
+    /// A batch reads the clock once for all its answers, so the holder may have seen a later time.
     #[cfg(feature = "mock")]
     #[tokio::test(start_paused = true)]
     async fn an_end_that_the_holder_has_seen_is_final() {

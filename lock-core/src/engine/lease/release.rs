@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::state::EntryState;
 use super::{HeadSlot, Lease, Schedule};
-use crate::engine::queue::CLAIM_TIMEOUT;
+use crate::engine::queue::OFFER_TIMEOUT;
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::engine::release::pending::PendingRelease;
 use crate::engine::store_handle::InFlightCall;
@@ -22,13 +22,16 @@ use crate::types::released::Released;
 
 /// What to do with the store's entry when a lease is closed.
 pub(super) enum ReleasePlan {
-    /// Release it. It may last until `latest_expiry`. Drop `successor` after the store has
-    /// answered.
+    /// The caller must release the entry, which may last until `latest_expiry`. It must drop
+    /// `successor` after the store has answered.
     Send {
-        /// `None` where tokio's clock is gone.
+        /// The time of the closing. `None` if the clock cannot be read, because a runtime or thread
+        /// is being destroyed.
         now: Option<Moment>,
         latest_expiry: Deadline,
         successor: Successor,
+        /// Makes a shutdown wait, because the lease has left its schedule.
+        call: InFlightCall<Arc<Lease>>,
     },
     /// The entry is known to be gone.
     Gone(Released),
@@ -36,19 +39,21 @@ pub(super) enum ReleasePlan {
     AlreadyClosed(LossReason),
 }
 
-/// What later attempts of this process wait for, because the lock is busy until the store has
-/// answered the release.
+/// Holds back later attempts of this process until it is dropped. They would find the lock busy
+/// until the store has applied the release.
 pub(super) enum Successor {
-    /// The next waiter of the queue gets this position.
+    /// The head position of the wait queue, which the next waiter gets.
     Queue { _slot: HeadSlot },
-    /// The lease had no position, because others may hold the lock at the same time.
+    /// The lease had no head position, as that of a shared lock. Single attempts wait for this
+    /// marker.
     Anyone { _pending: PendingRelease },
 }
 
-/// Lets tasks run that were woken before.
+/// Yields once, so that the tasks that were woken before run first.
 ///
-/// `yield_now` would put the caller behind all tasks that are ready. A caller that wants the lock
-/// again at once would then find that it has passed through the whole queue and back to the store.
+/// tokio's `yield_now` would resume the caller only after no other task is ready. By then all
+/// waiters could have had their hand-offs, and the lock would be released at the store before the
+/// caller asks for it again.
 async fn yield_to_woken_tasks() {
     let mut has_yielded = false;
     poll_fn(|context| {
@@ -64,20 +69,24 @@ async fn yield_to_woken_tasks() {
 impl Lease {
     /// Ends the lease and decides whether its entry must be released. Only the first call for a
     /// lease returns [`ReleasePlan::Send`].
-    pub(super) fn close(&self, reason: LossReason) -> ReleasePlan {
+    pub(super) fn close(self: &Arc<Self>, reason: LossReason) -> ReleasePlan {
         // The clock panics while a runtime or thread is being destroyed.
         let mut now = None;
         telemetry::catch_panic(|| now = Some(Moment::now()));
-        let mut state = self.state();
-        let was_closed =
-            std::mem::replace(&mut state.entry, EntryState::Closed) == EntryState::Closed;
-        let ended = state.ended;
-        if !was_closed {
-            if let Some(now) = now {
-                let timeout = self.options.op_timeout().saturating_add(CLAIM_TIMEOUT);
-                state.deadline = state.deadline.earlier(now.after(timeout));
-            }
-            self.end(&mut state, reason);
+        let (call, (mut state, ended, was_closed)) =
+            InFlightCall::unschedule(Arc::clone(self), || {
+                let mut state = self.state();
+                let (ended, was_closed) = (state.ended, state.entry == EntryState::Closed);
+                state.entry = EntryState::Closed;
+                if !was_closed {
+                    self.end(&mut state, reason);
+                }
+                (state, ended, was_closed)
+            });
+        if let Some(now) = now.filter(|_| !was_closed) {
+            // Waiters take the head position if the release is not answered by then.
+            let timeout = self.options.op_timeout().saturating_add(OFFER_TIMEOUT);
+            state.deadline = state.deadline.earlier(now.after(timeout));
         }
         match ended {
             Some(LossReason::Absent) => ReleasePlan::Gone(Released::Expired),
@@ -92,15 +101,15 @@ impl Lease {
                         _pending: self.context.store.pending_releases.add(&self.key),
                     },
                 },
+                call,
             },
         }
     }
 
-    /// Ends the lease, and keeps the lock until the ttl ends. If a request without an answer may
-    /// have made the entry last longer than the guard, it is shortened in the background.
+    /// Ends the lease without a release, so that the lock stays busy until its ttl ends. If an
+    /// unanswered request may have extended the entry beyond that time, a background task shortens
+    /// the entry.
     pub(crate) fn leave_to_expire(self: &Arc<Self>) {
-        // As in `release`, until the update is counted itself.
-        let _call = self.context.store.call();
         let (end, latest_expiry, drift) = {
             let state = self.state();
             let drift = state.ttl.saturating_sub(validity(state.ttl));
@@ -108,7 +117,8 @@ impl Lease {
             (end, state.latest_expiry, drift)
         };
         let plan = self.close(LossReason::Released);
-        // The clock panics while a runtime or thread is being destroyed. The entry stays as it is.
+        // The clock panics while a runtime or thread is being destroyed. The entry is then not
+        // shortened.
         telemetry::catch_panic(|| {
             let now = Moment::now();
             let is_ours = matches!(plan, ReleasePlan::Send { .. });
@@ -121,20 +131,19 @@ impl Lease {
     /// Hands the lease off to the next waiter, or releases the entry. Waits for the answer, at most
     /// for one operation timeout. Outside a runtime the entry is released in the background.
     pub(crate) async fn release(self: &Arc<Self>) -> Result<Released, LockError> {
-        // Before the lease leaves the schedule: a shutdown finds either it or this call.
-        let call = InFlightCall::new(Arc::clone(self));
         if self.try_hand_off() {
-            drop(call);
-            // The next holder runs before the caller goes on, which may never await again.
+            // Let the next holder start now, because the caller may go on computing without another
+            // await.
             yield_to_woken_tasks().await;
             return Ok(Released::Released);
         }
-        let (now, latest_expiry, successor) = match self.close(LossReason::Released) {
+        let (now, latest_expiry, successor, call) = match self.close(LossReason::Released) {
             ReleasePlan::Send {
                 now,
                 latest_expiry,
                 successor,
-            } => (now, latest_expiry, successor),
+                call,
+            } => (now, latest_expiry, successor, call),
             ReleasePlan::Gone(released) => return Ok(released),
             ReleasePlan::AlreadyClosed(reason) => return Err(self.lost(reason)),
         };
@@ -158,20 +167,19 @@ impl Lease {
         Shield::new(self.schedule.runtime(), call).await
     }
 
-    /// `now` was read in the poll in which this is polled first.
+    /// Sends the release, and waits for one operation timeout, counted from `now`. The caller must
+    /// have read `now` in the current poll.
     async fn send_release(&self, now: Option<Moment>) -> Result<Released, LockError> {
         let store = &self.context.store;
         let timeout = self.options.op_timeout();
         let release = store.backend.release(&self.key, &self.owner);
         let answer = timer::request_timeout(now, timeout, release).await;
         let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("release", timeout)));
-        Released::from_answer(store.capabilities.resends, &self.key, answer)
+        store.released(&self.key, answer)
     }
 
     /// Like [`release`](Self::release), but does not wait.
     pub(crate) fn release_in_background(self: &Arc<Self>) {
-        // As in `release`.
-        let _call = self.context.store.call();
         let mut handed_off = false;
         telemetry::catch_panic(|| handed_off = self.try_hand_off());
         if !handed_off {
@@ -179,14 +187,14 @@ impl Lease {
         }
     }
 
-    /// Releases the entry on the runtime of `schedule`, without a hand-off. If the lease has
-    /// another runtime, that one releases it too: either may be about to end.
+    /// Releases the entry in the background on the runtime of `schedule`, without a hand-off. If
+    /// the lease was acquired on another runtime, that runtime sends a release too, because either
+    /// one may be about to end.
     pub(crate) fn release_on(self: &Arc<Self>, schedule: &Arc<Schedule>, reason: LossReason) {
-        // As in `release`, until the release is counted itself.
-        let _call = self.context.store.call();
         if let ReleasePlan::Send {
             latest_expiry,
             successor,
+            call: _call,
             ..
         } = self.close(reason)
         {
@@ -197,22 +205,18 @@ impl Lease {
         }
     }
 
-    /// Releases the lease in the background, whether it is held or offered. Returns `false` if it
-    /// was closed before.
-    pub(crate) fn shut_down(self: &Arc<Self>) -> bool {
-        // Before the lease leaves the schedule, as in `release`.
-        let _call = self.context.store.call();
-        let is_open = self.state().entry != EntryState::Closed;
+    /// Releases the lease in the background for a shutdown, whether it is held or offered.
+    pub(crate) fn shut_down(self: &Arc<Self>) {
         // If the runtime of the lease has ended, the store may still work on that of the caller.
         let is_abandoned = self.schedule.is_abandoned();
         let here = is_abandoned.then(|| self.context.schedule(&self.key).ok());
         let schedule = here.flatten().unwrap_or_else(|| Arc::clone(&self.schedule));
         self.release_on(&schedule, LossReason::ShutDown);
-        is_open
     }
 
-    /// Releases the entry in the background when the result is dropped, and drops `successor` after
-    /// the first answer. Until then the queue must find this lease.
+    /// Returns a guard whose drop releases the entry in the background. That task drops `successor`
+    /// after the first answer. It keeps the lease alive until then, because waiters would take the
+    /// head position of a lease that no longer exists.
     fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,

@@ -1,25 +1,24 @@
-//! The renewal of one lease: when it is due, what to do then, and what the store's answer means.
-//! `renewal_batch.rs` sends the requests.
+//! The automatic renewal of one lease: when it is due, and how the store's answer changes the
+//! lease. `renewal_batch.rs` sends the requests.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::answer::RenewalAnswer;
 use super::state::{EntryState, StateGuard};
-use super::update::outcome_of;
 use super::{Lease, QueueHead, RETRY_PAUSE, SIGNAL_LEAD};
-use crate::backend::{Ownership, Renew, RenewRequest};
 use crate::engine::schedule::ScheduleSlot;
+use crate::engine::store_handle::InFlightCall;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::telemetry;
-use crate::types::error::{BackendError, BackendErrorKind, LossReason};
 
-/// Renewal intervals are divided into this many parts, so that a random number of parts can be
-/// waited for.
+/// The resolution of the jitter: a lease waits for a random number of these parts of its renewal
+/// interval.
 const PARTS: u32 = 1024;
 
-/// The shortest interval after the first renewal: 95 %. The variation separates leases that happen
-/// to be renewed together.
+/// The fewest parts between two renewals, which is 95 % of the interval. The jitter separates
+/// leases that happen to be renewed together.
 const MIN_PARTS: u32 = 973;
 
 /// How to renew a lease that is due.
@@ -27,26 +26,30 @@ pub(super) struct RenewalPlan {
     pub(super) ttl: Duration,
     /// The time limit for the answer.
     pub(super) timeout: Duration,
-    /// Send the request without others.
+    /// Whether the renewal must be sent alone, outside of any batch.
     pub(super) alone: bool,
 }
 
 impl Lease {
-    /// Schedules the first renewal of a new lease, and keeps the position in the wait queue. The
-    /// caller must count as a call in flight.
-    pub(crate) fn activate(self: &Arc<Self>, head: Option<QueueHead>, now: Moment) {
+    /// Schedules the first renewal of a new lease, and gives the lease the head position of its
+    /// wait queue. `call` is the attempt or the hand-off that produced the lease.
+    pub(crate) fn activate(
+        self: &Arc<Self>,
+        call: &InFlightCall,
+        head: Option<QueueHead>,
+        now: Moment,
+    ) {
         self.store().losses.granted();
         let generation = head.map_or(0, |head| head.attach_lease(self));
-        {
+        self.reschedule(call, || {
             let mut state = self.state();
             state.queue_generation = generation;
             let age = state.confirmed_at.until(&now);
-            // Between half of the interval and all of it, so that locks that were acquired together
-            // are not renewed together.
+            // The first renewal comes after 50 to 100 % of the interval, so that locks that were
+            // acquired together are not renewed together.
             let (due, slack) = self.renewal_delay(state.ttl, PARTS / 2, age);
             self.schedule_at(&mut state, now, due, slack);
-        }
-        self.end_if_closed();
+        });
     }
 
     /// Schedules the next renewal after the store has confirmed the entry.
@@ -62,23 +65,17 @@ impl Lease {
         self.schedule_at(state, now, due, slack);
     }
 
-    /// The time until the next renewal, and how much earlier it may be. The entry was confirmed
-    /// `age` ago. At least `min_parts` of the interval's [`PARTS`] pass between two renewals.
+    /// Returns the time until the next renewal, and its slack: how much earlier the renewal may be
+    /// sent to join a batch. The entry was confirmed `age` ago. At least `min_parts` of the
+    /// interval's [`PARTS`] pass between two renewals.
     fn renewal_delay(&self, ttl: Duration, min_parts: u32, age: Duration) -> (Duration, Duration) {
         let Some(interval) = self.options.renewal_interval(ttl.min(self.options.ttl())) else {
             return (Duration::MAX, Duration::ZERO);
         };
         let parts = fastrand::u32(min_parts..=PARTS);
         let due = divide(interval, PARTS).saturating_mul(parts);
-        // A sixteenth is enough to be sent together with others.
+        // A slack of a sixteenth of the interval is enough for renewals to find a batch.
         (due.saturating_sub(age), divide(interval, 16))
-    }
-
-    /// Releases the lease if a shutdown has started, which may not have seen it in the schedule.
-    pub(super) fn end_if_closed(self: &Arc<Self>) {
-        if self.context.store.is_closed() {
-            self.shut_down();
-        }
     }
 
     /// Schedules the lease to be checked in `after`, or at its deadline if that is earlier.
@@ -108,8 +105,8 @@ impl Lease {
     /// Schedules the next renewal of a lease that was due at `slot`, and returns how to renew it
     /// now. `now` may be slightly in the past.
     ///
-    /// After `Some`, the lease is updating until [`Lease::finish_renewal`], or until
-    /// [`Lease::start_renewal`] returns `false`.
+    /// After `Some`, no other renewal or update can start until [`Lease::finish_renewal`] is
+    /// called, or [`Lease::start_renewal`] returns `false`.
     pub(super) fn plan_renewal(
         self: &Arc<Self>,
         slot: ScheduleSlot,
@@ -117,7 +114,7 @@ impl Lease {
     ) -> Option<RenewalPlan> {
         let options = &self.options;
         let mut state = self.state();
-        // It may have been scheduled again meanwhile.
+        // If the lease has another slot by now, it was rescheduled or has ended, and is not due.
         state.schedule_slot.take_if(|current| *current == slot)?;
         if state.entry == EntryState::Offered {
             drop(state);
@@ -138,9 +135,11 @@ impl Lease {
             self.schedule_at(&mut state, now, divide(interval, 4), Duration::ZERO);
             return None;
         }
-        // At the present deadline, if that is earlier than the next renewal.
+        // If the current deadline comes before the next renewal, this schedules a check at the
+        // deadline instead.
         self.schedule_next(&mut state, options.ttl(), now);
-        // A renewal without an answer leaves time for another one before the deadline.
+        // Limit the wait for the answer, so that there is time for a second renewal before the
+        // deadline.
         let spare = divide(ttl.saturating_sub(interval), 2);
         Some(RenewalPlan {
             ttl: options.ttl().max(state.entry_time_left(now)),
@@ -164,55 +163,39 @@ impl Lease {
         true
     }
 
-    /// A request to renew the entry. The caller waits at most `timeout` for the answer.
-    pub(super) fn renew_request(
-        &self,
-        ttl: Duration,
-        how: Renew,
-        timeout: Duration,
-    ) -> RenewRequest<'_> {
-        RenewRequest::new(&self.key, &self.owner, ttl, how).with_patience(Some(timeout))
-    }
-
-    /// Applies the answer to a renewal for `ttl` that was sent at `sent`. Without an answer the
-    /// outcome is unknown. `now` may be slightly in the past.
+    /// Applies the answer to a renewal for `ttl` that was sent at `sent`. `now` may be slightly in
+    /// the past.
     pub(super) fn finish_renewal(
         self: &Arc<Self>,
         now: Moment,
         sent: Moment,
         ttl: Duration,
-        answer: Option<Result<Ownership, BackendError>>,
+        answer: RenewalAnswer,
     ) {
-        telemetry::renewed(&self.key, outcome_of(answer.as_ref()));
         let mut state = self.state();
         state.finish_update();
         match answer {
-            Some(Ok(Ownership::Held)) => {
+            RenewalAnswer::Held => {
                 self.confirm(&mut state, now, sent, ttl);
-                // The next renewal is scheduled already, unless a check is due before.
+                // `plan_renewal` has scheduled the next renewal already. But a slot without slack
+                // is a check at the old deadline, and the renewal must replace that check.
                 if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
                     self.schedule_next(&mut state, ttl, now);
                 }
             }
-            Some(Ok(Ownership::Absent)) => self.end(&mut state, LossReason::Absent),
-            Some(Ok(Ownership::Taken)) => self.end(&mut state, LossReason::Taken),
-            // Another value has replaced the entry.
-            Some(Err(error)) if error.kind() == BackendErrorKind::Conflict => {
-                self.end(&mut state, LossReason::Taken);
-            }
-            Some(Err(error)) if !error.may_have_been_applied() => {
-                self.schedule_retry(&mut state, now);
-            }
-            Some(Err(_)) | None => {
+            RenewalAnswer::Lost(reason) => self.end(&mut state, reason),
+            RenewalAnswer::Failed(_) => self.schedule_retry(&mut state, now),
+            RenewalAnswer::Unknown(_) | RenewalAnswer::Missing => {
                 state.outcome_unknown = true;
                 self.schedule_retry(&mut state, now);
             }
         }
     }
 
-    /// The renewal was dropped without an answer: the backend panicked, or the runtime has ended.
+    /// Schedules a retry of a renewal that was dropped without an answer, because the backend
+    /// panicked or the runtime has ended. `since` is used if the clock cannot be read.
     pub(super) fn abandon_renewal(self: &Arc<Self>, since: Moment) {
-        telemetry::renewed(&self.key, outcome_of(None));
+        RenewalAnswer::record(&self.key, None);
         let mut now = since;
         telemetry::catch_panic(|| now = Moment::now());
         let mut state = self.state();
@@ -221,14 +204,15 @@ impl Lease {
         self.schedule_retry(&mut state, now);
     }
 
-    /// Schedules another try after a failed renewal. There is time for several before the deadline.
+    /// Schedules a retry after a failed renewal. The pause is short enough for several retries
+    /// before the deadline.
     fn schedule_retry(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
         let ttl = self.options.ttl();
         let interval = self.options.renewal_interval(ttl).unwrap_or(Duration::MAX);
         let min_pause = RETRY_PAUSE.max(divide(ttl, 100));
         let remaining = state.remaining(&self.options, now);
         let pause = divide(remaining, 8).min(divide(interval, 4)).max(min_pause);
-        // Renewals that failed together are retried together.
+        // The slack lets renewals that failed in one batch be retried in one batch.
         let slack = divide(pause, 4).min(pause.saturating_sub(min_pause));
         self.schedule_at(state, now, pause, slack);
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::Lease;
+use super::answer::RenewalAnswer;
 use super::renewal::RenewalPlan;
 use crate::backend::Renew;
 use crate::engine::schedule::{DueBatch, MAX_BATCH, Scheduled};
@@ -20,13 +21,14 @@ impl Scheduled for Lease {
         &self.context.store
     }
 
-    /// Renews the leases that are due. Those with the same time limit go together.
+    /// Renews the leases that are due. Renewals with the same time limit share a request.
     fn handle_due(due: DueBatch<Self>) {
+        let Some(call) = due.call else {
+            return;
+        };
         let mut batches: BTreeMap<_, Vec<Renewal>> = BTreeMap::new();
         for (slot, lease) in due.items {
-            let plan = lease.plan_renewal(slot, due.now);
-            // A shutdown may have missed it between two places in the schedule.
-            lease.end_if_closed();
+            let plan = lease.reschedule(&call, || lease.plan_renewal(slot, due.now));
             let Some(RenewalPlan {
                 ttl,
                 timeout,
@@ -57,11 +59,12 @@ fn start(renewals: Vec<Renewal>, timeout: Duration, since: Moment) {
         renewals,
         since,
     };
-    // Where the schedule's task runs.
+    // The current runtime is that of the schedule's task, which may be on the thread of the
+    // library.
     Handle::current().spawn(batch.send(timeout));
 }
 
-/// Renewals that are sent together. If it is dropped without an answer, because the backend
+/// Renewals that share a request. If the batch is dropped without an answer, because the backend
 /// panicked or the runtime has ended, their outcome is unknown.
 struct RenewalBatch {
     store: Arc<StoreHandle>,
@@ -97,8 +100,9 @@ impl RenewalBatch {
         let mut answers = answers.unwrap_or_default().into_iter();
         let now = Moment::now();
         for Renewal { lease, ttl } in self.renewals.drain(..) {
-            let answer = answers.next();
-            // It may wake a task. If that panics, the other leases still get their answers.
+            let answer = RenewalAnswer::record(&lease.key, answers.next());
+            // Applying an answer can wake a task. If that waker panics, the other leases must still
+            // get their answers.
             catch_panic(|| lease.finish_renewal(now, sent, ttl, answer));
         }
         store.losses.check();

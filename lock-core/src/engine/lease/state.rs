@@ -16,24 +16,26 @@ use crate::types::error::LossReason;
 pub(super) struct State {
     /// The start of the hold, for the limits on its length and on the time without progress.
     pub(super) granted: Moment,
-    /// The last confirmed request was sent then, and the entry lasts for `ttl` from then on.
+    /// When the last request that the store confirmed was sent. The entry lasts for `ttl` from then
+    /// on.
     pub(super) confirmed_at: Moment,
     pub(super) ttl: Duration,
-    /// While the lease is held: the holder may rely on it until then. After that: waiters wait for
-    /// the answer to the release until then.
+    /// While the lease is held, the holder may rely on it until this time. After a release, waiters
+    /// wait for the store's answer until this time.
     pub(super) deadline: Deadline,
     /// The latest time at which the entry may end, if requests without an answer were applied.
     pub(super) latest_expiry: Deadline,
     /// The deadline must not rise any more, because an old request to shorten the entry may still
     /// arrive.
     pub(super) deadline_capped: bool,
-    /// The last request was not answered.
+    /// Whether the store may have applied a request after the last one that it confirmed.
     pub(super) outcome_unknown: bool,
-    /// A renewal, an update or the move to another process is in progress: only one at a time.
+    /// Whether a renewal, an update or a hand-over is in progress. Only one may be at a time.
     ///
-    /// Reset by an [`UpdatePermit`](super::update::UpdatePermit), or at the end of a renewal.
+    /// The drop of an [`UpdatePermit`](super::update::UpdatePermit) or the end of a renewal clears
+    /// this flag.
     pub(super) is_updating: bool,
-    /// Another task waits for the end of that.
+    /// Whether a task waits for `is_updating` to become false.
     pub(super) update_awaited: bool,
     /// When the holder last reported progress, if it did.
     pub(super) last_progress: Option<Box<Moment>>,
@@ -43,34 +45,39 @@ pub(super) struct State {
     /// The last renewal panicked, perhaps because of another lock in its batch, so the next one is
     /// sent alone.
     pub(super) renew_alone: bool,
-    /// The position in the wait queue, as a generation; zero without one.
+    /// The generation in which the lease has the head position of its wait queue; zero if it has no
+    /// position.
     pub(super) queue_generation: u64,
 }
 
 /// What this lease does with the store's entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EntryState {
-    /// It keeps the entry.
+    /// The lease is responsible for the entry: it renews the entry, and releases it at the end.
     Open,
     /// The entry is offered to the next waiter: see `handoff.rs`.
     Offered,
-    /// The entry was released, has a new lease, or is left to expire. Nothing more is sent.
+    /// The entry was released, handed off, handed over or left to expire. The lease no longer
+    /// renews it.
     Closed,
 }
 
 /// The locked state. Tasks that wait for a change are woken after the state is unlocked, because
 /// their wakers may use the lease at once, or panic.
 pub(super) struct StateGuard<'a> {
-    // Dropped first.
+    // Fields are dropped in order, so the mutex is unlocked before `notify` wakes tasks.
     state: MutexGuard<'a, State>,
     notify: DeferredNotify<'a>,
 }
 
+/// The work that a [`StateGuard`] does after it has unlocked the state.
 struct DeferredNotify<'a> {
     changed: &'a OnceLock<Box<Notify>>,
     is_due: bool,
+    /// A lease that has ended, with the start of its hold and the reason, for the log.
     ended: Option<(&'a Lease, Moment, LossReason)>,
-    /// Dropped last.
+    /// The head position of a lost lease. Dropping it wakes the next waiter, after the holder was
+    /// told of the loss.
     head_slot: Option<HeadSlot>,
 }
 
@@ -90,7 +97,7 @@ impl<'a> StateGuard<'a> {
         self.notify.is_due = true;
     }
 
-    /// The renewal or update in progress has ended.
+    /// Marks the renewal or update as finished, and wakes the tasks that wait to start theirs.
     pub(super) fn finish_update(&mut self) {
         self.is_updating = false;
         if std::mem::take(&mut self.update_awaited) {
@@ -98,8 +105,9 @@ impl<'a> StateGuard<'a> {
         }
     }
 
-    /// Ends `lease`, to which this state belongs. After a loss the next waiter may try at once.
-    /// After a release it must wait for the store's answer.
+    /// Ends `lease`, to which this state belongs. After a loss, the next waiter gets the head
+    /// position at once. After a release, the lease keeps the position until the store has
+    /// answered.
     pub(super) fn end(&mut self, lease: &'a Lease, reason: LossReason) {
         self.ended = Some(reason);
         if !matches!(reason, LossReason::Released | LossReason::ShutDown) {
@@ -160,7 +168,8 @@ impl State {
         }
     }
 
-    /// The store is about to be asked, at `sent`, for an entry of at least `ttl`.
+    /// Records that a request for `ttl` is sent at `sent`, so that the entry may last that long
+    /// even without an answer.
     pub(super) fn record_request(&mut self, sent: Moment, ttl: Duration) {
         self.latest_expiry = self.latest_expiry.later(sent.after(ttl));
     }
@@ -173,7 +182,7 @@ impl State {
         self.deadline.left(&now).min(hold_time)
     }
 
-    /// The time left until the limit of the hold.
+    /// The time left until the hold reaches the limit of `RenewalPolicy::hold_at_most`.
     pub(super) fn hold_time_left(&self, options: &ResolvedOptions, now: Moment) -> Duration {
         match options.hold_limit() {
             Some(limit) => limit.saturating_sub(self.granted.until(&now)),

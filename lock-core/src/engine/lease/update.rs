@@ -6,16 +6,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::answer::RenewalAnswer;
 use super::state::State;
 use super::{Lease, RETRY_PAUSE};
-use crate::backend::{Ownership, Renew};
+use crate::backend::Renew;
 use crate::policy::{MIN_TTL, check_ttl, validity};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
 use crate::runtime::shield::Shield;
 use crate::runtime::timer;
 use crate::telemetry;
-use crate::types::error::{BackendError, BackendErrorKind, LockError, LossReason};
+use crate::types::error::{BackendError, BackendErrorKind, LockError};
 
 impl Lease {
     /// Sets the remaining time of the entry to `target`, counted from now.
@@ -68,13 +69,13 @@ impl Lease {
         self.run_update(permit, request).await
     }
 
-    /// Renews the entry for the full ttl, for a guard that got a lease with less. Takes at most one
-    /// operation timeout.
+    /// Renews the entry for the full ttl, before a lease with less than the usual validity goes to
+    /// the caller. Takes at most one operation timeout.
     pub(crate) async fn renew_fully(self: &Arc<Self>) -> Result<(), LockError> {
         let called = Moment::now();
         let permit = self.begin_update().await?;
         if self.has_usual_validity(&Moment::now()) {
-            // The first automatic renewal was in progress.
+            // An automatic renewal was in progress, and has restored the validity.
             return self.check_held().map(drop);
         }
         let start = Moment::now();
@@ -91,8 +92,9 @@ impl Lease {
         self.run_update(permit, request).await
     }
 
-    /// Sends an update from where the lease is renewed. If the caller's runtime is blocked then,
-    /// the answer does not wait for it, and neither do the renewals behind it.
+    /// Sends an update on the runtime that renews the lease, which may be the thread of the
+    /// library. Otherwise a caller that blocks its own runtime would keep the update from ending,
+    /// and so stop all renewals of the lease.
     async fn run_update(
         &self,
         permit: UpdatePermit,
@@ -106,7 +108,8 @@ impl Lease {
         match timer::timeout(limit, thread.runtime.spawn(call)).await {
             Some(Ok(answer)) => answer,
             Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-            // The thread is blocked, perhaps by an observer.
+            // The thread of the library did not finish the update in time. An `Observer` of the
+            // application may be blocking it.
             Some(Err(_)) | None => Err(self.no_answer()),
         }
     }
@@ -116,7 +119,7 @@ impl Lease {
         LockError::from_backend(&self.key, source)
     }
 
-    /// Shortens the entry in the background so that it ends at `end`. Its guard is gone.
+    /// Shortens the entry of a dropped guard in the background, so that it ends at `end`.
     pub(super) fn shorten_in_background(self: &Arc<Self>, end: Deadline) {
         if !self.context.store.capabilities.any_ttl {
             return;
@@ -148,7 +151,8 @@ impl Lease {
         let changed = self.changed.get_or_init(Box::default);
         let permit = pin!(async {
             loop {
-                // Before the check, so that an update that ends after it is noticed.
+                // Register for the notification before the check, or an update that ends right
+                // after the check would wake nobody.
                 let finished = changed.notified();
                 let permit = {
                     let mut state = self.state();
@@ -166,13 +170,14 @@ impl Lease {
         permit.ok_or_else(|| self.update_in_progress())
     }
 
-    /// Nothing was sent, because an earlier request took all the time.
+    /// The error of an update that was not sent, because an earlier request used up its time limit.
     fn update_in_progress(&self) -> LockError {
         let source = BackendError::transient("an earlier renewal of this lock is not answered yet");
         LockError::from_backend(&self.key, source)
     }
 
-    /// The deadline must not rise any more.
+    /// The error of an extension that is refused, because a late copy of a shortening could undo
+    /// it.
     fn deadline_capped(&self) -> LockError {
         if !self.context.store.capabilities.resends {
             return self.unknown_outcome();
@@ -185,28 +190,8 @@ impl Lease {
         }
     }
 
-    /// Applies the store's answer to an update.
-    fn apply_answer(
-        self: &Arc<Self>,
-        sent: Moment,
-        ttl: Duration,
-        ownership: Ownership,
-    ) -> Result<(), LockError> {
-        let reason = match ownership {
-            Ownership::Held => {
-                self.confirm(&mut self.state(), Moment::now(), sent, ttl);
-                self.schedule_renewal();
-                return self.check_held().map(drop);
-            }
-            Ownership::Absent => LossReason::Absent,
-            Ownership::Taken => LossReason::Taken,
-        };
-        self.end(&mut self.state(), reason);
-        Err(self.lost(reason))
-    }
-
-    /// Lowers the deadline to the end of `ttl`, counted from `sent`, before the store is asked for
-    /// it.
+    /// Lowers the deadline to the end of `ttl`, counted from `sent`. This must happen before the
+    /// request that shortens the entry is sent.
     fn lower_deadline(&self, sent: Moment, ttl: Duration) {
         let mut state = self.state();
         (state.confirmed_at, state.ttl) = (sent, ttl);
@@ -227,7 +212,7 @@ struct UpdateRequest {
     target: Duration,
     how: Renew,
     limit: Duration,
-    /// Stop when the lease is lost, because the update is for its holder.
+    /// Whether the holder requested the update. Such an update stops when the lease ends.
     for_holder: bool,
 }
 
@@ -259,19 +244,20 @@ impl UpdatePermit {
             let ttl = if lease.context.store.capabilities.any_ttl {
                 target.saturating_sub(elapsed)
             } else {
-                // The store sets this ttl, so a late copy with less would shorten the entry.
+                // The store accepts only the lock's own ttl, so a retry must not ask for less.
                 target
             };
             if elapsed >= limit {
                 return Err(last_error);
             }
             if for_holder {
-                // If the caller has dropped the call, the guard may be gone too.
+                // The update runs on after its caller has dropped the future, so the lease may have
+                // been released meanwhile.
                 lease.check_held()?;
             }
             if how == Renew::Exactly {
                 lease.lower_deadline(sent, ttl);
-                // The next renewal, or the deadline, is earlier now.
+                // The lower deadline needs an earlier renewal or check.
                 lease.schedule_renewal();
             } else {
                 lease.state().record_request(sent, ttl);
@@ -282,53 +268,42 @@ impl UpdatePermit {
                 is_known: false,
             };
             let timeout = limit.saturating_sub(elapsed);
-            let requests = [lease.renew_request(ttl, how, timeout)];
-            let renew = lease.context.store.backend.renew(&requests);
-            let answer = timer::timeout(timeout, renew).await;
-            let answer = answer.and_then(|answers| answers.into_iter().next());
-            telemetry::renewed(&lease.key, outcome_of(answer.as_ref()));
-            match answer {
-                Some(Ok(ownership)) => {
-                    unknown.resolve();
-                    if how == Renew::Exactly && !lease.context.store.capabilities.resends {
-                        // The store has set the ttl, at the latest now.
-                        lease.state().latest_expiry = Moment::now().after(ttl);
-                    }
-                    return lease.apply_answer(sent, ttl, ownership);
-                }
-                Some(Err(error)) if error.kind() == BackendErrorKind::Conflict => {
-                    unknown.resolve();
-                    return lease.apply_answer(sent, ttl, Ownership::Taken);
-                }
-                Some(Err(error)) => {
-                    let may_retry = matches!(
-                        error.kind(),
-                        BackendErrorKind::Transient | BackendErrorKind::Unknown
-                    );
-                    if !error.may_have_been_applied() {
-                        unknown.resolve();
-                    }
-                    last_error = LockError::from_backend(&lease.key, error);
-                    let pause = RETRY_PAUSE.max(divide(limit, 16));
-                    if !may_retry || start.elapsed().saturating_add(pause) >= limit {
-                        return Err(last_error);
-                    }
-                    timer::sleep(pause).await;
-                }
-                None => return Err(lease.no_answer()),
+            let answer = lease.send_renewal(ttl, how, timeout).await;
+            if matches!(answer, RenewalAnswer::Unknown(_) | RenewalAnswer::Missing) {
+                drop(unknown);
+            } else {
+                unknown.resolve();
             }
+            let error = match answer {
+                RenewalAnswer::Held => {
+                    let (now, mut state) = (Moment::now(), lease.state());
+                    if how == Renew::Exactly && !lease.context.store.capabilities.resends {
+                        // The store has set the ttl by now, so the entry ends within it.
+                        state.latest_expiry = now.after(ttl);
+                    }
+                    lease.confirm(&mut state, now, sent, ttl);
+                    drop(state);
+                    lease.schedule_renewal();
+                    return lease.check_held().map(drop);
+                }
+                RenewalAnswer::Lost(reason) => {
+                    lease.end(&mut lease.state(), reason);
+                    return Err(lease.lost(reason));
+                }
+                RenewalAnswer::Failed(error) | RenewalAnswer::Unknown(error) => error,
+                RenewalAnswer::Missing => return Err(lease.no_answer()),
+            };
+            let may_retry = matches!(
+                error.kind(),
+                BackendErrorKind::Transient | BackendErrorKind::Unknown
+            );
+            last_error = LockError::from_backend(&lease.key, error);
+            let pause = RETRY_PAUSE.max(divide(limit, 16));
+            if !may_retry || start.elapsed().saturating_add(pause) >= limit {
+                return Err(last_error);
+            }
+            timer::sleep(pause).await;
         }
-    }
-}
-
-/// The outcome of a renewal or update, for traces and metrics.
-pub(super) fn outcome_of(answer: Option<&Result<Ownership, BackendError>>) -> &'static str {
-    match answer {
-        Some(Ok(Ownership::Held)) => "held",
-        Some(Ok(Ownership::Absent)) => "absent",
-        Some(Ok(Ownership::Taken)) => "taken",
-        Some(Err(error)) if !error.may_have_been_applied() => "failed",
-        Some(Err(_)) | None => "unknown",
     }
 }
 
@@ -338,8 +313,8 @@ impl Drop for UpdatePermit {
     }
 }
 
-/// Marks the outcome of a request as unknown, unless it was resolved: also if its future is dropped
-/// or panics.
+/// Marks the outcome of a request as unknown when it is dropped, unless `resolve` was called. So a
+/// dropped future or a panic of the backend counts as unknown too.
 struct UnknownOutcomeGuard<'a> {
     lease: &'a Lease,
     how: Renew,

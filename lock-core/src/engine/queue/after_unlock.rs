@@ -6,11 +6,12 @@ use super::state::WaitQueue;
 use crate::engine::subscription::StoreSession;
 use crate::telemetry::catch_panic;
 
-/// What remains to be done after the mutex is unlocked: waking a task, and dropping foreign values.
-/// Both run code that may call this module again.
+/// The work that a transition leaves for after the shard is unlocked: waking tasks, and dropping
+/// wakers, queues and subscriptions. Each of these can run code that locks the shard again.
 #[must_use = "the next waiter is not woken otherwise"]
 pub(crate) struct AfterUnlock<H> {
     wake: Option<Waker>,
+    /// The waiters that may join a group.
     joining: Vec<Waker>,
     _dropped: (
         Option<Waker>,

@@ -1,4 +1,4 @@
-//! The last answer that a queue has for its waiters, and the errors that it becomes.
+//! The reason why an attempt failed, and its conversion into the error that the caller gets.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(crate) enum AttemptFailure {
 }
 
 impl AttemptFailure {
-    /// The lock has a holder about which nothing is known.
+    /// The failure for a lock that is busy, with an unknown holder.
     pub(crate) fn busy(at: Moment) -> Self {
         Self::Busy {
             holder: Holder::new(),
@@ -29,7 +29,7 @@ impl AttemptFailure {
         }
     }
 
-    /// The lock has a holder in this process.
+    /// The failure for a lock that a task of this process holds.
     pub(super) fn busy_here(holder: Holder, at: Moment) -> Self {
         Self::Busy {
             holder,
@@ -72,7 +72,7 @@ impl AttemptFailure {
     }
 }
 
-/// A holder that was seen at `at`, with the time that remains now.
+/// Subtracts the time since `at`, when the holder was seen, from the remaining time of its entry.
 fn aged(mut holder: Holder, at: Moment) -> Holder {
     let age = at.elapsed();
     holder.remaining = holder.remaining.map(|left| left.saturating_sub(age));

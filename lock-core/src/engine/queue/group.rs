@@ -1,21 +1,23 @@
-//! Several heads at once: waiters that can hold a lock together also ask the store together.
+//! Groups: waiters that can hold a lock together also ask the store together.
 //!
 //! With a single head, a process would get one grant per round trip. So the leading readers and
 //! semaphore tasks of a queue share the head position. Each member of this group has a place of its
 //! own in the store's queue, and leaves the group with its grant. An exclusive waiter becomes the
 //! head when the group is empty, and the waiters behind it wait for it.
 //!
-//! The group has a bound, because each member asks the store once a second while the lock is busy.
+//! The size of a group is limited, because each member asks the store once a second while the lock
+//! is busy.
 
-use super::state::Heartbeat;
+use super::heartbeat::Heartbeat;
 
-/// The bound of a group after the store has refused a member.
+/// The size limit of a new group, and of one whose last attempt was refused.
 const MIN_SIZE: usize = 32;
 
-/// The bound of a group after many grants in a row.
+/// The size limit of a group after many grants in a row.
 const MAX_SIZE: usize = 1024;
 
-/// The members, by their ranks. Never empty while it is the state of a queue.
+/// The waiters that have the head position together, each with its rank and heartbeat. The group of
+/// a queue is never empty.
 pub(super) struct HeadGroup {
     members: Vec<(u64, Heartbeat)>,
 }
@@ -49,8 +51,9 @@ impl HeadGroup {
     }
 }
 
-/// The size up to which a waiter that tolerates `at_most` holders joins a group, after `grants` in
-/// a row. On a free lock the size doubles with each round trip.
+/// The largest group that a waiter may join. `at_most` is the number of holders that the waiter
+/// tolerates. Each of the `grants` in a row adds a place, so on a free lock the limit doubles with
+/// each round trip.
 pub(super) fn size_limit(at_most: u32, grants: usize) -> usize {
     let limit = MIN_SIZE.saturating_add(grants).min(MAX_SIZE);
     limit.min(usize::try_from(at_most).unwrap_or(usize::MAX))

@@ -1,35 +1,35 @@
 //! The head of a wait queue: the task of the process that talks to the store about a key, alone or
 //! as a member of a group.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use super::state::{Heartbeat, Promotion};
-use super::{
-    AfterUnlock, AttemptFailure, HandoffRequirements, Holding, QueuedWaiter, Shard, WaitQueues,
-};
+use super::heartbeat::Heartbeat;
+use super::shard::Shard;
+use super::state::Promotion;
+use super::{AfterUnlock, AttemptFailure, Entered, HandoffRequirements, Holding, WaitQueues};
 use crate::engine::subscription::StoreSession;
 use crate::runtime::clock::Moment;
 use crate::telemetry::catch_panic;
 use crate::types::key::LockKey;
 
-/// The right to talk to the store. Dropping it passes the right to the next waiter.
+/// The right of one task to ask the store for a lock. Dropping it offers that right to the next
+/// waiter.
 pub(crate) struct QueueHead<H: Holding> {
     slot: HeadSlot<H>,
-    /// Its place if it has to wait again.
+    /// The rank with which the task returns to the queue if it has to wait again.
     pub(crate) rank: u64,
     pub(crate) session: Option<Box<StoreSession>>,
-    /// The lease that the previous holder handed off. If it is still here on a drop, it is
-    /// returned.
+    /// The lease that the previous holder handed off. If the head is dropped with it, the lease is
+    /// offered to the next waiter or released.
     pub(crate) lease: Option<Arc<H>>,
     /// The position was offered to another waiter, which did not accept it.
     pub(crate) took_over: bool,
     /// The time to wait before the first attempt, so that other processes get the lock.
     pub(crate) pause: Duration,
-    /// It created the queue, and has not sent an attempt yet.
+    /// This head created the queue, and has not sent an attempt yet.
     is_new: bool,
-    /// It shares the position with a group.
+    /// This head is a member of a group, which has the position together.
     is_member: bool,
 }
 
@@ -38,8 +38,8 @@ pub(crate) struct QueueHead<H: Holding> {
 pub(crate) struct HeadSlot<H: Holding> {
     queues: Arc<WaitQueues<H>>,
     key: LockKey,
-    /// The generation in which the position was taken; zero once it was given away, and for a head
-    /// without a queue.
+    /// The queue's generation when the position was taken. It is zero after the position was given
+    /// away, and for a detached head.
     generation: u64,
 }
 
@@ -54,8 +54,8 @@ impl<H: Holding> QueueHead<H> {
         Self {
             slot: HeadSlot::new(queues, key, promotion.generation),
             rank,
-            // A place in the store's queue has the limit of its waiter, so only exclusive waiters
-            // inherit it.
+            // The session's place in the store's queue was requested for an exclusive lock, so a
+            // reader or semaphore task cannot use it.
             session: promotion.session.filter(|_| !promotion.is_member),
             lease: promotion.lease,
             took_over: promotion.took_over,
@@ -84,12 +84,13 @@ impl<H: Holding> QueueHead<H> {
         }
     }
 
-    /// A head without a queue, for a single attempt that the waiters need not know of.
+    /// A head that belongs to no queue. It sends a single attempt, which does not affect the
+    /// waiters.
     pub(crate) fn detached(queues: &Arc<WaitQueues<H>>, key: &LockKey) -> Self {
         Self::first(queues, key, 0, false)
     }
 
-    /// Announces that the head will be active again within `timeout`. Returns `false` if another
+    /// Promises the waiters that the head runs again within `timeout`. Returns `false` if another
     /// waiter has taken the position.
     pub(crate) fn heartbeat(
         &self,
@@ -112,7 +113,28 @@ impl<H: Holding> QueueHead<H> {
         true
     }
 
-    /// Publishes the store's answer to all waiters of the queue.
+    /// Whether the head must check, before its first attempt, if a waiter of another process has
+    /// claimed the next turn.
+    pub(crate) fn is_claim_check_due(&self, now: Moment) -> bool {
+        let slot = &self.slot;
+        if self.is_member || slot.queues.is_in_order() {
+            return false;
+        }
+        slot.shard()
+            .is_claim_check_due(&slot.key, slot.generation, now)
+    }
+
+    /// Schedules the next check for a claim, after one that took `round_trip`.
+    pub(crate) fn reset_claim_timer(&self, round_trip: Duration) {
+        let (now, slot) = (Moment::now(), &self.slot);
+        let mut shard = slot.shard();
+        let queue = shard.current(&slot.key, slot.generation);
+        if let Some(timer) = queue.and_then(|queue| queue.claim_timer.as_mut()) {
+            timer.reset(now, round_trip);
+        }
+    }
+
+    /// Records why the head's attempt failed. A waiter that gives up reports this failure.
     pub(crate) fn publish(&self, failure: AttemptFailure) {
         let busy_at = match &failure {
             AttemptFailure::Busy { at, .. } => Some(*at),
@@ -134,8 +156,8 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Whether there is a next waiter, and its requirements satisfy `predicate`. Called before each
-    /// attempt.
+    /// Whether the queue has a next waiter whose requirements satisfy `predicate`. The first call
+    /// for the head of a new queue returns `false` without locking the shard.
     pub(crate) fn next_waiter_satisfies(
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,
@@ -150,19 +172,20 @@ impl<H: Holding> QueueHead<H> {
             .is_some_and(|next| predicate(&next.requirements))
     }
 
-    /// Waits again, at the same place as before.
+    /// Gives the head position up, and puts the task back into the queue at its earlier rank.
     pub(crate) fn requeue(
         self,
         timeout: Duration,
         requirements: HandoffRequirements,
-    ) -> Result<Self, QueuedWaiter<H>> {
+    ) -> Entered<H> {
         let slot = &self.slot;
-        // The drop of `self` follows, and offers the position to the first waiter.
+        // `self` is dropped after this call, which offers the position to the first waiter.
         slot.queues
             .reenter(&slot.key, self.rank, timeout, requirements)
     }
 
-    /// Leaves the session to the next waiter, if there is one.
+    /// Leaves the subscription and the place in the store's queue to the next waiter. Without a
+    /// waiter, drops them.
     fn leave_session(&mut self) {
         let Some(session) = self.session.take() else {
             return;
@@ -177,8 +200,9 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// The store granted the lock: `lease` is the holder now. It keeps the position by its
-    /// generation, which is returned. A member of a group leaves instead, and returns zero.
+    /// Makes `lease` the holder of the queue after a grant. Returns the generation, with which the
+    /// lease can [restore](HeadSlot::restore) the head position. A member of a group leaves the
+    /// queue instead, and gets zero.
     pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
         if self.is_member {
             self.publish_grant();
@@ -198,7 +222,8 @@ impl<H: Holding> QueueHead<H> {
         std::mem::take(&mut self.slot.generation)
     }
 
-    /// Tells the waiters that the store has admitted a member of the group.
+    /// Records a grant to a member of the group: the group may grow, and the last failure is
+    /// outdated.
     fn publish_grant(&self) {
         let (mut shard, slot) = (self.slot.shard(), &self.slot);
         let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
@@ -247,7 +272,8 @@ impl<H: Holding> HeadSlot<H> {
         }
     }
 
-    /// Restores the position from the generation that a lease kept. Zero means that it has none.
+    /// Restores the head position from the generation that a lease has stored. Returns `None` for
+    /// zero, which means that the lease has no position.
     pub(crate) fn restore(
         queues: &Arc<WaitQueues<H>>,
         key: &LockKey,
@@ -256,7 +282,8 @@ impl<H: Holding> HeadSlot<H> {
         (generation != 0).then(|| Self::new(queues, key, generation))
     }
 
-    /// The generation, for a lease to keep. A lease knows the rest.
+    /// Turns the position into its generation, without giving the position up. A lease stores only
+    /// this number, because it has the key and the queues already.
     pub(crate) fn into_generation(mut self) -> u64 {
         std::mem::take(&mut self.generation)
     }
@@ -280,10 +307,11 @@ impl<H: Holding> HeadSlot<H> {
             return;
         }
         catch_panic(|| {
-            let yields = self.queues.yields.load(Ordering::Relaxed);
+            // Without wake-ups, other processes would not notice a short pause.
+            let may_pause = self.queues.has_wakeups && !self.queues.is_in_order();
             let after = {
                 let mut shard = self.shard();
-                shard.leave_head(&self.key, generation, session, yields)
+                shard.leave_head(&self.key, generation, session, may_pause)
             };
             after.run();
         });

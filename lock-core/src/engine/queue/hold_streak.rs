@@ -1,35 +1,38 @@
-//! Fairness between processes: a process that has had a lock for some time pauses for a moment, so
-//! that others can get it.
+//! Fairness to nearby processes: a process whose tasks have had a lock for some time pauses for a
+//! moment, so that another process can get the lock.
 //!
-//! The next waiter of this process learns of a release at once, while other processes must be woken
-//! first. Without a pause they would always come too late. The pause is needed only if the store
-//! wakes waiters but does not serve them in order.
+//! The next waiter of this process learns of a release at once, while the store must wake other
+//! processes first. Without a pause, their attempts would always come too late. The pause is needed
+//! only if the store wakes waiters but keeps no queue. It is too short for distant processes, which
+//! need a claim (`claim_check.rs`).
 //!
-//! A process pauses after [`LocalHandoff::within`], or after four times as long while no other
-//! holder was seen. `LocalHandoff` also limits the hand-offs of a single grant.
+//! A *streak* is the time for which this process has had the lock since its last pause. A streak
+//! ends after [`LocalHandoff::within`], or after four times as long if the process has seen no
+//! other holder lately.
 
 use std::time::Duration;
 
 use crate::policy::LocalHandoff;
 use crate::runtime::clock::Moment;
 
-/// Long enough for others to be woken and to send an attempt.
+/// The usual pause. It is long enough for a nearby process to be woken and to send an attempt.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The pause if others may just have sent an attempt in vain. They retry after a millisecond, and
-/// timers are late by up to another.
+/// The pause after two releases in quick succession. A waiter that the first release woke in vain
+/// sleeps for a millisecond, and its timer may be late by another.
 const LONG_PAUSE: Duration = Duration::from_millis(3);
 
-/// A holder that was seen may want the lock again for this time.
+/// After this process has seen another holder, it assumes for this time that the other process
+/// wants the lock again.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
-/// The factor by which a streak is longer while no other holder was seen.
+/// A streak lasts this many times longer if no other holder was seen lately.
 const ALONE_FACTOR: u32 = 4;
 
-/// How long this process has had a lock that others may want.
+/// How long this process has had a lock without a pause.
 pub(super) struct HoldStreak {
     since: Moment,
-    /// The last release at the store.
+    /// When this process last released the lock at the store.
     released: Moment,
     /// When another process was last seen to have the lock.
     others_seen: Option<Moment>,
@@ -47,13 +50,13 @@ impl HoldStreak {
         }
     }
 
-    /// Another process has the lock.
+    /// Ends the streak, because another process has the lock.
     pub(super) fn interrupted(&mut self, now: Moment) {
         (self.since, self.others_seen) = (now, Some(now));
     }
 
-    /// The lock was released at the store, and the next waiter of this process is about to request
-    /// it.
+    /// Records a release at the store. If the streak is over, the next waiter of this process must
+    /// pause before it requests the lock.
     pub(super) fn released(&mut self, handoff: LocalHandoff, now: Moment) {
         let others_want_it = self
             .others_seen

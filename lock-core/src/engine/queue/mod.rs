@@ -20,14 +20,17 @@
 //!                           └─── accepted ─── Offered ◀──────── yes ──────────┴─ no ─▶ (no queue)
 //! ```
 //!
-//! - *Acquiring*: the [`QueueHead`] sends attempts, or waits for the store to wake it. It reports
-//!   when it will be active again.
+//! - *Acquiring*: the [`QueueHead`] sends attempts, or waits for the store to wake it. Its
+//!   *heartbeat* says when its task will run again.
 //! - *Held*: the head was granted the lock. Attempts of this process are answered "busy" without
 //!   asking the store.
 //! - *Offered*: the first waiter was woken to become the head. If the previous holder hands its
 //!   lease off, the lease is part of the offer, and the store is not asked.
 //! - *Sharing* replaces *Acquiring* for readers and semaphore tasks: several of them have the head
 //!   position together, and give it up with their grants. See `group.rs`.
+//!
+//! The *head position* is the right to ask the store. A holder keeps the position until its release
+//! is answered. A waiter's *rank* is its number in the order of arrival.
 //!
 //! Each transition increments the queue's *generation*. A head of an older generation has lost its
 //! position, and its calls have no effect.
@@ -41,24 +44,31 @@
 //!
 //! Dropping a waiter or a head removes it. But a task may also exist without being polled, for
 //! example in a `select!` branch, or on a runtime that does not run. So waiters check the queue
-//! regularly, the first every [`CLAIM_TIMEOUT`] and the last every [`MAX_POLL_INTERVAL`]. They take
+//! regularly, the first every [`OFFER_TIMEOUT`] and the last every [`MAX_POLL_INTERVAL`]. They take
 //! over the position of
 //!
-//! - a head that is not active again by the announced time, plus the claim timeout;
-//! - a waiter that does not accept an offer within the claim timeout;
-//! - a holder after its deadline, or after the time limit for the answer to its release;
-//! - a head that polls a store without wake-ups at intervals longer than twice those of the waiter.
+//! - a head that does not run by the end of its heartbeat, plus the offer timeout;
+//! - a waiter that does not accept an offer within the offer timeout;
+//! - a holder whose deadline has passed, or whose release is not answered in time;
+//! - a head that gets no wake-ups, and sleeps for more than twice the waiter's longest retry delay.
 //!
-//! The first waiter may do so at once. The others wait one more claim timeout each time the number
-//! of waiters ahead of them doubles, which keeps the order among the active ones. Skipped waiters
-//! keep their places, but get no offer until they are polled again.
+//! The first waiter may take over at once. The others wait one more offer timeout each time the
+//! number of waiters ahead of them doubles, so that the waiters that do run keep their order. A
+//! waiter that was passed is *skipped*: it keeps its rank, but gets no offer until it is polled
+//! again. All other waiters are *active*.
 //!
 //! # What the next head inherits
 //!
-//! The next exclusive head inherits the `StoreSession`, so that there is one subscription per key.
-//! Now and then it must pause first, so that other processes get the lock: see `hold_streak.rs`.
+//! The next exclusive head inherits the subscription to wake-ups and the place in the store's queue
+//! (`StoreSession`), so that a process has one subscription per key.
+//!
+//! # Fairness to other processes
+//!
+//! If the store keeps no queue, a head sometimes waits before its first attempt:
+//!
+//! - for a few milliseconds, so that nearby processes get the lock: see `hold_streak.rs`;
+//! - while a waiter of another process has claimed the next turn: see `claim_check.rs`.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -68,14 +78,17 @@ use crate::policy::{GuardPolicy, LocalHandoff, ResolvedOptions};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry::catch_panic;
 use crate::types::holder::Holder;
-use crate::types::key::{KeyHash, LockKey};
+use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
 mod after_unlock;
+mod claim_check;
 mod failure;
 mod group;
 mod head;
+mod heartbeat;
 mod hold_streak;
+mod shard;
 mod snapshot;
 mod state;
 mod waiter;
@@ -84,16 +97,23 @@ mod waiter_list;
 pub(crate) use after_unlock::AfterUnlock;
 pub(crate) use failure::AttemptFailure;
 pub(crate) use head::{HeadSlot, QueueHead};
-use state::{Heartbeat, WaitQueue};
-pub(crate) use waiter::QueuedWaiter;
+use heartbeat::Heartbeat;
+use shard::Shard;
+use snapshot::Lateness;
+pub(crate) use waiter::{QueuedWaiter, Turn};
 
-/// How long an offer is reserved for one waiter before others may take it.
-pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long the head position is reserved for the waiter to which it was offered. After that, other
+/// waiters may take it.
+pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Every waiter checks the queue at least this often.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A power of two.
+/// A single attempt repeats the store's busy answer to the queue head only up to this age. Since an
+/// older answer, the lock may have come free, or the store may have failed.
+const MAX_BUSY_AGE: Duration = Duration::from_millis(100);
+
+/// The number of mutexes over which the queues are spread. It must be a power of two.
 const SHARDS: usize = 32;
 
 /// A granted lock, as the wait queues see it.
@@ -104,41 +124,28 @@ pub(crate) trait Holding: Send + Sync + Sized + 'static {
     /// The holder as others see it; `None` if the lock is lost or released.
     fn describe(&self) -> Option<Holder>;
 
-    /// The waiter that was offered this lease did not accept it.
+    /// Tells the lease that the waiter to which it was offered has not accepted it.
     ///
-    /// With `slot`, the lease may be offered to the next waiter. Without it, the position belongs
-    /// to a new head already, and the lease must be released.
+    /// `slot` is the head position. With it, the lease may be offered to the next waiter. Without
+    /// it, another task is the head already, and the lease must be released.
     fn returned(self: &Arc<Self>, slot: Option<HeadSlot<Self>>);
 }
 
 /// The wait queues of one backend instance.
 pub(crate) struct WaitQueues<H> {
     shards: [Mutex<Shard<H>>; SHARDS],
-    /// Whether this process must pause now and then so that others get a lock.
-    yields: AtomicBool,
-    closed: AtomicBool,
-}
-
-struct Shard<H> {
-    queues: HashMap<LockKey, WaitQueue<H>, KeyHash>,
-    last_generation: u64,
-}
-
-impl<H> Default for Shard<H> {
-    fn default() -> Self {
-        Self {
-            queues: HashMap::default(),
-            last_generation: 0,
-        }
-    }
+    /// Whether the store wakes waiters when a lock is released.
+    has_wakeups: bool,
+    /// Whether the store serves the waiters of all processes in order.
+    in_order: AtomicBool,
 }
 
 impl<H: Holding> WaitQueues<H> {
-    pub(crate) fn new(yields: bool) -> Arc<Self> {
+    pub(crate) fn new(has_wakeups: bool, in_order: bool) -> Arc<Self> {
         Arc::new(Self {
             shards: std::array::from_fn(|_| Mutex::default()),
-            yields: AtomicBool::new(yields),
-            closed: AtomicBool::new(false),
+            has_wakeups,
+            in_order: AtomicBool::new(in_order),
         })
     }
 
@@ -148,19 +155,25 @@ impl<H: Holding> WaitQueues<H> {
         shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets whether the store serves the waiters of all processes in order. A store that usually
-    /// does may be unable to, for example without a permission.
+    /// Sets whether the store serves the waiters of all processes in order. A store with a queue
+    /// can be unable to use it, for example if its user lacks a permission.
     pub(crate) fn set_order(&self, in_order: bool) {
-        self.yields.store(!in_order, Ordering::Relaxed);
+        self.in_order.store(in_order, Ordering::Relaxed);
     }
 
-    /// Tries to become the head for a single attempt that is made now, within `timeout`. If another
-    /// head has no answer from the store, the result is a head without a position: only the store
-    /// can tell whether the lock is busy.
+    pub(crate) fn is_in_order(&self) -> bool {
+        self.in_order.load(Ordering::Relaxed)
+    }
+
+    /// Makes the caller the head for a single attempt, which it must send now and finish within
+    /// `timeout`. If the queue has a head without a recent busy answer, the caller gets a
+    /// [detached](QueueHead::detached) head, because only the store can tell whether the lock is
+    /// busy.
     ///
     /// # Errors
     ///
-    /// The lock has a holder in this process, or others wait for it.
+    /// The lock has a holder in this process, a waiter of this process is about to get it, or the
+    /// store has just answered that it is busy.
     pub(crate) fn try_enter(
         self: &Arc<Self>,
         key: &LockKey,
@@ -182,17 +195,17 @@ impl<H: Holding> WaitQueues<H> {
         if let Some(holder) = snapshot.local_holder() {
             return Err(AttemptFailure::busy_here(holder, now).into());
         }
-        let overdue = match snapshot.overdue(now, None) {
-            Err(_) if snapshot.is_held() && !has_waiters => return Err(EnterError::Releasing),
-            overdue => overdue,
-        };
-        if let Ok(overdue) = overdue {
+        let lateness = snapshot.lateness(now, None);
+        if snapshot.is_held() && !has_waiters && matches!(lateness, Lateness::DueIn(_)) {
+            return Err(EnterError::Releasing);
+        }
+        if let Lateness::Overdue(overdue) = lateness {
             let promotion = {
                 let mut shard = self.shard(key);
                 shard.overtake(key, snapshot.generation, overdue, None, heartbeat)
             };
             if let Some(mut promotion) = promotion {
-                // The deadline of this lease has passed, or there would be a holder.
+                // The offered lease has expired. Otherwise `local_holder` would have found it.
                 if let Some(lease) = promotion.lease.take() {
                     catch_panic(|| lease.returned(None));
                 }
@@ -200,19 +213,21 @@ impl<H: Holding> WaitQueues<H> {
             }
         }
         match last_failure.map(|failure| *failure) {
-            Some(busy @ AttemptFailure::Busy { .. }) => Err(busy.into()),
-            // The lock passes to the next waiter.
+            Some(busy @ AttemptFailure::Busy { at, .. }) if at.until(&now) <= MAX_BUSY_AGE => {
+                Err(busy.into())
+            }
+            // The previous holder or head is leaving, and a waiter of this process is next.
             None if !snapshot.is_acquiring() => Err(AttemptFailure::busy(now).into()),
-            Some(AttemptFailure::Error(_)) | None => Ok(QueueHead::detached(self, key)),
+            Some(_) | None => Ok(QueueHead::detached(self, key)),
         }
     }
 
-    /// Checks whether a single attempt that is made now for a shared lock makes sense. It does not
-    /// need the position.
+    /// Checks whether a single attempt for a shared lock can succeed now. Such an attempt does not
+    /// need the head position.
     ///
     /// # Errors
     ///
-    /// This process has the lock alone, or its release is in flight.
+    /// A task of this process holds the lock exclusively, or the release of that hold is in flight.
     pub(crate) fn check_shared(&self, key: &LockKey, now: Moment) -> Result<(), EnterError> {
         let (snapshot, has_waiters) = {
             let shard = self.shard(key);
@@ -224,43 +239,44 @@ impl<H: Holding> WaitQueues<H> {
         if let Some(holder) = snapshot.local_holder() {
             return Err(AttemptFailure::busy_here(holder, now).into());
         }
-        if snapshot.is_held() && !has_waiters && snapshot.overdue(now, None).is_err() {
+        let is_in_time = matches!(snapshot.lateness(now, None), Lateness::DueIn(_));
+        if snapshot.is_held() && !has_waiters && is_in_time {
             return Err(EnterError::Releasing);
         }
         Ok(())
     }
 
-    /// Becomes the head if there is no queue yet, and a waiter otherwise. As the head, the caller
-    /// must send its first attempt now, within `timeout`.
+    /// Makes the caller the head if the lock has no queue yet, and a waiter otherwise. A head must
+    /// send its first attempt now, and finish it within `timeout`.
     pub(crate) fn enter_or_enqueue(
         self: &Arc<Self>,
         key: &LockKey,
         now: Moment,
         timeout: Duration,
         requirements: HandoffRequirements,
-    ) -> Result<QueueHead<H>, QueuedWaiter<H>> {
+    ) -> Entered<H> {
         let mut shard = self.shard(key);
         let is_member = requirements.is_shared();
         if let Some(generation) = shard.create(key, Heartbeat::attempt(now, timeout), is_member) {
             drop(shard);
-            return Ok(QueueHead::first(self, key, generation, is_member));
+            return Entered::Head(QueueHead::first(self, key, generation, is_member));
         }
         let rank = shard.next_generation();
         if let Some(queue) = shard.queues.get_mut(key) {
             queue.waiters.insert(rank, requirements);
         }
         drop(shard);
-        Err(QueuedWaiter::new(self, key, rank, timeout))
+        Entered::Waiter(QueuedWaiter::new(self, key, rank, timeout))
     }
 
-    /// Enters the queue again, at the earlier place `rank`.
+    /// Puts a former head back into the queue, at its earlier `rank`.
     pub(crate) fn reenter(
         self: &Arc<Self>,
         key: &LockKey,
         rank: u64,
         timeout: Duration,
         requirements: HandoffRequirements,
-    ) -> Result<QueueHead<H>, QueuedWaiter<H>> {
+    ) -> Entered<H> {
         let mut shard = self.shard(key);
         let Some(queue) = shard.queues.get_mut(key) else {
             drop(shard);
@@ -268,11 +284,12 @@ impl<H: Holding> WaitQueues<H> {
         };
         queue.waiters.insert(rank, requirements);
         drop(shard);
-        Err(QueuedWaiter::new(self, key, rank, timeout))
+        Entered::Waiter(QueuedWaiter::new(self, key, rank, timeout))
     }
 
-    /// Offers `lease`, which has the head position of this generation, to the next waiter. Returns
-    /// `None` if no waiter is active, or the next one does not get it by `accepts`.
+    /// Offers `lease` to the next waiter. The lease must have the head position of `generation`.
+    /// Returns `None` if no waiter is active, or if `accepts` refuses the next waiter's
+    /// requirements.
     pub(crate) fn offer(
         &self,
         key: &LockKey,
@@ -287,8 +304,8 @@ impl<H: Holding> WaitQueues<H> {
         queue.offer_lease(next, lease, now, accepts)
     }
 
-    /// Takes back an offer of `lease` that was not accepted. Returns whether there was one. The
-    /// lease is told that it was returned.
+    /// Takes back an offer of `lease` that no waiter has accepted, and calls [`Holding::returned`].
+    /// Returns whether there was such an offer.
     pub(crate) fn withdraw_offer(self: &Arc<Self>, key: &LockKey, lease: &Arc<H>) -> bool {
         let heartbeat = Heartbeat::attempt(Moment::now(), Duration::ZERO);
         let promotion = self.shard(key).withdraw_offer(key, lease, heartbeat);
@@ -300,13 +317,12 @@ impl<H: Holding> WaitQueues<H> {
         true
     }
 
-    /// Wakes all waiters, which then find the queues closed.
+    /// Marks the queues as closed for a shutdown, and wakes all waiters.
     pub(crate) fn close(&self) {
-        // Before the wakers are taken: a waiter leaves its waker first and then reads this flag.
-        self.closed.store(true, Ordering::SeqCst);
         for shard in &self.shards {
             let wakers: Vec<Waker> = {
                 let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+                shard.is_closed = true;
                 let queues = shard.queues.values_mut();
                 queues.flat_map(|queue| queue.waiters.wakers()).collect()
             };
@@ -315,16 +331,18 @@ impl<H: Holding> WaitQueues<H> {
             }
         }
     }
+}
 
-    fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::SeqCst)
-    }
+/// The role of a caller that has entered a wait queue.
+pub(crate) enum Entered<H: Holding> {
+    Head(QueueHead<H>),
+    Waiter(QueuedWaiter<H>),
 }
 
 /// Why a single attempt cannot be sent now.
 pub(crate) enum EnterError {
     Busy(AttemptFailure),
-    /// The holder's release is in flight, and nothing else waits for it.
+    /// The holder's release is in flight, and the queue has no waiter.
     Releasing,
 }
 
@@ -345,20 +363,20 @@ pub(crate) struct HandoffRequirements {
 }
 
 impl HandoffRequirements {
-    /// Whether the waiter is a reader or a semaphore task. Such a waiter accepts no lease.
+    /// Whether the waiter is a reader or a semaphore task. Such a waiter gets no hand-off.
     fn is_shared(&self) -> bool {
         self.at_most != 1
     }
 
-    /// Whether a lease of `owner` that is about to be requested with `options` can be handed off to
-    /// this waiter later.
+    /// Whether this waiter could later get a hand-off of the lease that the head is about to
+    /// request, for `owner` and with `options`.
     pub(crate) fn allow_handoff(&self, options: &ResolvedOptions, owner: &Owner) -> bool {
         let is_released = options.guard() == GuardPolicy::Release;
         is_released && self.handoff.is_enabled() && self.match_lease(options, owner)
     }
 
-    /// Whether the waiter would get a lease like this from the store. Otherwise others would see a
-    /// wrong label or ttl.
+    /// Whether a lease has the ttl and the label that this waiter would request. After the hand-off
+    /// of any other lease, the store would show a wrong ttl or label.
     pub(crate) fn match_lease(&self, options: &ResolvedOptions, owner: &Owner) -> bool {
         !self.is_shared() && self.ttl == options.ttl() && owner.has_label(self.label.as_deref())
     }

@@ -1,15 +1,18 @@
-//! What a waiter learns from its queue: the holder, and whether it may become the head.
+//! A snapshot of a queue, from which a waiter learns the lock's holder, and whether it may become
+//! the head.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::state::{Heartbeat, Offer, QueueState, WaitQueue, doublings};
-use super::{CLAIM_TIMEOUT, Holding, MAX_POLL_INTERVAL};
+use super::heartbeat::Heartbeat;
+use super::state::{Offer, QueueState, WaitQueue, doublings};
+use super::{Holding, MAX_POLL_INTERVAL, OFFER_TIMEOUT};
 use crate::policy::MIN_DELAY;
 use crate::runtime::clock::Moment;
 use crate::types::holder::Holder;
 
-/// A copy of a queue's state, to be examined without the mutex, because a holder may be asked.
+/// A copy of a queue's state. Waiters examine it after the shard is unlocked, because reading the
+/// holder locks the holder's lease, and a lease must be locked before a shard.
 pub(super) struct QueueSnapshot<H> {
     pub(super) generation: u64,
     position: Position<H>,
@@ -18,15 +21,25 @@ pub(super) struct QueueSnapshot<H> {
     pub(super) offered_to_skipped: bool,
 }
 
-/// The head position. A group counts as one head.
+/// The state of the head position. A group counts as one head that is acquiring.
 enum Position<H> {
     Acquiring(Option<Heartbeat>),
     Held(Weak<H>),
     Offered(Offer<H>),
 }
 
+/// Whether the task that has the head position has missed its time.
+#[derive(Clone, Copy)]
+pub(super) enum Lateness {
+    /// The task is late by this time, and the first waiter may take the position.
+    Overdue(Duration),
+    /// The task has this much time left.
+    DueIn(Duration),
+}
+
 impl<H> WaitQueue<H> {
-    /// What the waiter with this rank finds. A newcomer has none.
+    /// The queue as the waiter with this rank sees it. A caller that has not waited has no rank,
+    /// and is behind all waiters.
     pub(super) fn snapshot(&self, rank: Option<u64>) -> QueueSnapshot<H> {
         let (position, offered_to_skipped) = match &self.state {
             QueueState::Acquiring(heartbeat) => (Position::Acquiring(Some(*heartbeat)), false),
@@ -60,50 +73,50 @@ impl<H: Holding> QueueSnapshot<H> {
         matches!(self.position, Position::Acquiring(_))
     }
 
-    /// How long the head position has been overdue: the first waiter may take it. As an error, the
-    /// time until it is. `max_delay` is the longest retry delay of the caller.
-    pub(super) fn overdue(
-        &self,
-        now: Moment,
-        max_delay: Option<Duration>,
-    ) -> Result<Duration, Duration> {
+    /// Whether the task with the head position is late at `now`. `max_delay` is the longest retry
+    /// delay of the caller: a head without wake-ups is late after twice that time.
+    pub(super) fn lateness(&self, now: Moment, max_delay: Option<Duration>) -> Lateness {
         let (since, limit) = match &self.position {
-            Position::Acquiring(None) => return Ok(Duration::MAX),
+            Position::Acquiring(None) => return Lateness::Overdue(Duration::MAX),
             Position::Acquiring(Some(heartbeat)) => {
-                let limit = heartbeat.timeout.saturating_add(CLAIM_TIMEOUT);
+                let limit = heartbeat.timeout.saturating_add(OFFER_TIMEOUT);
                 let own = max_delay.filter(|_| heartbeat.polls_without_wakeups);
                 let own = own.map_or(Duration::MAX, |delay| delay.saturating_mul(2));
                 (heartbeat.since, limit.min(own))
             }
-            Position::Offered(_) if self.offered_to_skipped => return Ok(Duration::MAX),
-            Position::Offered(offer) => (offer.since, CLAIM_TIMEOUT),
+            Position::Offered(_) if self.offered_to_skipped => {
+                return Lateness::Overdue(Duration::MAX);
+            }
+            Position::Offered(offer) => (offer.since, OFFER_TIMEOUT),
             Position::Held(lease) => {
                 let Some(lease) = lease.upgrade() else {
-                    return Ok(Duration::MAX);
+                    return Lateness::Overdue(Duration::MAX);
                 };
                 let deadline = lease.deadline();
                 let left = deadline.left(&now);
                 return if left.is_zero() {
-                    Ok(deadline.past(&now))
+                    Lateness::Overdue(deadline.past(&now))
                 } else {
-                    Err(left)
+                    Lateness::DueIn(left)
                 };
             }
         };
         let elapsed = since.until(&now);
-        elapsed
-            .checked_sub(limit)
-            .ok_or_else(|| limit.saturating_sub(elapsed))
+        match elapsed.checked_sub(limit) {
+            Some(overdue) => Lateness::Overdue(overdue),
+            None => Lateness::DueIn(limit.saturating_sub(elapsed)),
+        }
     }
 
-    /// When the waiter must check the queue again, if the position is overdue in `left`.
+    /// The time until the waiter's next look at the queue, if the position becomes overdue in
+    /// `left`. Waiters further back look less often.
     pub(super) fn next_check(&self, left: Duration) -> Duration {
         let factor = doublings(self.waiters_ahead).saturating_add(1);
-        let interval = CLAIM_TIMEOUT.saturating_mul(factor);
+        let interval = OFFER_TIMEOUT.saturating_mul(factor);
         left.clamp(MIN_DELAY, interval.min(MAX_POLL_INTERVAL))
     }
 
-    /// The holder, if it is a valid guard of this process, or one that is about to be created.
+    /// The holder, if a task of this process has a valid lease, or is being offered one.
     pub(super) fn local_holder(&self) -> Option<Holder> {
         match &self.position {
             Position::Acquiring(_) => None,

@@ -13,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 struct TestLease {
     deadline: Deadline,
-    /// How often it was returned.
+    /// How often the queue has returned this lease.
     returned: AtomicUsize,
 }
 
@@ -51,7 +51,7 @@ type Head = QueueHead<TestLease>;
 type Queued = QueuedWaiter<TestLease>;
 
 fn queues() -> Queues {
-    WaitQueues::new(false)
+    WaitQueues::new(false, true)
 }
 
 fn key(name: &str) -> LockKey {
@@ -67,21 +67,21 @@ fn requirements() -> HandoffRequirements {
     }
 }
 
-fn enter(queues: &Queues, key: &LockKey) -> Result<Head, Queued> {
+fn enter(queues: &Queues, key: &LockKey) -> Entered<TestLease> {
     queues.enter_or_enqueue(key, Moment::now(), SECOND, requirements())
 }
 
 fn head(queues: &Queues, key: &LockKey) -> Head {
     match enter(queues, key) {
-        Ok(head) => head,
-        Err(_) => panic!("the queue has a head already"),
+        Entered::Head(head) => head,
+        Entered::Waiter(_) => panic!("the queue has a head already"),
     }
 }
 
 fn waiter(queues: &Queues, key: &LockKey) -> Queued {
     match enter(queues, key) {
-        Err(waiter) => waiter,
-        Ok(_) => panic!("the queue has no head"),
+        Entered::Waiter(waiter) => waiter,
+        Entered::Head(_) => panic!("the queue has no head"),
     }
 }
 
@@ -149,16 +149,16 @@ async fn a_head_that_was_overtaken_has_no_effect() {
     let (queues, key) = (queues(), key("k"));
     let slow = head(&queues, &key);
     let mut next = waiter(&queues, &key);
-    assert!(next.check(Moment::now(), None).is_err());
-    tokio::time::sleep(SECOND + CLAIM_TIMEOUT).await;
-    let Ok(next) = next.check(Moment::now(), None) else {
+    assert!(matches!(next.check(Moment::now(), None), Turn::CheckIn(_)));
+    tokio::time::sleep(SECOND + OFFER_TIMEOUT).await;
+    let Turn::Now(next) = next.check(Moment::now(), None) else {
         panic!("the head is overdue")
     };
     assert!(!slow.heartbeat(Moment::now(), SECOND, false));
     slow.publish(AttemptFailure::busy(Moment::now()));
-    // It is ahead of waiters that come later.
+    // The overtaken head returns to the queue ahead of waiters that came later.
     let mut last = waiter(&queues, &key);
-    let Err(mut slow) = slow.requeue(SECOND, requirements()) else {
+    let Entered::Waiter(mut slow) = slow.requeue(SECOND, requirements()) else {
         panic!("two heads")
     };
     drop(next);
@@ -172,24 +172,24 @@ async fn a_head_that_was_overtaken_has_no_effect() {
 async fn an_overtaken_head_can_start_a_new_queue() {
     let (queues, key) = (queues(), key("k"));
     let slow = head(&queues, &key);
-    tokio::time::sleep(SECOND + CLAIM_TIMEOUT).await;
+    tokio::time::sleep(SECOND + OFFER_TIMEOUT).await;
     let Ok(next) = queues.try_enter(&key, Moment::now(), SECOND) else {
         panic!("the head is overdue")
     };
     drop(next);
     assert_eq!(count(&queues), 0);
     let again = slow.requeue(SECOND, requirements());
-    assert!(again.is_ok());
+    assert!(matches!(again, Entered::Head(_)));
     drop(again);
     assert_eq!(count(&queues), 0);
 }
 
 #[test]
-fn a_head_can_pass_its_position_on_and_wait_again() {
+fn a_head_can_give_its_position_up_and_wait_again() {
     let (queues, key) = (queues(), key("k"));
     let first = head(&queues, &key);
     let mut second = waiter(&queues, &key);
-    let Err(mut first) = first.requeue(SECOND, requirements()) else {
+    let Entered::Waiter(mut first) = first.requeue(SECOND, requirements()) else {
         panic!("two heads")
     };
     assert!(poll(&mut second).is_none(), "it came later");

@@ -1,24 +1,36 @@
-//! A waiter in a queue. Its time limits are up to the retry loop.
+//! A waiter in a queue. It has no time limit of its own: `engine/acquire/wait.rs` decides when it
+//! gives up.
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::state::{Heartbeat, Promotion, QueueState};
-use super::{AttemptFailure, CLAIM_TIMEOUT, Holding, QueueHead, WaitQueues};
+use super::heartbeat::Heartbeat;
+use super::shard::{Acceptance, Removal};
+use super::snapshot::Lateness;
+use super::state::{Promotion, QueueState};
+use super::{AttemptFailure, Holding, OFFER_TIMEOUT, QueueHead, WaitQueues};
 use crate::runtime::clock::Moment;
 use crate::telemetry::catch_panic;
 use crate::types::key::LockKey;
 
-/// A waiter in a queue. Dropping it removes it.
+/// A task's place in a wait queue. Dropping it removes the task from the queue.
 pub(crate) struct QueuedWaiter<H: Holding> {
     queues: Arc<WaitQueues<H>>,
     key: LockKey,
     rank: u64,
-    /// The time limit of its first attempt as the head.
+    /// The time limit of the waiter's first attempt, once it is the head.
     timeout: Duration,
     is_queued: bool,
+}
+
+/// The result of a waiter's look at its queue.
+pub(crate) enum Turn<H: Holding> {
+    /// The waiter has become the head.
+    Now(QueueHead<H>),
+    /// The waiter must look again within this time.
+    CheckIn(Duration),
 }
 
 impl<H: Holding> QueuedWaiter<H> {
@@ -37,33 +49,29 @@ impl<H: Holding> QueuedWaiter<H> {
         }
     }
 
-    /// Becomes the head if the position is offered to this waiter, or is overdue. Otherwise returns
-    /// when to check again at the latest. `max_delay` is the waiter's longest retry delay.
-    pub(crate) fn check(
-        &mut self,
-        now: Moment,
-        max_delay: Option<Duration>,
-    ) -> Result<QueueHead<H>, Duration> {
+    /// Makes the waiter the head if the position is offered to it, or if the task with the position
+    /// is late. `max_delay` is the waiter's longest retry delay.
+    pub(crate) fn check(&mut self, now: Moment, max_delay: Option<Duration>) -> Turn<H> {
         let heartbeat = Heartbeat::attempt(now, self.timeout);
         let (promotion, snapshot) = {
             let mut shard = self.queues.shard(&self.key);
             match shard.accept_offer(&self.key, self.rank, || heartbeat, None) {
-                Ok(promotion) => (Some(promotion), None),
-                Err(_) => {
+                Acceptance::Promoted(promotion) => (Some(promotion), None),
+                Acceptance::StillWaiting { .. } => {
                     let queue = shard.queues.get(&self.key);
                     (None, queue.map(|queue| queue.snapshot(Some(self.rank))))
                 }
             }
         };
         if let Some(promotion) = promotion {
-            return Ok(self.promoted(promotion));
+            return Turn::Now(self.promoted(promotion));
         }
         let Some(snapshot) = snapshot else {
-            return Err(CLAIM_TIMEOUT);
+            return Turn::CheckIn(OFFER_TIMEOUT);
         };
-        let overdue = match snapshot.overdue(now, max_delay) {
-            Ok(overdue) => overdue,
-            Err(left) => return Err(snapshot.next_check(left)),
+        let overdue = match snapshot.lateness(now, max_delay) {
+            Lateness::Overdue(overdue) => overdue,
+            Lateness::DueIn(left) => return Turn::CheckIn(snapshot.next_check(left)),
         };
         let promotion = {
             let mut shard = self.queues.shard(&self.key);
@@ -76,8 +84,8 @@ impl<H: Holding> QueuedWaiter<H> {
             )
         };
         match promotion {
-            Some(promotion) => Ok(self.promoted(promotion)),
-            None => Err(snapshot.next_check(CLAIM_TIMEOUT)),
+            Some(promotion) => Turn::Now(self.promoted(promotion)),
+            None => Turn::CheckIn(snapshot.next_check(OFFER_TIMEOUT)),
         }
     }
 
@@ -88,22 +96,22 @@ impl<H: Holding> QueuedWaiter<H> {
         poll_fn(|context| {
             let waker = Some(context.waker().clone());
             let heartbeat = || Heartbeat::attempt(Moment::now(), self.timeout);
-            let promotion = {
+            let (acceptance, is_closed) = {
                 let mut shard = self.queues.shard(&self.key);
-                shard.accept_offer(&self.key, self.rank, heartbeat, waker)
+                let acceptance = shard.accept_offer(&self.key, self.rank, heartbeat, waker);
+                (acceptance, shard.is_closed)
             };
-            match promotion {
-                Ok(promotion) => Poll::Ready(Some(self.promoted(promotion))),
-                // After the waker was stored: a shutdown is either seen here or wakes the task.
-                Err(_) if self.queues.is_closed() => Poll::Ready(None),
-                Err(_) => Poll::Pending,
+            match acceptance {
+                Acceptance::Promoted(promotion) => Poll::Ready(Some(self.promoted(promotion))),
+                Acceptance::StillWaiting { .. } if is_closed => Poll::Ready(None),
+                Acceptance::StillWaiting { .. } => Poll::Pending,
             }
         })
         .await
     }
 
-    /// A head without a position, if only the bound of the group has kept this waiter from asking
-    /// the store. The lock may have room for it.
+    /// Returns a detached head for one last attempt, if only the group's size limit has kept this
+    /// reader or semaphore task from asking the store. The lock may have room for it.
     pub(crate) fn pass_group(&self) -> Option<QueueHead<H>> {
         let shard = self.queues.shard(&self.key);
         let queue = shard.queues.get(&self.key)?;
@@ -148,9 +156,9 @@ impl<H: Holding> QueuedWaiter<H> {
             shard.remove_waiter(&self.key, self.rank)
         };
         match removed {
-            Ok(after) => after.run(),
+            Removal::Done(after) => after.run(),
             // Dropping the head returns the lease that was offered.
-            Err(promotion) => drop(self.promoted(promotion)),
+            Removal::MustReturnLease(promotion) => drop(self.promoted(promotion)),
         }
     }
 }

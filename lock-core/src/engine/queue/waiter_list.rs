@@ -7,16 +7,17 @@ use super::HandoffRequirements;
 use super::group::size_limit;
 use crate::engine::subscription::StoreSession;
 
-/// The waiters by rank. Boxed, because most queues never have any.
+/// The waiters, sorted by rank. The list is boxed, because most queues never have a waiter.
 #[derive(Default)]
 pub(super) struct Waiters(Option<Box<List>>);
 
 #[derive(Default)]
 struct List {
     waiters: VecDeque<Waiter>,
-    /// The session of the last head, for the next one.
+    /// The subscription and the place in the store's queue that the last head has left to the next
+    /// head.
     session: Option<Box<StoreSession>>,
-    /// The grants to members of a group since the store last refused one.
+    /// The number of grants to members of a group since the last failed attempt.
     grants_in_a_row: usize,
 }
 
@@ -24,7 +25,8 @@ pub(super) struct Waiter {
     /// Waiters that came earlier have a lower rank.
     pub(super) rank: u64,
     pub(super) waker: Option<Waker>,
-    /// Others took its turn, because its task did not run. Reset when it is polled again.
+    /// Another task took the head position, because this waiter did not run. The flag is cleared
+    /// when this waiter is polled again.
     pub(super) skipped: bool,
     pub(super) requirements: HandoffRequirements,
 }
@@ -60,7 +62,8 @@ impl Waiters {
         }
     }
 
-    /// The leading active waiters that may join a group of `members`.
+    /// The active waiters at the front of the queue that fit into a group that has `members`
+    /// members.
     pub(super) fn joining(&mut self, members: usize) -> impl Iterator<Item = &mut Waiter> {
         let grants = self.0.as_ref().map_or(0, |list| list.grants_in_a_row);
         let waiters = self.0.iter_mut().flat_map(|list| &mut list.waiters);
@@ -84,6 +87,7 @@ impl Waiters {
         index
     }
 
+    /// Finds `rank` like `binary_search`: `Err` has the index at which it would be inserted.
     fn index(&self, rank: u64) -> Result<usize, usize> {
         let Some(list) = &self.0 else {
             return Err(0);

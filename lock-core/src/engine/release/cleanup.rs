@@ -15,7 +15,6 @@ use crate::telemetry;
 use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
-use crate::types::released::Released;
 
 /// With more requests in flight than this, a release is not retried after two failures. The entry
 /// then ends with its ttl.
@@ -204,8 +203,7 @@ impl<T> BackgroundRelease<T> {
         let answer = permit.run(self.op_timeout, release).await;
         let answer =
             answer.unwrap_or_else(|| Err(BackendError::no_answer("release", self.op_timeout)));
-        let resends = self.store.capabilities.resends;
-        let answer = Released::from_answer(resends, &self.key, answer);
+        let answer = self.store.released(&self.key, answer);
         if !self.may_appear_later {
             telemetry::released(&self.key, &answer);
         }

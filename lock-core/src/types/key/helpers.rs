@@ -4,7 +4,7 @@
 //! A name is `PREFIX{KEY}:fencelock:KIND`, or `KEY:fencelock:tag:KIND` if the key has a hash tag.
 //! So it starts with the key's prefix, and a Redis cluster keeps it in the key's slot.
 
-use super::LockKey;
+use super::{LockKey, MAX_KEY_BYTES, hash_of};
 
 const MARK: &str = ":fencelock:";
 const TAGGED: &str = "tag:";
@@ -18,11 +18,12 @@ enum Reserved {
 }
 
 /// All kinds of helpers. A new kind is [`Reserved::Name`].
-const KINDS: [(&str, Reserved); 4] = [
+const KINDS: [(&str, Reserved); 5] = [
     ("fence", Reserved::Ending),
     ("line", Reserved::Ending),
     ("wake", Reserved::Ending),
     ("queue", Reserved::Name),
+    ("next", Reserved::Name),
 ];
 
 /// For the stores of this project. These methods are no part of the public API.
@@ -52,6 +53,20 @@ impl LockKey {
         let (_, rest) = key.split_once('{')?;
         let (tag, _) = rest.split_once('}')?;
         (!tag.is_empty()).then_some(tag)
+    }
+}
+
+impl LockKey {
+    /// The key under which a waiter claims the next turn of this lock. `None` if that key would be
+    /// longer than stores must accept.
+    pub(crate) fn claim_key(&self) -> Option<Self> {
+        let mut full = String::new();
+        self.__push_helper(&mut full, "next");
+        (full.len() <= MAX_KEY_BYTES).then(|| Self {
+            hash: hash_of(&full),
+            prefix_bytes: self.prefix_bytes,
+            full: full.into(),
+        })
     }
 }
 

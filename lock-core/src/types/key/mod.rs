@@ -54,7 +54,8 @@ impl LockKey {
     ///
     /// - It ends in `:fencelock:fence`, `:fencelock:line`, `:fencelock:wake`, or one of these with
     ///   `:tag` in the middle.
-    /// - It is the key of another lock's wait queue, such as `{job}:fencelock:queue`.
+    /// - It is the key of another lock's wait queue or claim, such as `{job}:fencelock:queue` and
+    ///   `{job}:fencelock:next`.
     pub fn new(name: impl LockName) -> Result<Self, LockError> {
         Self::with_prefix("", name)
     }
@@ -140,6 +141,11 @@ impl LockKey {
     #[inline]
     pub(crate) fn shard(&self, shards: usize) -> usize {
         usize::try_from(self.hash >> 8).unwrap_or_default() & shards.wrapping_sub(1)
+    }
+
+    /// A hash of the whole text. It differs in each process.
+    pub(crate) fn short_hash(&self) -> u32 {
+        self.hash
     }
 
     fn prefix_end(&self) -> usize {

@@ -59,7 +59,7 @@ async fn a_waiter_that_is_not_polled_is_skipped() {
     let before = round_trips(&backend);
     guard.release().await.unwrap();
     let (guard, took) = timed(after).await;
-    assert!(took < 3 * CLAIM, "{took:?}");
+    assert!(took < 3 * OFFER, "{took:?}");
     assert_eq!(
         round_trips(&backend),
         before,
@@ -75,7 +75,7 @@ async fn a_waiter_that_is_not_polled_is_skipped() {
     poll_once(&mut stopped).await;
     poll_once(&mut alone).await;
     guard.release().await.unwrap();
-    assert_free_for_others(&backend, 3 * CLAIM).await;
+    assert_free_for_others(&backend, 3 * OFFER).await;
     // When it is polled again, it gets the lock.
     drop(stopped.await.unwrap());
     drop(alone.await.unwrap());
@@ -137,7 +137,7 @@ fn an_offer_to_a_runtime_that_ends_is_released() {
             assert!(!is_free(&backend), "the lease is offered");
         });
         let other = (!ends).then_some(other);
-        stays.block_on(assert_free_for_others(&backend, 10 * CLAIM));
+        stays.block_on(assert_free_for_others(&backend, 10 * OFFER));
         drop(other);
     }
 }
@@ -156,7 +156,7 @@ fn an_offer_from_a_runtime_that_ended_is_released() {
         let giver = (!ends).then_some(giver);
         stays.block_on(async {
             drop(receiver);
-            assert_free_for_others(&backend, 10 * CLAIM).await;
+            assert_free_for_others(&backend, 10 * OFFER).await;
         });
         drop(giver);
     }

@@ -144,7 +144,7 @@ fn a_waiter_that_takes_over_rejects_another_label() {
     let (guard, took) = stays.block_on(timed(other));
     let guard = guard.unwrap().unwrap();
     // Released by the waiter that took over, because the other runtime does nothing.
-    assert!(took < 20 * CLAIM, "{took:?}");
+    assert!(took < 20 * OFFER, "{took:?}");
     assert_eq!(backend.entries()["k"].owner.label(), Some("two"));
     stays.block_on(guard.release()).unwrap();
     drop((stopped, idle));
@@ -156,7 +156,7 @@ fn a_waiter_that_takes_over_respects_the_limit() {
     for bound in [
         LocalHandoff::never(),
         LocalHandoff::at_most(1),
-        endless().within(CLAIM),
+        endless().within(OFFER),
     ] {
         let backend = Scripted::honest();
         let lock = handing_off(&backend).with_ttl(20 * SECOND);

@@ -1,0 +1,198 @@
+//! Claims: how a waiter gets its turn on a store without a queue.
+//!
+//! A process that releases a lock can take it again before a distant waiter's attempt arrives, each
+//! time. Such a store does not tell that process about the waiter. So the waiter does:
+//!
+//! 1. A waiter that was overtaken creates a *claim*: an ordinary entry under a helper key of the
+//!    lock. Its attempts keep the claim alive, and the end of its wait releases the claim.
+//! 2. A process that takes the lock again and again reads that key now and then
+//!    (`engine/queue/claim_check.rs`). If it finds a claim, it sends no attempt until that claim is
+//!    gone.
+//!
+//! A claim only delays attempts. Mutual exclusion does not depend on it.
+
+use std::num::NonZeroU32;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::Acquirer;
+use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
+use crate::engine::lease::{QueueHead, Schedule};
+use crate::engine::release::cleanup::CleanupGuard;
+use crate::engine::store_handle::{InFlightCall, StoreHandle};
+use crate::policy::MIN_DELAY;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::duration::scale;
+use crate::runtime::shield::Shield;
+use crate::runtime::timer;
+use crate::types::error::LockError;
+use crate::types::fencing::FencingToken;
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
+
+/// The ttl of a claim. A waiter that has died or is frozen delays other processes for this time.
+const TTL: Duration = Duration::from_secs(3);
+
+/// A waiter lets a random 50 to 100 % of this time pass before each request for its claim. So a
+/// nearby waiter asks hardly more often than a distant one, and both have a similar chance to get
+/// the next claim.
+const MAX_REQUEST_INTERVAL: Duration = Duration::from_millis(750);
+
+/// The longest pause between two attempts that keeps a claim alive.
+pub(super) const MAX_CLAIMANT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest time between two checks while a process waits for a claim to end.
+const MAX_CHECK_PAUSE: Duration = Duration::from_millis(100);
+
+/// The values that tell one grant from the next. A store may report only one of them.
+type GrantId = (Option<NonZeroU32>, Option<FencingToken>);
+
+fn grant_id(holder: &Holder) -> GrantId {
+    (holder.id, holder.fencing)
+}
+
+/// The waiter's side of a claim. Dropping it releases the claim.
+#[derive(Default)]
+pub(super) struct Claimant {
+    /// The grant in the waiter's first busy answer, and the earliest time of its next request.
+    seen: Option<(GrantId, Deadline)>,
+    /// Whether the store has granted the lock to another caller since that answer.
+    is_overtaken: bool,
+    /// Each message lets the [`ClaimTask`] send one request.
+    task: Option<watch::Sender<()>>,
+}
+
+impl Claimant {
+    /// Records that `holder` has the lock. If the waiter was overtaken, creates or renews its claim
+    /// in the background now and then. Returns whether it was overtaken.
+    pub(super) fn record_busy(&mut self, acquirer: &Acquirer<'_>, holder: &Holder) -> bool {
+        let (grant, now) = (grant_id(holder), Moment::now());
+        let later = || now.after(scale(MAX_REQUEST_INTERVAL, 1.0 - fastrand::f64() / 2.0));
+        let (first, next_request) = self.seen.get_or_insert_with(|| (grant, later()));
+        self.is_overtaken |= *first != grant;
+        if self.is_overtaken && next_request.left(&now).is_zero() {
+            *next_request = later();
+            match &self.task {
+                Some(task) => task.send_replace(()),
+                None => self.task = ClaimTask::start(acquirer),
+            }
+        }
+        self.is_overtaken
+    }
+}
+
+/// Sends the requests for one waiter's claim, so that they do not delay the waiter's attempts.
+struct ClaimTask {
+    call: InFlightCall,
+    schedule: Arc<Schedule>,
+    key: LockKey,
+    timeout: Duration,
+}
+
+impl ClaimTask {
+    fn start(acquirer: &Acquirer<'_>) -> Option<watch::Sender<()>> {
+        let task = Self {
+            key: acquirer.key.claim_key()?,
+            call: InFlightCall::begin(Arc::clone(&acquirer.context.store))?,
+            schedule: Arc::clone(&acquirer.schedule),
+            timeout: acquirer.resolved.op_timeout(),
+        };
+        let (sender, mut waiter) = watch::channel(());
+        acquirer.schedule.runtime().spawn(async move {
+            task.claim(&mut waiter).await;
+            while task.next_message(&mut waiter).await {
+                task.claim(&mut waiter).await;
+            }
+        });
+        Some(sender)
+    }
+
+    fn store(&self) -> &Arc<StoreHandle> {
+        self.call.get()
+    }
+
+    /// Waits for the waiter's next message. Returns `false` if the wait has ended.
+    async fn next_message(&self, waiter: &mut watch::Receiver<()>) -> bool {
+        let message = self.store().unless_closed(pin!(waiter.changed())).await;
+        matches!(message, Some(Ok(())))
+    }
+
+    /// Tries once to create the claim. Then renews it until a renewal fails or the wait ends.
+    async fn claim(&self, waiter: &mut watch::Receiver<()>) {
+        let Ok(owner) = Owner::fresh(None) else {
+            return;
+        };
+        let (store, key, timeout) = (self.store(), &self.key, self.timeout);
+        let (releases, expiry) = (self.schedule.releases(), Moment::now().after(TTL));
+        let cleanup = CleanupGuard::for_attempt(store, releases, key, &owner, timeout, expiry);
+        let request = AcquireRequest::new(key, &owner, TTL);
+        let _release = match timer::timeout(timeout, store.backend.try_acquire(request)).await {
+            Some(Ok(Attempt::Granted(_))) => cleanup.granted(),
+            Some(Ok(Attempt::Busy(_))) => return cleanup.cancel(),
+            Some(Err(_)) | None => return,
+        };
+        let renewal = RenewRequest::new(key, &owner, TTL, Renew::AtLeast);
+        let renewals = [renewal.with_patience(Some(timeout))];
+        while self.next_message(waiter).await {
+            let answers = timer::timeout(timeout, store.backend.renew(&renewals)).await;
+            if !matches!(answers.as_deref(), Some([Ok(Ownership::Held)])) {
+                return;
+            }
+        }
+    }
+}
+
+impl Acquirer<'_> {
+    /// Waits while a waiter of another process has a claim, at most for the rest of the wait that
+    /// began at `start`. A caller that counts its retries waits for one retry delay at most.
+    pub(super) async fn give_way(
+        &self,
+        head: &mut QueueHead,
+        start: Moment,
+    ) -> Result<(), LockError> {
+        let (store, retry) = (&self.context.store, self.options.retry());
+        let wait = retry.wait_limit().unwrap_or(Duration::MAX);
+        let delay = retry.longest_delay().filter(|_| retry.is_counted());
+        let limit = wait.saturating_sub(start.elapsed());
+        let claim_ended = pin!(self.wait_for_end_of_claim(head));
+        let claim_ended = pin!(store.unless_closed(claim_ended));
+        timer::timeout(limit.min(delay.unwrap_or(limit)), claim_ended).await;
+        store.check_open(self.key)
+    }
+
+    /// Waits for the end of the claim that exists now. Waiting for later claims too would starve
+    /// this process.
+    async fn wait_for_end_of_claim(&self, head: &mut QueueHead) {
+        let Some(key) = self.key.claim_key() else {
+            return head.reset_claim_timer(Duration::MAX);
+        };
+        let (mut awaited, mut pause) = (None, MIN_DELAY);
+        loop {
+            let sent = Moment::now();
+            let timeout = self.resolved.op_timeout().saturating_add(pause);
+            head.heartbeat(sent, timeout, false);
+            let claim = self.find_claim(&key).await.as_ref().map(grant_id);
+            if claim.is_none_or(|claim| *awaited.get_or_insert(claim) != claim) {
+                return head.reset_claim_timer(sent.elapsed());
+            }
+            timer::sleep(pause).await;
+            pause = pause.saturating_mul(2).min(MAX_CHECK_PAUSE);
+        }
+    }
+
+    /// Reads the claim under `key`. A failed request counts as no claim: the attempt that follows
+    /// reports the store's error.
+    async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
+        let (call, key) = (self.context.store.owned_call(), key.clone());
+        let timeout = self.resolved.op_timeout();
+        let inspect = async move {
+            let answer = timer::timeout(timeout, call.get().backend.inspect(&key)).await;
+            answer?.ok()?
+        };
+        Shield::new(self.schedule.runtime(), inspect).await
+    }
+}

@@ -1,0 +1,86 @@
+//! Decides when a process that takes a lock again and again must check whether a waiter of another
+//! process has claimed the next turn. `engine/acquire/claim.rs` explains claims.
+//!
+//! A check costs a request. So the timer of a lock runs only while this process holds the lock or
+//! waits for it, and a lock that is mostly free is rarely checked.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::runtime::clock::{Deadline, Moment};
+use crate::types::key::LockKey;
+
+/// The shortest and the longest time between two checks.
+const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+
+/// The time between two checks, in round trips. A distant process then checks less often.
+const ROUND_TRIPS: u32 = 32;
+
+/// The releases before the first check. Another process claims a turn only after it has missed one.
+const MIN_RELEASES: u8 = 2;
+
+/// The timer of a lock starts anew if this process has not wanted the lock for this time.
+const MAX_GAP: Duration = Duration::from_secs(1);
+
+/// The number of stopped timers that one shard keeps.
+const MAX_STOPPED: usize = 8;
+
+/// The timer for the next check of one lock.
+#[derive(Clone, Copy)]
+pub(super) struct ClaimTimer {
+    due: Deadline,
+    /// How often this process has released the lock at the store since the timer started.
+    releases: u8,
+}
+
+impl ClaimTimer {
+    pub(super) fn is_due(&self, now: Moment) -> bool {
+        self.releases >= MIN_RELEASES && self.due.left(&now).is_zero()
+    }
+
+    pub(super) fn count_release(&mut self) {
+        self.releases = self.releases.saturating_add(1);
+    }
+
+    /// Schedules the next check, after one that took `round_trip`.
+    pub(super) fn reset(&mut self, now: Moment, round_trip: Duration) {
+        let interval = round_trip.saturating_mul(ROUND_TRIPS);
+        self.due = now.after(interval.clamp(INTERVALS.0, INTERVALS.1));
+    }
+}
+
+/// The timers of the wait queues that have ended last, oldest first. The queue of a single task
+/// ends with each release, but the task's next acquisition must continue the timer.
+#[derive(Default)]
+pub(super) struct StoppedTimers(VecDeque<StoppedTimer>);
+
+struct StoppedTimer {
+    /// The hash of the key. Two keys with the same hash only cause an early check.
+    key: u32,
+    at: Moment,
+    timer: ClaimTimer,
+}
+
+impl StoppedTimers {
+    pub(super) fn stop(&mut self, key: &LockKey, timer: ClaimTimer, at: Moment) {
+        if self.0.len() >= MAX_STOPPED {
+            self.0.pop_front();
+        }
+        let key = key.short_hash();
+        self.0.push_back(StoppedTimer { key, at, timer });
+    }
+
+    /// Continues the timer of `key` with the time that it had left, or starts a new timer.
+    pub(super) fn start(&mut self, key: &LockKey, now: Moment) -> ClaimTimer {
+        let hash = key.short_hash();
+        let index = self.0.iter().rposition(|stopped| stopped.key == hash);
+        let (left, releases) = match index.and_then(|index| self.0.remove(index)) {
+            Some(StoppedTimer { at, timer, .. }) if at.until(&now) < MAX_GAP => {
+                (timer.due.left(&at), timer.releases)
+            }
+            _ => (INTERVALS.0, 0),
+        };
+        let due = now.after(left);
+        ClaimTimer { due, releases }
+    }
+}

@@ -1,0 +1,263 @@
+//! A shard: the wait queues behind one mutex. Its methods create and remove queues, and give each
+//! transition its generation.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use super::claim_check::StoppedTimers;
+use super::group::HeadGroup;
+use super::heartbeat::Heartbeat;
+use super::state::{Promotion, QueueState, WaitQueue, doublings};
+use super::{AfterUnlock, Holding, OFFER_TIMEOUT};
+use crate::engine::subscription::StoreSession;
+use crate::runtime::clock::Moment;
+use crate::telemetry::catch_panic;
+use crate::types::key::{KeyHash, LockKey};
+
+pub(super) struct Shard<H> {
+    pub(super) queues: HashMap<LockKey, WaitQueue<H>, KeyHash>,
+    /// Whether a shutdown has begun. A waiter reads this flag and stores its waker under one lock
+    /// of the mutex, so the waiter either sees the shutdown or is woken by it.
+    pub(super) is_closed: bool,
+    last_generation: u64,
+    stopped_timers: StoppedTimers,
+}
+
+impl<H> Default for Shard<H> {
+    fn default() -> Self {
+        Self {
+            queues: HashMap::default(),
+            is_closed: false,
+            last_generation: 0,
+            stopped_timers: StoppedTimers::default(),
+        }
+    }
+}
+
+/// The result of removing a waiter.
+pub(super) enum Removal<H> {
+    Done(AfterUnlock<H>),
+    /// A lease was offered to the waiter. The waiter is the head now, and must return the lease.
+    MustReturnLease(Promotion<H>),
+}
+
+/// The result of a waiter's look for an offer.
+pub(super) enum Acceptance<H> {
+    Promoted(Promotion<H>),
+    /// The waiter stays in the queue. The unused waker must be dropped after the shard is unlocked.
+    StillWaiting {
+        _waker: Option<Waker>,
+    },
+}
+
+impl<H: Holding> Shard<H> {
+    pub(super) fn next_generation(&mut self) -> u64 {
+        self.last_generation = self.last_generation.wrapping_add(1);
+        self.last_generation
+    }
+
+    /// Creates the queue of `key` with the caller as its head. Returns the queue's generation,
+    /// which is also the head's rank, or `None` if the key has a queue already.
+    pub(super) fn create(
+        &mut self,
+        key: &LockKey,
+        heartbeat: Heartbeat,
+        is_member: bool,
+    ) -> Option<u64> {
+        let generation = self.next_generation();
+        let Entry::Vacant(vacant) = self.queues.entry(key.clone()) else {
+            return None;
+        };
+        let state = if is_member {
+            QueueState::Sharing(HeadGroup::new(generation, heartbeat))
+        } else {
+            QueueState::Acquiring(heartbeat)
+        };
+        vacant.insert(WaitQueue::new(generation, state));
+        Some(generation)
+    }
+
+    /// The queue of `key`, if it is still in this generation.
+    pub(super) fn current(&mut self, key: &LockKey, generation: u64) -> Option<&mut WaitQueue<H>> {
+        let queue = self.queues.get_mut(key);
+        queue.filter(|queue| queue.generation == generation)
+    }
+
+    /// Removes the head or the holder, and offers the head position to the next waiter. Without
+    /// waiters, the queue ends. With `may_pause`, the next head pauses if this process has had the
+    /// lock for long.
+    pub(super) fn leave_head(
+        &mut self,
+        key: &LockKey,
+        generation: u64,
+        session: Option<Box<StoreSession>>,
+        may_pause: bool,
+    ) -> AfterUnlock<H> {
+        let next = self.next_generation();
+        let Some(queue) = self.current(key, generation) else {
+            return AfterUnlock::wake(None).with_session(session);
+        };
+        let was_held = matches!(queue.state, QueueState::Held(_));
+        if let Some(timer) = queue.claim_timer.as_mut().filter(|_| was_held) {
+            timer.count_release();
+        }
+        if queue.waiters.is_empty() {
+            if let Some(timer) = queue.claim_timer {
+                // The clock panics while a runtime or thread is being destroyed.
+                catch_panic(|| self.stopped_timers.stop(key, timer, Moment::now()));
+            }
+            return AfterUnlock::drop_queue(self.queues.remove(key)).with_session(session);
+        }
+        // Read before the waiters change, because the clock panics while a runtime is destroyed.
+        let now = Moment::now();
+        let replaced = queue.waiters.keep_session(session);
+        if may_pause && was_held {
+            queue.continue_streak(now);
+        }
+        AfterUnlock::wake(queue.offer_position(next, now)).with_session(replaced)
+    }
+
+    /// Whether the head of this `generation` must check for a claim. Starts the queue's claim timer
+    /// if it does not run yet.
+    pub(super) fn is_claim_check_due(
+        &mut self,
+        key: &LockKey,
+        generation: u64,
+        now: Moment,
+    ) -> bool {
+        let queue = self.queues.get_mut(key);
+        queue.is_some_and(|queue| {
+            let start = || self.stopped_timers.start(key, now);
+            queue.generation == generation
+                && queue.claim_timer.get_or_insert_with(start).is_due(now)
+        })
+    }
+
+    /// Removes the member `rank` from the group. The last member gives the head position up.
+    pub(super) fn leave_group(
+        &mut self,
+        key: &LockKey,
+        generation: u64,
+        rank: u64,
+    ) -> AfterUnlock<H> {
+        if let Some(queue) = self.current(key, generation)
+            && let QueueState::Sharing(group) = &mut queue.state
+            && group.len() > 1
+        {
+            group.remove(rank);
+            return AfterUnlock::wake_joining(queue.take_joining());
+        }
+        self.leave_head(key, generation, None, false)
+    }
+
+    /// Removes the waiter at `rank`. If the head position was offered to it, the next waiter gets
+    /// the offer.
+    pub(super) fn remove_waiter(&mut self, key: &LockKey, rank: u64) -> Removal<H> {
+        let next = self.next_generation();
+        let Some(queue) = self.queues.get_mut(key) else {
+            return Removal::Done(AfterUnlock::wake(None));
+        };
+        let offer = match &queue.state {
+            QueueState::Offered(offer) if offer.rank == rank => {
+                Some((offer.lease.is_some(), Moment::now()))
+            }
+            _ => None,
+        };
+        if let Some((true, now)) = offer {
+            let heartbeat = Heartbeat::attempt(now, Duration::ZERO);
+            return Removal::MustReturnLease(queue.promote(next, Some(rank), heartbeat));
+        }
+        let removed = queue.waiters.remove(rank);
+        let after = match (offer, queue.waiters.is_empty()) {
+            (Some(_), true) => AfterUnlock::drop_queue(self.queues.remove(key)),
+            (Some((_, now)), false) => AfterUnlock::wake(queue.offer_position(next, now)),
+            (None, true) => AfterUnlock::wake(None).with_session(queue.waiters.take_session()),
+            (None, false) => AfterUnlock::wake_joining(queue.take_joining()),
+        };
+        Removal::Done(after.with_waker(removed.and_then(|waiter| waiter.waker)))
+    }
+
+    /// Lets the caller take over a head position that was `overdue` for this long in `generation`.
+    /// Returns `None` if the queue has changed since, or if waiters ahead of the caller still have
+    /// time to take the position. A caller that has not waited has no `rank`.
+    pub(super) fn overtake(
+        &mut self,
+        key: &LockKey,
+        generation: u64,
+        overdue: Duration,
+        rank: Option<u64>,
+        heartbeat: Heartbeat,
+    ) -> Option<Promotion<H>> {
+        let next = self.next_generation();
+        let queue = self.current(key, generation)?;
+        let before = rank.unwrap_or(u64::MAX);
+        let mut ahead = queue.waiters.active_before(before);
+        if let QueueState::Offered(offer) = &queue.state {
+            // The waiter that has ignored the offer does not count as being ahead of the caller.
+            let counts = offer.rank < before && queue.waiters.is_active(offer.rank);
+            ahead = ahead.saturating_sub(usize::from(counts));
+        }
+        if overdue < OFFER_TIMEOUT.saturating_mul(doublings(ahead)) {
+            return None;
+        }
+        queue.waiters.skip_before(before);
+        Some(queue.promote(next, rank, heartbeat))
+    }
+
+    /// Makes the waiter at `rank` the head if the position is offered to it, or a member of the
+    /// group that has the position. Otherwise stores `waker`, which a later offer wakes.
+    pub(super) fn accept_offer(
+        &mut self,
+        key: &LockKey,
+        rank: u64,
+        heartbeat: impl FnOnce() -> Heartbeat,
+        waker: Option<Waker>,
+    ) -> Acceptance<H> {
+        let next = self.next_generation();
+        let Some(queue) = self.queues.get_mut(key) else {
+            return Acceptance::StillWaiting { _waker: waker };
+        };
+        if matches!(&queue.state, QueueState::Offered(offer) if offer.rank == rank) {
+            let mut promotion = queue.promote(next, Some(rank), heartbeat());
+            promotion._wakers.1 = waker;
+            return Acceptance::Promoted(promotion);
+        }
+        let Some(waiter) = queue.waiters.get_mut(rank) else {
+            return Acceptance::StillWaiting { _waker: waker };
+        };
+        waiter.skipped = false;
+        let replaced = waker.and_then(|waker| waiter.waker.replace(waker));
+        match queue.join(rank, heartbeat) {
+            Some(mut promotion) => {
+                promotion._wakers.1 = replaced;
+                Acceptance::Promoted(promotion)
+            }
+            None => Acceptance::StillWaiting { _waker: replaced },
+        }
+    }
+
+    /// Ends the offer of `lease`, and skips the waiter that did not accept it.
+    pub(super) fn withdraw_offer(
+        &mut self,
+        key: &LockKey,
+        lease: &Arc<H>,
+        heartbeat: Heartbeat,
+    ) -> Option<Promotion<H>> {
+        let next = self.next_generation();
+        let queue = self.queues.get_mut(key)?;
+        let QueueState::Offered(offer) = &queue.state else {
+            return None;
+        };
+        let offered = offer.lease.as_ref()?;
+        if !Arc::ptr_eq(offered, lease) {
+            return None;
+        }
+        if let Some(waiter) = queue.waiters.get_mut(offer.rank) {
+            waiter.skipped = true;
+        }
+        Some(queue.promote(next, None, heartbeat))
+    }
+}

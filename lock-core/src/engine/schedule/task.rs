@@ -1,0 +1,127 @@
+//! The task that serves a schedule, on the thread of the library or on the application's runtime.
+
+use std::num::NonZeroU32;
+use std::pin::pin;
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use tokio::runtime::RuntimeFlavor;
+use tokio::task::JoinHandle;
+
+use super::{Entries, IDLE_INTERVAL, RunningTask, Schedule, Scheduled};
+use crate::runtime::clock::{self, Moment};
+use crate::runtime::threads::{RENEWALS, ThreadUser};
+use crate::runtime::timer;
+
+/// The shortest pause between two looks of a [`StandBy`] task.
+const MIN_STAND_BY: Duration = Duration::from_millis(10);
+
+impl<T: Scheduled> Schedule<T> {
+    pub(super) fn start_task(self: &Arc<Self>, mut entries: MutexGuard<'_, Entries<T>>) {
+        entries.next_check = None;
+        let thread = entries
+            .may_use_library_thread
+            .then(|| RENEWALS.get())
+            .flatten();
+        let task = self.new_task(&mut entries, thread.clone());
+        drop(entries);
+        let Some(thread) = thread else {
+            self.runtime().spawn(task.run());
+            return;
+        };
+        // Not started by the stand-by, because the application's runtime may be blocked from now
+        // on.
+        let task = thread.runtime.spawn(task.run());
+        // The clock of other runtimes cannot be paused.
+        if self.runtime().runtime_flavor() == RuntimeFlavor::CurrentThread {
+            let schedule = Arc::clone(self);
+            self.runtime().spawn(StandBy { schedule, task }.run());
+        }
+    }
+
+    /// Replaces the task, which ends when it wakes up.
+    fn new_task(
+        self: &Arc<Self>,
+        entries: &mut Entries<T>,
+        thread: Option<ThreadUser>,
+    ) -> TaskGuard<T> {
+        let number = entries.new_number();
+        entries.task = Some(RunningTask { number, thread });
+        TaskGuard {
+            schedule: Arc::clone(self),
+            number,
+        }
+    }
+}
+
+/// The task of a schedule. Another one can start after it is dropped, even before its first poll.
+struct TaskGuard<T: Scheduled> {
+    schedule: Arc<Schedule<T>>,
+    number: NonZeroU32,
+}
+
+impl<T: Scheduled> TaskGuard<T> {
+    async fn run(self) {
+        let schedule = &self.schedule;
+        let mut earlier = schedule.earlier.subscribe();
+        loop {
+            earlier.mark_unchanged();
+            let (due, next_check) = schedule.take_due(self.number);
+            let is_nothing_due = due.call.is_none();
+            T::handle_due(due);
+            match next_check {
+                None if is_nothing_due => return,
+                None => {}
+                Some(check) => {
+                    let pause = Moment::now().reading().until(check);
+                    timer::timeout(pause, pin!(earlier.changed())).await;
+                }
+            }
+        }
+    }
+}
+
+impl<T: Scheduled> Drop for TaskGuard<T> {
+    fn drop(&mut self) {
+        let mut entries = self.schedule.entries();
+        if entries.is_served_by(self.number) {
+            entries.task = None;
+        }
+    }
+}
+
+/// Runs on the application's runtime while the thread of the library serves the schedule.
+/// It takes the task over if a test pauses the clock, because the thread has the real one.
+struct StandBy<T: Scheduled> {
+    schedule: Arc<Schedule<T>>,
+    task: JoinHandle<()>,
+}
+
+impl<T: Scheduled> StandBy<T> {
+    async fn run(self) {
+        let mut earlier = self.schedule.earlier.subscribe();
+        while !self.task.is_finished() {
+            if clock::is_virtual() {
+                let task = self.take_over();
+                self.task.abort();
+                if let Some(task) = task {
+                    task.run().await;
+                }
+                return;
+            }
+            earlier.mark_unchanged();
+            let next_check = self.schedule.entries().next_check;
+            let now = Moment::now().reading();
+            let pause = next_check.map_or(IDLE_INTERVAL, |check| now.until(check));
+            timer::timeout(pause.max(MIN_STAND_BY), pin!(earlier.changed())).await;
+        }
+    }
+
+    /// Returns a task that replaces the one on the thread, if that still serves the schedule.
+    fn take_over(&self) -> Option<TaskGuard<T>> {
+        let mut entries = self.schedule.entries();
+        entries.may_use_library_thread = false;
+        entries.task.as_ref()?.thread.as_ref()?;
+        Some(self.schedule.new_task(&mut entries, None))
+    }
+}

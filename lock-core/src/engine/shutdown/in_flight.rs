@@ -1,0 +1,113 @@
+//! Counts the calls to the store that a shutdown must wait for.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use super::{AtomicUsize, Notify};
+use crate::telemetry::catch_panic;
+
+/// The bit of the state that says that a shutdown has begun.
+const CLOSED: usize = 1;
+
+/// The bit of the state that says that a task has waited for the last call to end.
+const AWAITED: usize = 2;
+
+/// The bits of the state above the two flags count the calls, in steps of this size.
+const CALL: usize = 4;
+
+/// The calls in flight, and whether a shutdown has begun.
+#[derive(Debug, Default)]
+pub(crate) struct InFlight {
+    /// The count and both flags are one atomic value, so all threads see them change in one order.
+    state: AtomicUsize,
+    closing: Notify,
+    idle: Notify,
+}
+
+impl InFlight {
+    /// The number of calls in flight.
+    pub(crate) fn calls(&self) -> usize {
+        self.state.load(SeqCst) / CALL
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.state.load(SeqCst) & CLOSED != 0
+    }
+
+    /// Waits until a shutdown begins.
+    pub(crate) async fn closed(&self) {
+        let closing = self.closing.notified();
+        if !self.is_closed() {
+            closing.await;
+        }
+    }
+
+    /// Waits until no call is in flight.
+    pub(crate) async fn idle(&self) {
+        loop {
+            let idle = self.idle.notified();
+            if self.state.fetch_or(AWAITED, SeqCst) < CALL {
+                return;
+            }
+            idle.await;
+        }
+    }
+
+    /// Refuses new attempts, runs `release_scheduled`, and waits until no call is in flight.
+    pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
+        self.state.fetch_or(CLOSED, SeqCst);
+        catch_panic(|| self.closing.notify_waiters());
+        release_scheduled();
+        self.idle().await;
+    }
+}
+
+/// Work at the store that a shutdown waits for, until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Call<C: AsRef<InFlight>>(C);
+
+impl<C: AsRef<InFlight>> Call<C> {
+    /// Counts a call that creates no entry. Such a call may also start during a shutdown.
+    pub(crate) fn new(counter: C) -> Self {
+        counter.as_ref().state.fetch_add(CALL, SeqCst);
+        Self(counter)
+    }
+
+    /// Counts a call that may create an entry. Returns `None` if a shutdown has begun.
+    pub(crate) fn begin(counter: C) -> Option<Self> {
+        let before = counter.as_ref().state.fetch_add(CALL, SeqCst);
+        // Dropping the call takes the count back.
+        Some(Self(counter)).filter(|_| before & CLOSED == 0)
+    }
+
+    /// Runs `remove`, which takes a lease out of its schedule. The caller must keep the returned
+    /// call until the lease's entry is released, or has a lease in a schedule again.
+    pub(crate) fn unschedule<T>(counter: C, remove: impl FnOnce() -> T) -> (Self, T) {
+        let call = Self::new(counter);
+        (call, remove())
+    }
+
+    /// Runs `insert`, which puts a lease into a schedule, and may take it out first. Then runs
+    /// `release` if a shutdown has begun, because that shutdown may have missed the lease.
+    pub(crate) fn reschedule<T>(&self, insert: impl FnOnce() -> T, release: impl FnOnce()) -> T {
+        let output = insert();
+        if self.0.as_ref().is_closed() {
+            release();
+        }
+        output
+    }
+
+    /// The value with which the call was created.
+    pub(crate) fn get(&self) -> &C {
+        &self.0
+    }
+}
+
+impl<C: AsRef<InFlight>> Drop for Call<C> {
+    fn drop(&mut self) {
+        let in_flight = self.0.as_ref();
+        let before = in_flight.state.fetch_sub(CALL, SeqCst);
+        if before / CALL == 1 && before & AWAITED != 0 {
+            catch_panic(|| in_flight.idle.notify_waiters());
+        }
+    }
+}

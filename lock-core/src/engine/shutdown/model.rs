@@ -1,0 +1,131 @@
+//! Runs `in_flight.rs` under loom, which tries every order of the threads' steps with up to three
+//! preemptions. A flag stands for the schedule, and another one for the store's entry.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use loom::future::block_on;
+use loom::sync::Mutex;
+use loom::sync::atomic::AtomicUsize;
+use loom::thread;
+
+#[path = "in_flight.rs"]
+#[allow(clippy::duplicate_mod, reason = "the same code, on the types of loom")]
+mod in_flight;
+
+use in_flight::{Call, InFlight};
+
+/// The part of tokio's `Notify` that `in_flight.rs` uses: a future is woken by each notification
+/// after its creation.
+#[derive(Debug, Default)]
+struct Notify(Mutex<(u32, Vec<Waker>)>);
+
+impl Notify {
+    fn notified(&self) -> impl Future<Output = ()> {
+        let created = self.0.lock().unwrap().0;
+        poll_fn(move |context| {
+            let (notifications, wakers) = &mut *self.0.lock().unwrap();
+            if *notifications > created {
+                return Poll::Ready(());
+            }
+            wakers.push(context.waker().clone());
+            Poll::Pending
+        })
+    }
+
+    fn notify_waiters(&self) {
+        let (notifications, wakers) = &mut *self.0.lock().unwrap();
+        *notifications += 1;
+        wakers.drain(..).for_each(Waker::wake);
+    }
+}
+
+/// A process with one lock.
+struct Process {
+    in_flight: InFlight,
+    is_scheduled: Mutex<bool>,
+    has_entry: Mutex<bool>,
+}
+
+impl AsRef<InFlight> for Process {
+    fn as_ref(&self) -> &InFlight {
+        &self.in_flight
+    }
+}
+
+/// Sets a flag, and returns its old value.
+fn set(flag: &Mutex<bool>, value: bool) -> bool {
+    std::mem::replace(&mut *flag.lock().unwrap(), value)
+}
+
+impl Process {
+    fn acquire(&self) {
+        if let Some(call) = Call::begin(self) {
+            set(&self.has_entry, true);
+            call.reschedule(|| set(&self.is_scheduled, true), || self.release());
+        }
+    }
+
+    fn release(&self) {
+        let (call, was_held) = Call::unschedule(self, || set(&self.is_scheduled, false));
+        if was_held {
+            set(&call.get().has_entry, false);
+        }
+    }
+
+    fn hand_off(&self) {
+        let (call, was_held) = Call::unschedule(self, || set(&self.is_scheduled, false));
+        if was_held {
+            call.reschedule(|| set(&self.is_scheduled, true), || self.release());
+        }
+    }
+
+    fn shut_down(&self) {
+        block_on(self.in_flight.shut_down(|| {
+            if *self.is_scheduled.lock().unwrap() {
+                self.release();
+            }
+        }));
+        assert!(!*self.has_entry.lock().unwrap(), "an entry is left");
+    }
+}
+
+/// Runs `other` beside a shutdown. A thread that waits for ever fails the test too.
+fn check(is_held: bool, other: fn(&Process)) {
+    let mut model = loom::model::Builder::new();
+    model.preemption_bound = Some(3);
+    model.check(move || {
+        let process = Arc::new(Process {
+            in_flight: InFlight::default(),
+            is_scheduled: Mutex::new(is_held),
+            has_entry: Mutex::new(is_held),
+        });
+        let beside = Arc::clone(&process);
+        let other = thread::spawn(move || other(&beside));
+        process.shut_down();
+        other.join().unwrap();
+        assert!(!*process.has_entry.lock().unwrap(), "an entry came later");
+        assert_eq!(process.in_flight.calls(), 0);
+    });
+}
+
+#[test]
+fn a_shutdown_beside_an_attempt_leaves_no_entry() {
+    check(false, Process::acquire);
+}
+
+#[test]
+fn a_shutdown_beside_a_release_leaves_no_entry() {
+    check(true, Process::release);
+}
+
+#[test]
+fn a_shutdown_beside_a_handoff_leaves_no_entry() {
+    check(true, Process::hand_off);
+}
+
+#[test]
+fn a_shutdown_wakes_a_task_that_waits_for_it() {
+    check(false, |process| block_on(process.in_flight.closed()));
+}

@@ -1,0 +1,40 @@
+//! PostgreSQL keeps no queue, and yet a process beside the server does not starve a distant one.
+
+use lock_core::Locks;
+use lock_testkit::tcp_proxy::TcpProxy;
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn a_distant_waiter_is_served_beside_a_process_that_takes_the_lock_again_and_again() {
+    let (server, near) = server_and_client().await;
+    let proxy = TcpProxy::start(server.port());
+    let ports = [server.port(), proxy.port()].map(|port| format!(":{port}"));
+    let far = client_of(&server.url().replace(&ports[0], &ports[1])).await;
+    let [near, far] = [near, far].map(|backend| Locks::new(backend).lock("k").with_ttl(TTL));
+    let (near, far) = (near.with_wait(TTL), far.with_wait(60 * SECOND));
+    let greedy = Handle::current().spawn(async move {
+        loop {
+            let guard = near.acquire().await.unwrap();
+            sleep(200 * MS).await;
+            // A busy machine may make the answer late. The release is then sent again.
+            drop(guard.release().await);
+        }
+    });
+    for each_way in [2 * MS, 50 * MS] {
+        proxy.set_delay(each_way);
+        while far.status().await.ok().flatten().is_none() {
+            assert!(!greedy.is_finished());
+        }
+        drop(
+            far.acquire()
+                .await
+                .expect("the waiter is served")
+                .release()
+                .await,
+        );
+    }
+    greedy.abort();
+}
