@@ -52,6 +52,4 @@ pub mod guarantees {}
 #[doc = include_str!("guide/migrating.md")]
 pub mod migrating {}
 
-#[allow(unused_imports, unreachable_pub, reason = "a build may have no store")]
-#[doc(inline)]
-pub use crate::chapters::*;
+chapters_of_stores!();

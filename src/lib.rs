@@ -30,7 +30,7 @@
 //! | Page | Content |
 //! |---|---|
 //! | [`guide`] | recipes, readers and semaphores, choosing a store and connecting to it, managed Redis, testing, operations, guarantees, migrating |
-//! | [`connect`], [`Connector`] | the store of a URL |
+//! | [`connect()`], [`Connector`] | the store of a URL |
 //! | [`Locks`], [`DistributedLock`], [`LockGuard`] | the API: where locks come from, how they are taken, what a holder can do |
 //! | [`LockSet`], [`Election`], [`Quorum`] | several locks, elections, several stores as one |
 //! | [`LockError`] | what can go wrong, and what it means |
@@ -74,7 +74,7 @@ mod connect;
 use connect::kind::{Kind, store};
 pub use connect::{Connector, Store, connect};
 
-/// The stores that [`connect`] knows.
+/// The stores that [`connect()`] knows.
 const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
@@ -152,22 +152,25 @@ pub use lock_fred::prefix;
 #[doc(inline)]
 pub use lock_redis::prefix;
 
+/// The chapters that the stores add to the guide. They are named here, so that a store is in one
+/// file of this crate.
+#[cfg(any(doc, doctest))]
+macro_rules! chapters_of_stores {
+    () => {
+        #[cfg(all(feature = "fred", not(feature = "redis")))]
+        #[doc(inline)]
+        pub use lock_fred::guide as redis;
+        #[cfg(feature = "postgres")]
+        #[doc(inline)]
+        pub use lock_postgres::guide as postgres;
+        #[cfg(feature = "redis")]
+        #[doc(inline)]
+        pub use lock_redis::guide as redis;
+    };
+}
+
 #[cfg(any(doc, doctest))]
 pub mod guide;
-
-/// The chapters that the stores add to the guide.
-#[cfg(any(doc, doctest))]
-mod chapters {
-    #[cfg(all(feature = "fred", not(feature = "redis")))]
-    #[doc(inline)]
-    pub use lock_fred::guide as redis;
-    #[cfg(feature = "postgres")]
-    #[doc(inline)]
-    pub use lock_postgres::guide as postgres;
-    #[cfg(feature = "redis")]
-    #[doc(inline)]
-    pub use lock_redis::guide as redis;
-}
 
 /// The code of the README files, as tests.
 #[cfg(all(doctest, feature = "macros", feature = "redis"))]

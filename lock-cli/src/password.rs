@@ -52,10 +52,12 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
 /// are a part of the password.
 fn parse(bytes: &[u8]) -> Result<Credentials, &'static str> {
     let text = decode(bytes).ok_or("it is no text: save it as UTF-8")?;
-    let mut lines = text.lines().map(str::to_owned);
+    let text = text.replace("\r\n", "\n");
+    let mut lines = text.split_terminator(['\n', '\r']).map(str::to_owned);
     match (lines.next(), lines.next()) {
         (Some(password), None) if !password.is_empty() => Ok((String::new(), password)),
-        (Some(user), Some(password)) if !password.is_empty() => Ok((user, password)),
+        // Otherwise the password would be sent as the user's name, which errors of servers repeat.
+        (Some(user), Some(password)) if !password.trim().is_empty() => Ok((user, password)),
         (Some(user), Some(_)) if !user.is_empty() => {
             Err("it has none on its second line: write the password there, or remove that line")
         }
@@ -92,7 +94,14 @@ mod tests {
         assert_eq!(parse(b"password\n"), pair("", "password"));
         assert_eq!(parse(b"user\r\npassword\r\n"), pair("user", "password"));
         assert_eq!(parse(b""), Err("it has none"));
-        assert!(parse(b"user\n\n").unwrap_err().contains("second line"));
+        assert_eq!(parse(b"user\rpassword\r"), pair("user", "password"));
+        for ambiguous in ["word\n\n", "word\n  \n"] {
+            assert!(
+                parse(ambiguous.as_bytes())
+                    .unwrap_err()
+                    .contains("second line")
+            );
+        }
     }
 
     #[test]

@@ -142,7 +142,12 @@ mod tests {
         let start = Moment::now();
         let connect = || async move {
             let is_there = start.elapsed() >= from;
-            sleep(if is_there { time.min(3 * SECOND) } else { time }).await;
+            sleep(if is_there {
+                time.min(Duration::from_secs(3))
+            } else {
+                time
+            })
+            .await;
             let error = || BackendError::transient("no answer");
             is_there.then_some(()).ok_or_else(error)
         };

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use fencelock::{BackendError, BackendErrorKind, Connector, LockKey, connect};
 use lock_testkit::server::{PostgresServer, RedisServer};
 
-use crate::support::{SECOND, eventually};
+use crate::support::eventually;
 
 /// The error of an invalid URL, with all its sources.
 fn refusal(connector: Connector) -> String {
@@ -20,18 +20,6 @@ fn all_of(error: &BackendError) -> String {
     let chain = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
     let texts: Vec<_> = chain.map(|error| format!("{error} {error:?}")).collect();
     texts.join(" ")
-}
-
-/// Repeats an attempt to connect only if it took so long that a time limit has ended it.
-async fn patiently(connector: Connector) -> Result<fencelock::Store, BackendError> {
-    for _ in 0..5 {
-        let start = fencelock::Moment::now();
-        match connector.clone().connect().await {
-            Err(_) if start.elapsed() >= SECOND => {}
-            result => return result,
-        }
-    }
-    connector.connect().await
 }
 
 #[tokio::test]
@@ -47,7 +35,7 @@ async fn each_scheme_reaches_its_store() {
         ),
         ("memory://schemes".into(), "MEMORY://schemes/".into()),
     ] {
-        let store = patiently(Connector::new(&one)).await.unwrap();
+        let store = Connector::new(&one).connect().await.unwrap();
         store.set_up().await.unwrap();
         let locks = store.locks().with_label("first");
         let guard = locks.lock("k").acquire().await.unwrap();
@@ -154,7 +142,7 @@ async fn a_quorum_connects_while_a_majority_answers() {
         silent.local_addr().unwrap(),
         servers[1].url()
     );
-    let store = patiently(Connector::new(&urls)).await.unwrap();
+    let store = Connector::new(&urls).connect().await.unwrap();
     assert_eq!(store.members().len(), 3);
     let guard = store.locks().lock("k").acquire().await.unwrap();
     assert_eq!(guard.fencing_token(), None);
