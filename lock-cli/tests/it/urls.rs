@@ -155,15 +155,8 @@ fn a_password_comes_from_a_file_that_is_read_for_each_connection() {
 fn a_rotated_password_is_read_again_on_postgresql() {
     let (stage, server) = (Stage::new(), PostgresServer::start());
     server.sql(TABLE);
-    server.sql("CREATE ROLE app LOGIN; GRANT ALL ON fencelock TO app");
-    let (file, rules) = (
-        server.sql("SHOW hba_file"),
-        "('host all app all md5'), ('host all all all trust'), ('local all all trust')",
-    );
-    server.sql(&format!("COPY (VALUES {rules}) TO '{file}'"));
-    server.sql("SELECT pg_reload_conf()");
     let set = |password: &str| {
-        server.sql(&format!("ALTER ROLE app PASSWORD '{password}'"));
+        server.set_password("app", password);
         std::fs::write(stage.path("password"), format!("{password}\n")).unwrap();
     };
     // The file counts, also if the URL has a password.
@@ -254,7 +247,11 @@ mod deployments {
         postgres.sql(TABLE);
         let file = stage.path("authority.pem");
         std::fs::write(&file, authority.certificate()).unwrap();
-        for url in [redis.url(), postgres.url() + "?sslmode=require"] {
+        let mut urls = vec![redis.url(), postgres.url() + "?sslmode=require"];
+        urls.extend(
+            cfg!(all(feature = "fred", feature = "tls")).then(|| format!("fred+{}", redis.url())),
+        );
+        for url in urls {
             let run = || {
                 let mut run = stage.run("--try", "exit 5");
                 run.env("LOCK_URL", &url);
