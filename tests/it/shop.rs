@@ -41,6 +41,8 @@ async fn a_server() {
             std::process::exit(0);
         });
         example::serve(locks == WITHOUT_LOCK).await.unwrap();
+    } else {
+        lock_testkit::skip("it is only the child process of another test");
     }
 }
 

@@ -433,6 +433,7 @@ fn first_process() {
         let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fencelock"));
         panic!("{}", tool.args(arguments.split('|')).exec());
     }
+    lock_testkit::skip("it is only the child process of another test");
 }
 
 #[test]

@@ -291,6 +291,8 @@ fn command_in_another_group() {
         setpgid(None, Some(group)).unwrap();
         fs::write("pid", format!("{}\n", std::process::id())).unwrap();
         std::thread::sleep(100 * SECOND);
+    } else {
+        lock_testkit::skip("it is only the child process of another test");
     }
 }
 
