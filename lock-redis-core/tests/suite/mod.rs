@@ -15,7 +15,6 @@ mod eviction;
 mod faults;
 mod fencing;
 mod force;
-pub mod late_copies;
 mod list;
 mod managed;
 mod proxied;

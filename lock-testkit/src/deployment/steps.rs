@@ -12,7 +12,6 @@ use tokio::time::timeout;
 
 use super::Servers;
 use crate::cases::steps::{SECOND, eventually_within, hold, owner, with_all};
-use crate::cases::waiting::subscribe;
 use crate::erased::Client;
 use crate::skip::skip;
 
@@ -116,12 +115,16 @@ pub(super) struct Subscriber(Option<(LockKey, Box<dyn Wakeup>)>);
 impl Subscriber {
     /// Does nothing, now and later, if the store has no wake-ups.
     pub(super) async fn new(client: &Client) -> Self {
-        if !client.capabilities().wakeups {
+        let Some(wakeups) = client.wakeups() else {
             return Self(None);
-        }
-        let key = new_key();
-        let wakeup = subscribe(client, &key).await;
-        Self(Some((key, wakeup)))
+        };
+        let (key, mut wakeup) = (new_key(), None);
+        eventually_within(RECOVERY, "a subscription is confirmed", async || {
+            wakeup = wakeups.subscribe(&key, None).await.ok();
+            wakeup.is_some()
+        })
+        .await;
+        Self(wakeup.map(|wakeup| (key, wakeup)))
     }
 
     /// Waits until the releases of `other` wake this subscriber. A client also wakes it when a

@@ -1,70 +1,98 @@
 //! Late copies behind Sentinel and on a cluster, which open connections in their own ways.
 
-use super::sentinel::{monitor, start};
-use crate::suite::late_copies::{self, Stage};
+use lock_testkit::deployment::Deployment;
+
+use crate::suite::support::fixture::url_at;
 use crate::suite::support::*;
 
-/// The port and the parameters in the URL of a stage's proxy.
-fn port_and_parameters(url: &str) -> (u16, &str) {
-    let (address, parameters) = url.split_once('?').unwrap();
-    let (_, port) = address.rsplit_once(':').unwrap();
-    (port.parse().unwrap(), parameters)
-}
-
-/// The sentinel names the proxy as the primary.
-async fn behind_sentinel(case: impl AsyncFn(&Stage<'_>)) {
-    let sentinel = start();
-    let sentinel = &sentinel.sentinels[0];
-    let connect = async |url: String| {
-        let (port, parameters) = port_and_parameters(&url);
-        monitor(sentinel, &format!("p{port}"), port);
-        let builder = Backend::sentinel([sentinel.url()], format!("redis://p{port}?{parameters}"));
-        patient(builder).connect().await.unwrap()
-    };
-    late_copies::run_with(&RedisServer::start(), connect, case).await;
-}
-
-/// Each variant has a cluster of one node, which announces the port of the proxy.
-#[cfg(feature = "cluster")]
-async fn on_a_cluster(case: impl AsyncFn(&Stage<'_>)) {
-    let clusters = late_copies::VARIANTS
-        .map(|variant| (variant, RedisCluster::with(&RedisOptions::new(), 1, 0)));
-    let runs = clusters.iter().map(async |(variant, cluster)| {
-        let connect = async |url: String| {
-            super::steps::announce(cluster, vec![port_and_parameters(&url).0]).await;
-            patient(Backend::cluster([url])).connect().await.unwrap()
-        };
-        late_copies::run_variant(&cluster.nodes[0], *variant, &connect, &case).await;
-    });
-    futures_util::future::join_all(runs).await;
-}
-
-macro_rules! cases {
-    ($run:ident) => {
-        use super::*;
-
-        #[tokio::test]
-        async fn a_late_attempt_changes_no_held_lock() {
-            $run(async |stage| late_copies::attempts(stage, 1, 1).await).await;
-        }
-
-        #[tokio::test]
-        async fn a_late_release_leaves_the_next_holder_alone() {
-            $run(late_copies::release).await;
-        }
-
-        #[tokio::test]
-        async fn a_late_renew_for_ends_no_entry_before_its_guard() {
-            $run(late_copies::renew_for).await;
-        }
-    };
-}
-
 mod sentinel {
-    cases!(behind_sentinel);
+    use super::super::sentinel::{monitor, start};
+    use super::*;
+
+    /// A server, and a sentinel that names the port of each client as its primary.
+    struct Monitored(RedisServer, RedisSentinel);
+
+    impl Deployment for Monitored {
+        type Backend = Backend;
+
+        async fn start() -> Self {
+            Self(RedisServer::start(), start())
+        }
+
+        fn ports(&self) -> Vec<u16> {
+            vec![self.0.port()]
+        }
+
+        async fn client(&self, ports: &[u16]) -> Result<Backend, BackendError> {
+            // A name of its own, because `monitor` removes an earlier primary of the same name.
+            let (sentinel, name) = (&self.1.sentinels[0], format!("p{}", &owner().expose()[..8]));
+            monitor(sentinel, &name, ports[0]);
+            let builder = Backend::sentinel([sentinel.url()], name);
+            patient(builder).connect().await
+        }
+    }
+
+    lock_testkit::deployment_cases!(Monitored: late_copies);
 }
 
 #[cfg(feature = "cluster")]
 mod cluster {
-    cases!(on_a_cluster);
+    use std::io;
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// A cluster of one node. It can announce only one port, and each client needs its own. So a
+    /// relay for each client puts its port into the replies.
+    struct Relayed(RedisCluster);
+
+    impl Deployment for Relayed {
+        type Backend = Backend;
+
+        async fn start() -> Self {
+            Self(RedisCluster::with(&RedisOptions::new(), 1, 0))
+        }
+
+        fn ports(&self) -> Vec<u16> {
+            vec![self.0.nodes[0].port()]
+        }
+
+        async fn client(&self, ports: &[u16]) -> Result<Backend, BackendError> {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let own = listener.local_addr().unwrap().port();
+            let (to, announced) = (ports[0], self.ports()[0]);
+            Handle::current().spawn(async move {
+                while let Ok((client, _)) = listener.accept().await {
+                    Handle::current().spawn(relay(client, to, [announced, own]));
+                }
+            });
+            patient(Backend::cluster([url_at(own)])).connect().await
+        }
+    }
+
+    /// Connects `client` to the port `to`, and replaces one number in the replies by another.
+    async fn relay(mut client: TcpStream, to: u16, numbers: [u16; 2]) -> io::Result<()> {
+        let mut server = TcpStream::connect(("127.0.0.1", to)).await?;
+        let ((mut requests, mut back), (mut replies, mut forth)) = (client.split(), server.split());
+        let [old, new] = numbers.map(|number| format!("\r\n:{number}\r\n").into_bytes());
+        let answer = async {
+            let mut data = Vec::with_capacity(1 << 16);
+            while replies.read_buf(&mut data).await? > 0 {
+                if let Some(at) = data.windows(old.len()).position(|part| part == old) {
+                    data.splice(at..at + old.len(), new.clone());
+                }
+                back.write_all(&data).await?;
+                data.clear();
+            }
+            Ok(())
+        };
+        tokio::select! {
+            ended = answer => ended,
+            ended = tokio::io::copy(&mut requests, &mut forth) => ended.map(drop),
+        }
+    }
+
+    lock_testkit::deployment_cases!(Relayed: late_copies);
 }

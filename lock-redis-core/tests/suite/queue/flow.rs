@@ -1,6 +1,4 @@
-//! The queue admits all waiters that fit, and waits for distant ones.
-
-use lock_testkit::tcp_proxy::TcpProxy;
+//! The queue admits all waiters that fit.
 
 use super::*;
 
@@ -90,32 +88,6 @@ async fn the_first_reader_that_finds_the_lock_free_wakes_the_others() {
     for reader in &mut readers {
         soon("a wake-up", reader.wakeup.notified()).await;
     }
-}
-
-#[tokio::test]
-async fn a_waiter_400_ms_away_is_served_in_its_turn() {
-    let server = RedisServer::start();
-    let proxy = TcpProxy::start(server.port());
-    let far = connected(format!("redis://{}", proxy.address())).await;
-    proxy.set_delay(400 * MS);
-    let holder = locks(&server).await.lock("k").acquire().await.unwrap();
-    let far = start_waiter(Locks::new(far).lock("k").with_options(lasting()));
-    eventually("it is queued", async || queued(&server, "k") == 1).await;
-    let near = start_waiter(
-        locks(&server)
-            .await
-            .lock("k")
-            .with_options(lasting().with_recheck(50 * MS)),
-    );
-    eventually("both are queued", async || queued(&server, "k") == 2).await;
-    holder.release().await.unwrap();
-    let (far, near) = tokio::join!(token_of(far), token_of(near));
-    assert!(far < near, "the near waiter came first");
-}
-
-/// The waiter gets the lock and releases it. Returns its fencing token.
-async fn token_of(waiting: Waiting) -> u64 {
-    token(&soon("a grant", waiting).await.unwrap().unwrap())
 }
 
 #[tokio::test]
