@@ -137,15 +137,20 @@ impl<'a> Target<'a> {
             return Err(settings.no_url());
         }
         if urls::scheme(url).is_none() {
-            return Err(settings.refuse("invalid URL: the scheme is missing"));
+            // The address of a Redis server is often written as `host:6379`.
+            return Err(settings.refuse(if cfg!(feature = "redis") {
+                "invalid URL: the scheme is missing: write redis://host:6379, or"
+            } else {
+                "invalid URL: the scheme is missing:"
+            }));
         }
         let begins = |beginning: &&str| url.starts_with(beginning);
         let mut kinds = kinds.iter();
         let Some(kind) = kinds.find(|kind| kind.beginnings.iter().any(begins)) else {
-            return Err(settings.refuse("invalid URL: the scheme is unknown"));
+            return Err(settings.refuse("invalid URL: the scheme is unknown:"));
         };
         if !settings.allows(kind) {
-            return Err(settings.refuse("locks in memory do not exclude other processes"));
+            return Err(settings.refuse("locks in memory do not exclude other processes:"));
         }
         let feature = kind.feature;
         let Some(client) = &kind.client else {
@@ -176,14 +181,14 @@ impl<'a> Target<'a> {
 
 impl Settings {
     pub(super) fn no_url(&self) -> BackendError {
-        self.refuse("the store's URL is empty")
+        self.refuse("the store's URL is empty:")
     }
 
     fn allows(&self, kind: &Kind) -> bool {
         !self.for_several_processes || kind.feature != "memory"
     }
 
-    /// An error that lists the schemes of this build.
+    /// An error that continues the sentence `why` with the schemes of this build.
     fn refuse(&self, why: &str) -> BackendError {
         let kinds = || STORES.iter().filter(|kind| self.allows(kind));
         let built = kinds().filter(|kind| kind.client.is_some());
@@ -193,10 +198,10 @@ impl Settings {
             let features: Vec<_> = kinds().map(|kind| kind.feature).collect();
             let features = features.join(", ");
             return invalid(format!(
-                "{why}, and this build has no store: enable one of the features {features}"
+                "{why} this build has no store, so enable one of the features {features}"
             ));
         }
-        invalid(format!("{why}: use {}", schemes.join(", ")))
+        invalid(format!("{why} use {}", schemes.join(", ")))
     }
 }
 
