@@ -61,16 +61,12 @@ async fn the_first_attempt_of_a_client_takes_a_shared_lock_whose_holders_have_al
 #[tokio::test]
 async fn a_reader_behind_a_writer_tries_again_once_a_second() {
     let (_server, reader, writer) = start().await;
-    succeeds("it waits for a second", &reader, async |key, mine| {
-        reader.release(&key, &mine).await.unwrap();
-        granted(share(&reader, &key, &mine).await);
-        let _writer = Waiter::enter(&writer, &key).await;
-        match share(&reader, &key, &owner()).await.unwrap() {
-            Attempt::Busy(busy) => busy.recheck == Some(SECOND),
-            Attempt::Granted(_) => false,
-        }
-    })
-    .await;
+    let (key, mine) = hold(&reader).await;
+    reader.release(&key, &mine).await.unwrap();
+    granted(share(&reader, &key, &mine).await);
+    let _writer = Waiter::enter(&writer, &key).await;
+    let answer = busy(share(&reader, &key, &owner()).await);
+    assert_eq!(answer.recheck, Some(SECOND));
 }
 
 /// Their entries may still be there.
