@@ -12,7 +12,7 @@
 //! - [`LockName`] makes a type of yours the name of a lock.
 
 #[doc(inline)]
-pub use lock_core::backend::{SharedRuntime, UNLIMITED, kit};
+pub use lock_core::backend::{Role, SharedRuntime, UNLIMITED, kit};
 #[doc(inline)]
 pub use lock_core::{
     AcquireRequest, Attempt, BackendCall, BackendError, BackendErrorKind, BlockingBackend, Busy,

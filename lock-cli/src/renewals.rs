@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
+use fencelock::backend::Role;
 use fencelock::{
     AcquireRequest, Attempt, BackendError, Capabilities, Holder, LockBackend, LockKey, Owner,
     Ownership, RenewRequest, Wakeups,
@@ -76,8 +77,8 @@ impl LockBackend for Renewals {
         self.backend.address()
     }
 
-    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
-        self.backend.is_replica(key).await
+    async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
+        self.backend.role(key).await
     }
 
     async fn idle(&self) {

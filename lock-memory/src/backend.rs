@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::backend::Role;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockError, LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -295,8 +296,8 @@ impl LockBackend for MemoryBackend {
         Some(format!("memory at {:p}", Arc::as_ptr(&self.store)))
     }
 
-    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
-        Ok(false)
+    async fn role(&self, _: &LockKey) -> Result<Role, BackendError> {
+        Ok(Role::default())
     }
 
     async fn idle(&self) {}

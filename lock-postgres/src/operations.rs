@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::backend::Role;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Busy, Capabilities, FencingRange, ForceRelease, Forced,
     Grant, Holder, LockBackend, LockKey, Owner, Ownership, Renew, RenewRequest, Wakeups,
@@ -178,8 +179,8 @@ impl LockBackend for PostgresBackend {
         Some(connections.server.to_string())
     }
 
-    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
-        Ok(false)
+    async fn role(&self, _: &LockKey) -> Result<Role, BackendError> {
+        Ok(Role::default())
     }
 
     async fn idle(&self) {}

@@ -394,11 +394,11 @@ macro_rules! public_types {
                 self.0.address()
             }
 
-            async fn is_replica(
+            async fn role(
                 &self,
                 key: &::lock_core::LockKey,
-            ) -> Result<bool, ::lock_core::BackendError> {
-                self.0.is_replica(key).await
+            ) -> Result<::lock_core::backend::Role, ::lock_core::BackendError> {
+                self.0.role(key).await
             }
         }
 

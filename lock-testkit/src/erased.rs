@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use lock_core::backend::Role;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Holder, LockBackend,
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -183,8 +184,8 @@ impl LockBackend for Client {
         self.0.address()
     }
 
-    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
-        self.0.is_replica(key).await
+    async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
+        self.0.role(key).await
     }
 
     async fn idle(&self) {

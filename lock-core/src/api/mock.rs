@@ -47,7 +47,8 @@ pub use crate::backend::MockLockBackend;
 use crate::api::guard::LockGuard;
 use crate::api::locks::Locks;
 use crate::backend::{
-    AcquireRequest, Attempt, Capabilities, Grant, LockBackend, Ownership, RenewRequest, Wakeups,
+    AcquireRequest, Attempt, Capabilities, Grant, LockBackend, Ownership, RenewRequest, Role,
+    Wakeups,
 };
 use crate::types::error::{BackendError, LockError};
 use crate::types::fencing::{FencingRange, FencingToken};
@@ -126,8 +127,8 @@ impl LockBackend for NoStore {
         None
     }
 
-    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
-        Ok(false)
+    async fn role(&self, _: &LockKey) -> Result<Role, BackendError> {
+        Ok(Role::default())
     }
 
     async fn idle(&self) {}

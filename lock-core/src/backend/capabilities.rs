@@ -37,7 +37,7 @@ pub struct Capabilities {
     pub shared: bool,
     /// [`AcquireRequest::at_most`] can be any other number.
     pub counted: bool,
-    /// [`LockBackend::is_replica`] asks the server for its role.
+    /// [`LockBackend::role`] asks the server for its role.
     pub role: bool,
     /// Requests can go on after their call has ended, and [`LockBackend::idle`] waits for them.
     pub background: bool,
@@ -133,7 +133,7 @@ impl Capabilities {
         self
     }
 
-    /// Declares whether the server can be asked if it is a replica.
+    /// Declares whether the server can be asked for its [`Role`](super::Role).
     #[must_use]
     pub const fn with_role(mut self, role: bool) -> Self {
         self.role = role;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 pub use self::capabilities::Capabilities;
+pub use self::role::Role;
 pub use crate::runtime::clock::{Deadline, Moment};
 pub use crate::runtime::threads::SharedRuntime;
 pub use crate::types::error::{BackendError, BackendErrorKind};
@@ -30,6 +31,7 @@ pub mod kit;
 pub mod observed;
 #[doc(hidden)]
 pub mod plaintext_password;
+mod role;
 pub mod threaded;
 
 /// A store of locks. Implement this trait to support a new store. Applications call
@@ -205,12 +207,12 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
         None
     }
 
-    /// Whether the server that has `key` copies the entries of another one. A
-    /// [`Quorum`](crate::Quorum) gives such a member no vote. The answer is `false` if the server
-    /// does not tell. Called only with [`Capabilities::role`].
-    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
+    /// Asks the server that has `key` about itself. A [`Quorum`](crate::Quorum) gives no vote to a
+    /// replica, and one vote to members with the same server. The default [`Role`] is the answer of
+    /// a server that does not tell. Called only with [`Capabilities::role`].
+    async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
         let _ = key;
-        Ok(false)
+        Ok(Role::default())
     }
 
     /// Waits for the requests that go on after their call has ended, as those of a

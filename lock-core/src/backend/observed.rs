@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use crate::backend::{
-    AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, RenewRequest, Wakeups,
+    AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, RenewRequest, Role, Wakeups,
 };
 use crate::runtime::clock::Moment;
 use crate::telemetry::catch_panic;
@@ -209,8 +209,8 @@ impl<B: LockBackend> LockBackend for Observed<B> {
         self.backend.address()
     }
 
-    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
-        self.backend.is_replica(key).await
+    async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
+        self.backend.role(key).await
     }
 
     async fn idle(&self) {

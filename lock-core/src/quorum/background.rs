@@ -8,13 +8,15 @@ use tokio::sync::watch;
 
 use crate::runtime::timer;
 
-/// How long a task may take.
+/// A background task is dropped after this time.
 pub(super) const TASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// The maximum number of tasks. Beyond that, work is dropped, and entries end with their ttl.
+/// The maximum number of tasks in one set. Further tasks are dropped, so an entry that they would
+/// release ends with its ttl.
 const MAX_TASKS: usize = 4096;
 
-/// A bounded set of tasks. Each task holds a receiver of the channel, which counts them.
+/// A bounded set of tasks. Each task holds a receiver of the channel, so the number of receivers is
+/// the number of tasks.
 #[derive(Default)]
 pub(super) struct Background(watch::Sender<()>);
 
@@ -30,7 +32,7 @@ impl Background {
         task: impl Future<Output = ()> + Send + 'static,
         on_timeout: impl FnOnce() + Send + 'static,
     ) {
-        // Outside a runtime, nothing can wait for slow members.
+        // Outside a runtime no task can be spawned, so the work is dropped.
         if self.len() < MAX_TASKS
             && let Ok(runtime) = Handle::try_current()
         {

@@ -22,7 +22,7 @@ impl<'a, T> Calls<'a, T> {
         self.0.push((member, Box::pin(call)));
     }
 
-    /// Moves the calls out.
+    /// Removes all calls, and returns each with its member.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = (usize, Call<'a, T>)> {
         self.0.drain(..)
     }
@@ -40,12 +40,14 @@ impl<'a, T> Calls<'a, T> {
         self.0.iter().map(|(member, _)| *member)
     }
 
-    /// The next answer, and its member. Never resolves if nothing is in flight. Cancel safe.
+    /// Waits for the next answer, and returns it with its member. Waits for ever if no call is in
+    /// flight. Dropping this future loses no answer.
     pub(super) async fn next(&mut self) -> (usize, T) {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    /// The next answer, or `None` if there is none within `limit`. With zero, it needs no timer.
+    /// The next answer, or `None` if there is none within `limit`. A limit of zero polls each call
+    /// once and starts no timer.
     pub(super) async fn next_within(&mut self, limit: Duration) -> Option<(usize, T)> {
         if !limit.is_zero() {
             return timer::timeout(limit, pin!(self.next())).await;

@@ -1,4 +1,5 @@
-//! Which locks several processes want at the same time.
+//! Remembering which locks are *contended*: other processes want them at the same time. An attempt
+//! for such a lock asks the gate first (`gate.rs`).
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -7,14 +8,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
-/// After a refusal, a lock counts as contended for so many grants.
+/// After a member has refused a lock, the lock counts as contended until this client has got it
+/// this many times.
 const GRANTS: u8 = 16;
 
-/// The number of keys that are told apart: a power of two. Keys that share a slot only take another
-/// round trip.
+/// The number of slots to which keys are hashed: a power of two. A lock that shares its slot with a
+/// contended one costs one more round trip, and is still correct.
 const SLOTS: usize = 256;
 
-/// Clones share it.
+/// The recent refusals of one quorum, by the slot of their keys. Clones share the slots.
 #[derive(Clone)]
 pub(super) struct Contention(Arc<[Slot]>);
 
@@ -46,12 +48,13 @@ impl Contention {
     pub(super) fn record_grant(&self, key: &LockKey) {
         if let Some(Slot { grants_left, .. }) = self.slot(key) {
             let one_less = |left: u8| left.checked_sub(1);
-            // An error means that there are none left.
+            // An error means that the counter is zero already.
             let _ = grants_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
         }
     }
 
-    /// Records the holder that a gate names. Returns whether it named another one before.
+    /// Records the holder that a gate names in a refusal. Returns whether the previous refusal of
+    /// this lock named another holder.
     pub(super) fn record_holder(&self, key: &LockKey, holder: &Holder) -> bool {
         let Some((slot, id)) = self.slot(key).zip(holder.id) else {
             return false;

@@ -1,8 +1,9 @@
 //! Asking one member first if a lock is contended.
 //!
-//! If 32 clients ask all members at once, each gets a part of them, and none a majority. So they
-//! first ask the *gate*, which is the first healthy member, and wait in its queue if it has one.
-//! The gate only saves requests: a [`Round`] alone decides which owner has the lock.
+//! If many clients ask all members at once, each client gets a few entries, and none gets a
+//! majority. So the clients first ask the *gate*, which is the first healthy member, and wait in
+//! the gate's queue if it has one. The gate only saves requests: a [`Round`] alone decides which
+//! owner has the lock.
 
 use super::Quorum;
 use super::round::Round;
@@ -12,7 +13,7 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The gate of a waiter, and its place there if that member has queues.
+/// The member that is a waiter's gate, and the waiter's place in that member's queue, if any.
 pub(super) struct Gate {
     pub(super) member: usize,
     pub(super) place: Option<Place>,
@@ -35,7 +36,8 @@ impl Gate {
         })
     }
 
-    /// The waiter's place at the quorum.
+    /// Encodes the member and the place in its queue as one place, which the caller passes to its
+    /// next attempt.
     fn to_place(&self) -> Place {
         let member = self.member;
         Place::new(match &self.place {
@@ -45,8 +47,9 @@ impl Gate {
     }
 }
 
-/// A waiter that the gate has refused. If the caller does not know its place, it leaves the gate's
-/// queue when this is dropped. Otherwise the waiters behind it would wait for it in vain.
+/// A waiter that the gate has refused and queued. Unless the waiter `stays`, dropping this value
+/// removes it from the gate's queue. A caller that has not learned its place could not leave, and
+/// would block the waiters behind it.
 struct QueuedWaiter<'a> {
     quorum: &'a Quorum,
     key: &'a LockKey,
@@ -55,7 +58,7 @@ struct QueuedWaiter<'a> {
 }
 
 impl QueuedWaiter<'_> {
-    /// The answer that tells the caller its place.
+    /// Keeps the waiter in the gate's queue, and returns the busy answer with its place.
     fn stay(mut self, busy: Busy) -> Attempt {
         self.stays = true;
         Attempt::Busy(Busy {
@@ -84,7 +87,8 @@ impl Drop for QueuedWaiter<'_> {
 }
 
 impl Quorum {
-    /// The member that attempts ask first, if the lock is contended.
+    /// The member that an attempt for `key` asks first. `None` if the lock is not contended, or no
+    /// member is healthy.
     pub(super) fn gate_of(&self, key: &LockKey) -> Option<usize> {
         if !self.contention.is_contended(key) {
             return None;
@@ -92,7 +96,8 @@ impl Quorum {
         (0..self.members.len()).find(|member| self.members.is_healthy(*member))
     }
 
-    /// The gate of this attempt. A waiter keeps its gate while that is healthy.
+    /// The gate of this attempt, if it needs one. A waiter keeps its gate while that member is
+    /// healthy.
     pub(super) fn gate_for(&self, request: &AcquireRequest<'_>) -> Option<Gate> {
         let own = request.place.and_then(Gate::parse);
         own.filter(|gate| self.members.is_healthy(gate.member))
@@ -122,14 +127,16 @@ impl Quorum {
         if is_others_turn || has_waited && has_changed_hands {
             return Ok(Some(waiter.stay(busy)));
         }
-        // The entry at the gate may be left over. An inspection tells, and wakes no waiters.
+        // The gate's entry may belong to an owner without a majority. Inspecting all members shows
+        // that. An attempt would show it too, but its release would wake waiters.
         Ok(match self.find_holder(request.key).await? {
             Some((_, holder)) if holder.is_same(&busy.holder) => {
                 Some(waiter.stay(Busy { holder, ..busy }))
             }
             found => {
                 waiter.leave();
-                // A repeated attempt finds its own owner, and the round grants it again.
+                // If this attempt is a repetition, the holder can be its own owner. The round then
+                // goes on, and grants the lock again.
                 let own = Some(Owner::id_of(request.owner.expose()));
                 let other = found.filter(|(_, holder)| holder.id != own);
                 other.map(|(member, holder)| busy_at(member, holder, request))
@@ -138,7 +145,8 @@ impl Quorum {
     }
 }
 
-/// The answer that `holder` has the lock. `member` has its entry, and becomes a waiter's gate.
+/// The busy answer that names `holder`. `member` has the holder's entry, and becomes the gate of a
+/// caller that waits.
 pub(super) fn busy_at(member: usize, holder: Holder, request: &AcquireRequest<'_>) -> Attempt {
     let place = request.waits.then(|| Gate::at(member).to_place());
     Attempt::Busy(Busy {

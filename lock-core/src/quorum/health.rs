@@ -1,4 +1,4 @@
-//! What the answers of one member say about it: how fast it is, and whether it fails.
+//! The health of one member: how fast it answers, and whether its requests fail.
 //!
 //! Every answer counts, also one that comes after the caller has gone.
 
@@ -9,7 +9,11 @@ use crate::runtime::clock::Moment;
 use crate::telemetry;
 use crate::types::error::{BackendError, BackendErrorKind};
 
-/// A member is given up after this long without an answer, or after twice its usual time.
+/// A member that answers within this time never counts as slow.
+pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
+
+/// A caller that needs a member's answer waits until the member has been silent for this long, or
+/// for twice its last latency if that is longer.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The least time between two warnings about one member.
@@ -25,7 +29,8 @@ pub(super) struct Health {
 struct State {
     /// How long the last answer took.
     latency: Duration,
-    /// When the first request after the last answer was sent.
+    /// When the oldest request since the member's last answer was sent. `None` if there is no such
+    /// request.
     silent_since: Option<Moment>,
     is_failing: bool,
     was_reached: bool,
@@ -49,7 +54,7 @@ impl Health {
         now
     }
 
-    /// Records the end of the request that was `sent`.
+    /// Records the result of the request that was sent at `sent`.
     pub(super) fn record_answer(&self, sent: Moment, error: Option<&BackendError>) {
         let mut state = self.state();
         state.was_reached |= error.is_none_or(BackendError::may_have_been_applied);
@@ -57,7 +62,8 @@ impl Health {
         if error.is_none_or(is_lasting) {
             (state.latency, state.silent_since) = (sent.elapsed(), None);
         }
-        // Other errors are about the request, and not about the member.
+        // Only these kinds count against the member. A conflict or an invalid value is a fault of
+        // the request.
         let failure = error.filter(|error| {
             use BackendErrorKind::{Closed, Permanent, Transient, Unknown};
             matches!(error.kind(), Transient | Unknown | Permanent | Closed)
@@ -67,7 +73,7 @@ impl Health {
         }
     }
 
-    /// Records a request that was given up, or not sent at all.
+    /// Records a failure without an answer of the member: a request that timed out or was not sent.
     pub(super) fn record_failure(&self, failure: &BackendError) {
         self.report(self.state(), failure);
     }
@@ -83,28 +89,29 @@ impl Health {
         telemetry::member_failed(&self.name, failure, warns);
     }
 
-    /// Whether its last request has failed.
+    /// Whether the last request to the member has failed.
     pub(super) fn is_failing(&self) -> bool {
         self.state().is_failing
     }
 
-    /// Whether any request may have been applied there.
+    /// Whether the member may have applied any request of this client.
     pub(super) fn was_reached(&self) -> bool {
         self.state().was_reached
     }
 
-    /// How long it has left requests without an answer.
+    /// How long the member has been silent although it has requests to answer.
     pub(super) fn silence(&self) -> Duration {
         self.state().silence()
     }
 
-    /// How long an answer takes at least, as far as is known.
+    /// The expected time for an answer: the member's last latency, or its current silence if that
+    /// is longer.
     pub(super) fn delay(&self) -> Duration {
         let state = self.state();
         state.latency.max(state.silence())
     }
 
-    /// How much longer an answer may be expected. Zero if the member is given up.
+    /// How much longer a caller that needs the member's answer waits for it: see [`SILENCE_LIMIT`].
     pub(super) fn time_to_answer(&self) -> Duration {
         let state = self.state();
         let limit = state.latency.saturating_mul(2).max(SILENCE_LIMIT);
@@ -123,7 +130,7 @@ impl State {
     }
 }
 
-/// Whether the member would answer the same again.
+/// Whether a repeated request would fail with the same error.
 pub(super) fn is_lasting(error: &BackendError) -> bool {
     !matches!(
         error.kind(),

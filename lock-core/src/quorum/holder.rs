@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::Quorum;
-use super::members::{Members, with_causes};
+use super::group::{Group, with_causes};
 use super::requests::Requests;
 use crate::backend::Ownership;
 use crate::types::error::{BackendError, BackendErrorKind};
@@ -13,7 +13,7 @@ use crate::types::key::LockKey;
 
 type Inspections = Requests<Result<Option<Holder>, BackendError>>;
 
-impl Members {
+impl Group {
     /// The holder that a majority names, and the first member that names it.
     pub(super) fn holder<'a>(
         &self,
@@ -22,11 +22,12 @@ impl Members {
         named.clone().find_map(|(member, holder)| {
             let same = named.clone().map(|(_, other)| other);
             let mut same: Vec<_> = same.filter(|other| other.is_same(holder)).collect();
-            // The lock is free when the holder has no majority left. An entry without an end, which
-            // another program wrote, comes first.
+            // The lock ends when the holder has no majority left, so its remaining time is that of
+            // the shortest entry in the longest-lasting majority. An entry without an expiry, which
+            // another program wrote, sorts as the longest.
             same.sort_by_key(|holder| Reverse(holder.remaining.unwrap_or(Duration::MAX)));
             let last = same.get(self.majority().checked_sub(1)?)?;
-            // The members' tokens have nothing to do with each other.
+            // Each member counts its own fencing tokens, so the quorum has none.
             Some((member, (*last).clone().with_fencing(None)))
         })
     }
@@ -64,7 +65,9 @@ impl Quorum {
         Ok(self.members.holder(named(&inspections)))
     }
 
-    /// Why an owner has no majority. Only if a member `is_taken`, another owner may have the lock.
+    /// For an owner that has lost its majority: `Taken` if another owner has one, and `Absent`
+    /// otherwise. `is_taken` says that a member has another owner's entry. Without that, no member
+    /// is asked.
     pub(super) async fn absent_or_taken(&self, key: &LockKey, is_taken: bool) -> Ownership {
         if is_taken && matches!(self.find_holder(key).await, Ok(Some(_))) {
             Ownership::Taken
@@ -73,7 +76,7 @@ impl Quorum {
         }
     }
 
-    /// Fails unless a majority answers.
+    /// Asks all members for their entries of `key`. Fails unless a majority answers.
     async fn inspect_all(&self, key: &LockKey) -> Result<Inspections, BackendError> {
         let mut inspections = Requests::new(&self.members);
         inspections.send(0..self.members.len(), |member| member.inspect(key.clone()));
@@ -86,7 +89,7 @@ impl Quorum {
     }
 }
 
-/// The members that have an entry, and its holder.
+/// Each member that has an entry, with the holder of that entry.
 fn named(inspections: &Inspections) -> impl Iterator<Item = (usize, &Holder)> + Clone {
     let answers = inspections.answers().iter().enumerate();
     answers.filter_map(|(member, answer)| Some((member, answer.as_ref()?.as_ref().ok()?.as_ref()?)))

@@ -1,29 +1,28 @@
 //! One store of a quorum, and the requests to it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::answer::Answer;
 use super::background::{Background, TASK_LIMIT};
-use super::health::{Health, is_lasting};
-use super::members::MIN_PATIENCE;
+use super::health::{Health, MIN_PATIENCE, is_lasting};
+use super::independence::Independence;
 use super::owners::ActiveOwner;
-use super::renewals::Renewal;
-use super::requests::Answer;
 use super::shortenings::Shortenings;
 use crate::backend::{
-    AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, Place, RenewRequest,
+    AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, Place, Renew, RenewRequest,
 };
-use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::error::BackendError;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// With so many requests in the background, a silent member gets no attempts and inspections.
+/// A silent member with this many background requests gets no further attempts and inspections.
 const MAX_BACKLOG: usize = 1000;
 
-/// The same for renewals and releases. It is greater, so that those attempts can be released.
+/// A silent member with this many background requests gets no further renewals and releases. The
+/// limit is higher than [`MAX_BACKLOG`], so that each attempt that was sent can be released.
 const MAX_BACKLOG_FOR_ENTRIES: usize = 2 * MAX_BACKLOG;
 
 /// The pauses before a release that has failed is sent again.
@@ -33,12 +32,10 @@ const RELEASE_PAUSES: [Duration; 3] = [
     Duration::from_secs(1),
 ];
 
-/// How long one of these releases may take.
+/// The time limit of each repeated release.
 const RELEASE_LIMIT: Duration = Duration::from_secs(1);
 
-/// The time after which a replica is asked again whether it still is one.
-const REPLICA_RECHECK: Duration = Duration::from_secs(1);
-
+/// One store of a quorum, and what the quorum knows about it.
 pub(super) struct Member {
     pub(super) backend: Arc<dyn LockBackend>,
     pub(super) capabilities: Capabilities,
@@ -46,7 +43,7 @@ pub(super) struct Member {
     /// The requests for which no caller waits any more.
     pub(super) background: Background,
     shortenings: Shortenings,
-    role: Mutex<Role>,
+    independence: Independence,
 }
 
 /// What a member's wait queue needs to know about a caller that waits.
@@ -56,19 +53,30 @@ pub(super) struct Waiter {
     pub(super) max_silence: Duration,
 }
 
-#[derive(Clone, Copy)]
-enum Role {
-    /// The member was not asked yet, or a request has failed since.
-    Unknown,
-    /// It is no replica, or does not tell.
-    Independent,
-    /// It said at this moment that it copies another store.
-    Replica(Moment),
+/// The renewal of one lock. It owns its values, because the request to a slow member can outlive
+/// the caller.
+pub(super) struct Renewal {
+    pub(super) owner: Arc<ActiveOwner>,
+    pub(super) ttl: Duration,
+    pub(super) how: Renew,
+    pub(super) patience: Option<Duration>,
+}
+
+impl Renewal {
+    pub(super) fn request(&self) -> RenewRequest<'_> {
+        RenewRequest::new(self.owner.key(), self.owner.owner(), self.ttl, self.how)
+            .with_patience(self.patience)
+    }
 }
 
 impl Member {
-    /// `number` counts from 1, and names a store without an address.
-    pub(super) fn new(number: usize, backend: Arc<dyn LockBackend>) -> Self {
+    /// `number` is the member's position, counted from 1. It names the member in logs if the store
+    /// has no address.
+    pub(super) fn new(
+        number: usize,
+        backend: Arc<dyn LockBackend>,
+        independence: Independence,
+    ) -> Self {
         let name = backend.address();
         Self {
             health: Health::new(name.unwrap_or_else(|| format!("store {number}"))),
@@ -76,11 +84,12 @@ impl Member {
             backend,
             background: Background::default(),
             shortenings: Shortenings::default(),
-            role: Mutex::new(Role::Unknown),
+            independence,
         }
     }
 
-    /// Asks for an entry. If the release of the owner overtakes the request, it is sent again.
+    /// Sends an attempt. If the owner's release begins meanwhile, the attempt may arrive after that
+    /// release. The member then gets a second release.
     pub(super) async fn acquire(
         self: Arc<Self>,
         owner: Arc<ActiveOwner>,
@@ -136,7 +145,7 @@ impl Member {
         }
     }
 
-    /// Releases an entry. After a failure, it tries again in the background.
+    /// Releases an entry. A release that may succeed later is repeated in the background.
     pub(super) async fn release(
         self: Arc<Self>,
         key: LockKey,
@@ -172,7 +181,7 @@ impl Member {
         self.send(self.backend.inspect(&key)).await
     }
 
-    /// Lets a request go on without its caller.
+    /// Continues a request in the background, where its answer still updates the member's health.
     pub(super) fn finish_later<T>(
         self: &Arc<Self>,
         request: impl Future<Output = T> + Send + 'static,
@@ -192,13 +201,14 @@ impl Member {
         self.health.record_answer(sent, answer.error());
         if answer.error().is_some() {
             // The next connection may lead to another server.
-            *self.role() = Role::Unknown;
+            self.independence.forget();
         }
         answer
     }
 
-    /// Bounds the work for a silent member. A client library keeps each request until its
-    /// connection ends, so it is not enough to drop requests after they were sent.
+    /// Fails if the member is silent and has `limit` background requests. Dropping requests after
+    /// they were sent would not bound the memory: a client library keeps each one until its
+    /// connection ends.
     fn check_backlog(&self, limit: usize) -> Result<(), BackendError> {
         if self.background.len() < limit || self.health.silence() < MIN_PATIENCE {
             return Ok(());
@@ -209,39 +219,23 @@ impl Member {
         Err(failure)
     }
 
-    /// Refuses a replica. It has the entries of its primary, which would then have several votes.
+    /// Fails if the member has no vote of its own. Asks the server if that is not known.
     async fn check_role(&self, key: &LockKey) -> Result<(), BackendError> {
         if !self.capabilities.role {
             return Ok(());
         }
-        let known = *self.role();
-        match known {
-            Role::Independent => return Ok(()),
-            Role::Replica(asked) if asked.elapsed() < REPLICA_RECHECK => {}
+        let checked = match self.independence.known() {
+            Some(known) => known,
             // Boxed, because it is rare.
-            _ => match Box::pin(self.send(self.backend.is_replica(key))).await {
-                Ok(true) => *self.role() = Role::Replica(Moment::now()),
-                Ok(false) => {
-                    *self.role() = Role::Independent;
-                    return Ok(());
-                }
-                // The request itself was not sent.
+            None => match Box::pin(self.send(self.backend.role(key))).await {
+                Ok(role) => self.independence.record(self.health.name(), role),
+                // The caller's request was not sent, so its outcome is known.
                 Err(error) if error.may_have_been_applied() => {
                     return Err(BackendError::transient(error.to_string()).with_source(error));
                 }
                 Err(error) => return Err(error),
             },
-        }
-        let failure = BackendError::permanent(format!(
-            "{} is a replica, and has no vote of its own: a quorum needs stores that do not \
-             replicate each other",
-            self.health.name()
-        ));
-        self.health.record_failure(&failure);
-        Err(failure)
-    }
-
-    fn role(&self) -> MutexGuard<'_, Role> {
-        self.role.lock().unwrap_or_else(PoisonError::into_inner)
+        };
+        checked.inspect_err(|refusal| self.health.record_failure(refusal))
     }
 }

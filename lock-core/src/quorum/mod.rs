@@ -4,9 +4,13 @@
 //!
 //! 1. A grant or a renewal counts only if a majority confirms it.
 //! 2. An owner for which a release was sent never asks for the lock again.
-//! 3. A member that may still apply a shortening confirms no longer ttl.
+//! 3. A member that may still apply a shortening does not count for a renewal with a longer ttl.
 //!
-//! Everything else saves time or requests, or removes entries before their ttl ends.
+//! All other code here saves time or requests, or removes entries before their ttl ends.
+//!
+//! A *vote* is a member's answer to an attempt. In a *split vote*, several attempts have the
+//! entries of some members each, and no attempt has a majority. A *shortening* is a renewal that
+//! can make an entry end earlier.
 //!
 //! | File | Contents |
 //! |---|---|
@@ -19,7 +23,9 @@
 //! | `owners.rs` | late requests that a release must not miss |
 //! | `wakeups.rs` | waking waiters |
 //! | `requests.rs`, `calls.rs` | asking several members, and how long to wait for them |
-//! | `members.rs`, `member.rs`, `health.rs` | the stores, and which are slow, fail or replicate |
+//! | `group.rs` | all members: their majority, and which are slow |
+//! | `member.rs`, `answer.rs` | the requests to one member |
+//! | `health.rs`, `independence.rs` | whether a member fails, and whether it has a vote |
 //! | `background.rs` | work that goes on after the caller has its answer |
 
 use std::fmt;
@@ -35,14 +41,16 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
+mod answer;
 mod background;
 mod calls;
 mod contention;
 mod gate;
+mod group;
 mod health;
 mod holder;
+mod independence;
 mod member;
-mod members;
 mod owners;
 mod release;
 mod renewals;
@@ -55,7 +63,7 @@ mod wakeups;
 
 use background::Background;
 use contention::Contention;
-use members::Members;
+use group::Group;
 use owners::ActiveOwners;
 use round::Round;
 use wakeups::QuorumWakeups;
@@ -64,7 +72,8 @@ use wakeups::QuorumWakeups;
 /// names (Redlock). It works while a majority answers.
 ///
 /// The stores can be of different kinds. They must not replicate each other, and all clients must
-/// name the same ones, in the same order. A store that says that it is a replica has no vote.
+/// name the same ones, in the same order. A store that says that it is a replica has no vote, and
+/// two stores that identify themselves as the same server have one.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -79,15 +88,17 @@ use wakeups::QuorumWakeups;
 ///
 /// # What it guarantees
 ///
-/// A lock that `g` stores have granted survives that `g` minus a majority of them lose it. Usually
-/// all have granted it: with three stores, one may lose its data. It gets the entry back at the
-/// next renewal. To be safe in every case, a store that has lost its data stays out for a ttl, or
-/// loses none. A lock that is [kept](crate::LockGuard::keep_for) is not renewed, so it needs stores
-/// that keep their data.
+/// A lock stays held while a majority of the stores keeps its entry. Usually all stores have the
+/// entry, so one of three may lose its data. That store gets the entry back at the next renewal.
 ///
-/// A store that has not answered a request to shorten a lock may still apply it. So it does not
-/// count for longer renewals of that guard, for good if there is no answer within 5 to 10 s. The
-/// lock is lost if that leaves no majority.
+/// To be safe in every case, use stores that keep their data, or keep a store that has lost its
+/// data offline for one ttl. A lock that is [kept](crate::LockGuard::keep_for) is not renewed, so
+/// it needs stores that keep their data.
+///
+/// A store that has not answered a request to shorten a lock may still apply that request. Until
+/// the store answers, it does not count for renewals that would make this lock last longer. After 5
+/// to 10 s without an answer, it never counts for them again. The lock is lost if the other stores
+/// are no majority.
 ///
 /// Requests to slow stores go on in the background. [`Locks::shutdown`](crate::Locks::shutdown)
 /// waits for them.
@@ -101,10 +112,11 @@ use wakeups::QuorumWakeups;
 /// There are no elections, shared locks, semaphores and tickets either, and the order of waiters is
 /// not promised.
 pub struct Quorum {
-    members: Members,
+    members: Group,
     owners: Arc<ActiveOwners>,
     contention: Contention,
-    /// Apart from the members' own tasks, which a silent member can use up.
+    /// The tasks that set lost entries again. They have a limit of their own, because the requests
+    /// to a silent member can fill that member's limit.
     repairs: Background,
 }
 
@@ -136,7 +148,7 @@ impl Quorum {
         Ok(Self {
             owners: Arc::default(),
             repairs: Background::default(),
-            members: Members::new(stores),
+            members: Group::new(stores),
             contention: Contention::new(),
         })
     }
@@ -183,13 +195,14 @@ impl LockBackend for Quorum {
         self.status(key).await
     }
 
-    /// Only what the stores can do together. Each of them has its own fencing tokens and its own
-    /// wait queue. An entry that is set again would need the limit of a shared lock.
+    /// Declares only what the stores can do together. Fencing and order are missing, because each
+    /// store has its own tokens and its own wait queue. Shared locks are missing, because a renewal
+    /// does not know the limit with which a lost entry must be set again.
     fn capabilities(&self) -> Capabilities {
         let of_members = || self.members.iter().map(|member| member.capabilities);
         let with_wakeups = of_members().filter(|store| store.wakeups).count();
         Capabilities::new()
-            // A release reaches a majority, and must meet a subscription there.
+            // A release is only sure to reach a majority, which must include a store with wake-ups.
             .with_wakeups(with_wakeups >= self.members.majority())
             .with_any_ttl(of_members().all(|store| store.any_ttl))
             .with_survives_restart(of_members().all(|store| store.survives_restart))
@@ -206,7 +219,7 @@ impl LockBackend for Quorum {
     }
 
     async fn idle(&self) {
-        // First, because a repair can leave requests to the members.
+        // Repairs come first, because a repair can start background requests to the members.
         self.repairs.idle().await;
         for member in self.members.iter() {
             member.background.idle().await;

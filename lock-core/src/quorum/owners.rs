@@ -1,5 +1,5 @@
 //! Owners with requests in flight that may still create an entry. A release can overtake such a
-//! request, which then must release its entry itself.
+//! request. The request learns of that here, and then releases its entry itself.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,17 +15,18 @@ pub(super) struct ActiveOwners(Mutex<HashMap<Id, Weak<ActiveOwner>>>);
 
 type Id = (LockKey, Owner);
 
-/// One owner of a lock. All requests that can create its entries share this.
+/// One owner of a lock. All requests that can create an entry for this owner share the value.
 pub(super) struct ActiveOwner {
     id: Id,
     is_released: AtomicBool,
-    /// Its drop wakes a release that waits.
+    /// Dropped when the last request of this owner ends, which wakes a release that waits for that.
     answered: OnceLock<oneshot::Sender<()>>,
     owners: Arc<ActiveOwners>,
 }
 
 impl ActiveOwners {
-    /// Makes `owner` known until the result and its clones are dropped, or it is released.
+    /// Registers `owner`, and returns the state that its requests share. The registration ends with
+    /// the last of these requests, or with the owner's release.
     pub(super) fn activate(self: &Arc<Self>, key: &LockKey, owner: &Owner) -> Arc<ActiveOwner> {
         let id = (key.clone(), owner.clone());
         let mut owners = self.lock();
@@ -43,8 +44,8 @@ impl ActiveOwners {
         active
     }
 
-    /// Resolves when the requests of `owner` have ended. `None` if there are none, or another
-    /// caller has waited for them.
+    /// Returns a receiver that resolves when all requests of `owner` have ended. `None` if the
+    /// owner has no requests in flight, or another caller has a receiver already.
     pub(super) fn answered(&self, key: &LockKey, owner: &Owner) -> Option<oneshot::Receiver<()>> {
         let active = self.lock().get(&(key.clone(), owner.clone()))?.upgrade()?;
         let (sender, ended) = oneshot::channel();
@@ -54,7 +55,7 @@ impl ActiveOwners {
     /// Records that the release of `owner` has begun.
     pub(super) fn release(&self, key: &LockKey, owner: &Owner) {
         let active = self.lock().remove(&(key.clone(), owner.clone()));
-        // The mutex is unlocked again, because the drop of an owner locks it.
+        // The mutex must be unlocked here: dropping the last reference to the owner locks it.
         if let Some(active) = active.and_then(|active| active.upgrade()) {
             active.is_released.store(true, Ordering::SeqCst);
         }
@@ -82,7 +83,7 @@ impl ActiveOwner {
 impl Drop for ActiveOwner {
     fn drop(&mut self) {
         let mut owners = self.owners.lock();
-        // The same owner may be active again by now.
+        // A new request may have registered the same owner again. That registration stays.
         if owners
             .get(&self.id)
             .is_some_and(|active| active.strong_count() == 0)

@@ -11,8 +11,8 @@ use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// How long a release waits for the last answers to the attempt. A member that answers later needs
-/// a second release.
+/// How long a release waits for members that have not answered the owner's attempt yet. A member
+/// that answers later gets a second release.
 const LATE_ANSWERS: Duration = Duration::from_millis(2);
 
 impl Quorum {
@@ -28,14 +28,15 @@ impl Quorum {
         {
             timer::timeout(LATE_ANSWERS, answered).await;
         }
-        // The gate wakes the next waiter. It comes last, so that this waiter finds the others free.
+        // The release at the gate wakes the next waiter. It is sent last, so that this waiter finds
+        // the other members free.
         if let Some(gate) = self.gate_of(key) {
             all.sort_by_key(|member| *member == gate);
         }
         let releases = self.release_at(&all, key, owner).await;
         let tally = Tally::of(releases.answers().iter().map(Option::as_ref));
         if self.members.are_too_many(tally.errors.len()) {
-            // They are asked again in the background.
+            // The releases that have failed are repeated in the background.
             return Err(self.members.failure(&tally.errors, true));
         }
         if tally.held_at_most() >= self.members.majority() {

@@ -1,36 +1,20 @@
 //! Renewing entries at all members.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::Quorum;
 use super::calls::Calls;
-use super::owners::ActiveOwner;
+use super::member::Renewal;
 use super::repair::Repair;
 use super::requests::Requests;
 use super::tally::Tally;
-use crate::backend::{Ownership, Renew, RenewRequest};
+use crate::backend::{Ownership, RenewRequest};
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::types::error::BackendError;
 
-/// The answers of one member, or of the quorum, to a batch.
+/// The answers of one member, or of the quorum, to a batch: one for each renewal.
 type Answers = Vec<Result<Ownership, BackendError>>;
-
-/// One renewal. It owns its values, because slow members may need longer than the caller.
-pub(super) struct Renewal {
-    pub(super) owner: Arc<ActiveOwner>,
-    pub(super) ttl: Duration,
-    pub(super) how: Renew,
-    pub(super) patience: Option<Duration>,
-}
-
-impl Renewal {
-    pub(super) fn request(&self) -> RenewRequest<'_> {
-        RenewRequest::new(self.owner.key(), self.owner.owner(), self.ttl, self.how)
-            .with_patience(self.patience)
-    }
-}
 
 /// Renewals that were sent to all members.
 pub(super) struct Batch {
@@ -40,7 +24,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// What the members say about the renewal at `index`.
+    /// Counts the members' answers to the renewal at `index`.
     pub(super) fn tally(&self, index: usize) -> Tally {
         let answers = self.requests.answers().iter();
         Tally::of(answers.map(|answers| answers.as_ref()?.get(index)))
@@ -73,7 +57,8 @@ impl Quorum {
             member.renew(Arc::clone(&batch.renewals))
         });
         batch.requests.gather().await;
-        // One renewal that waits for a slow member must leave time for the rest of the batch.
+        // The wait for slow members takes only half of the caller's time limit, so that the other
+        // renewals of the batch still return in time.
         let patience = requests.iter().filter_map(|request| request.patience).min();
         let limit = patience.map_or_else(|| self.members.patience(), |all| divide(all, 2));
         while batch.depends_on_slow_members(self.members.majority()) {
@@ -89,7 +74,8 @@ impl Quorum {
         self.decide(requests, tallies).await
     }
 
-    /// The result of each renewal.
+    /// Turns the tally of each renewal into the quorum's answer: held, lost, or an error if the
+    /// missing answers could decide.
     async fn decide(&self, requests: &[RenewRequest<'_>], tallies: Vec<Tally>) -> Answers {
         let majority = self.members.majority();
         let (mut results, mut lost) = (Vec::with_capacity(requests.len()), Calls::new());

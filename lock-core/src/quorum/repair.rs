@@ -1,19 +1,21 @@
-//! Setting entries again that a majority has, and another member has lost or never got.
+//! Repairing a held lock: setting its entry again at members that have lost it or never had it.
 
 use std::sync::Arc;
 
 use super::calls::Calls;
-use super::members::Members;
-use super::renewals::{Batch, Renewal};
+use super::group::Group;
+use super::member::Renewal;
+use super::renewals::Batch;
 use crate::backend::{Attempt, Ownership, Renew};
 use crate::policy::{MAX_TTL, MIN_TTL};
 
 /// How many entries are set again at the same time.
 const AT_ONCE: usize = 64;
 
-/// What is left to do after the caller of a renewal has its answers.
+/// The background work after a batch of renewals: collecting late answers, and setting missing
+/// entries again.
 pub(super) struct Repair {
-    members: Members,
+    members: Group,
     batch: Batch,
     /// The entries that are not set again yet: the index of the member, and that of the renewal.
     missing: Vec<(usize, usize)>,
@@ -21,7 +23,7 @@ pub(super) struct Repair {
 
 impl Repair {
     /// `None` if all members have answered, and none misses an entry.
-    pub(super) fn if_needed(members: &Members, batch: Batch) -> Option<Self> {
+    pub(super) fn if_needed(members: &Group, batch: Batch) -> Option<Self> {
         let mut repair = Self {
             members: members.clone(),
             batch,
@@ -33,8 +35,8 @@ impl Repair {
         (!repair.missing.is_empty() || repair.batch.requests.pending() > 0).then_some(repair)
     }
 
-    /// Sets each missing entry as soon as a majority has confirmed it. Late answers count too:
-    /// without the repair, the next renewal would depend on a slow member again.
+    /// Sets each missing entry as soon as a majority has confirmed the renewal of its lock. Late
+    /// answers count too: without the repair, the next renewal would depend on a slow member again.
     pub(super) async fn run(mut self) {
         loop {
             let majority = self.members.majority();
@@ -47,7 +49,7 @@ impl Repair {
                         calls.push(member, set_again);
                     }
                 }
-                // The next renewal repeats those that fail.
+                // If a repair fails, the next renewal finds the entry missing again.
                 calls.finish().await;
             }
             let Some(member) = self.batch.requests.next_of_any().await else {
@@ -70,13 +72,14 @@ impl Repair {
         let member = Arc::clone(self.members.get(member)?);
         let (renewal, sent) = (self.batch.renewals.get(index)?, self.batch.sent);
         let (owner, ttl, how) = (Arc::clone(&renewal.owner), renewal.ttl, renewal.how);
-        // Not longer than the other entries, because the lock may have another holder by then.
+        // The new entry ends with the renewed ones. A longer entry could block the next holder.
         let left = move || Some(ttl.saturating_sub(sent.elapsed())).filter(|it| *it >= MIN_TTL);
         let first_ttl = left()?.min(MAX_TTL);
         Some(async move {
             let attempt = Arc::clone(&member).acquire(Arc::clone(&owner), first_ttl, None);
-            // No renewal follows `keep_for`. Its period may be longer than an attempt can ask for,
-            // and the owner's first attempt may have arrived meanwhile, with its shorter ttl.
+            // After `keep_for` no later renewal corrects the entry, so this one does. The entry can
+            // be too short for two reasons: the period may exceed the longest ttl of an attempt,
+            // and the owner's first attempt may have arrived late and created the entry.
             if matches!(attempt.await, Ok(Attempt::Granted(_)))
                 && how == Renew::Exactly
                 && let Some(ttl) = left()

@@ -1,54 +1,35 @@
 //! One request to each of several members, and how long to wait for their answers.
 //!
-//! | The caller waits | for |
+//! | The caller waits for | at most |
 //! |---|---|
-//! | without a limit of its own | the answers of a majority |
-//! | [`Members::patience`] | other members that are not slow |
-//! | until they are given up | slow members, only if the result depends on them |
+//! | the answers of a majority | until its own operation timeout |
+//! | other members that are not slow | for [`Group::patience`] |
+//! | slow members, only if the result depends on them | for [`Requests::time_for_slow_members`] |
 //!
 //! The remaining requests go on in the background.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::answer::Answer;
 use super::calls::Calls;
+use super::group::Group;
 use super::member::Member;
-use super::members::Members;
 use crate::runtime::clock::Moment;
 use crate::types::error::BackendError;
 
-/// What a member says to a request.
-pub(super) trait Answer: Send + 'static {
-    /// Why the request has failed.
-    fn error(&self) -> Option<&BackendError>;
-}
-
-impl<T: Send + 'static> Answer for Result<T, BackendError> {
-    fn error(&self) -> Option<&BackendError> {
-        self.as_ref().err()
-    }
-}
-
-/// A batch has failed only if all of its requests have.
-impl<T: Answer> Answer for Vec<T> {
-    fn error(&self) -> Option<&BackendError> {
-        let has_failed = self.iter().all(|answer| answer.error().is_some());
-        self.first().filter(|_| has_failed)?.error()
-    }
-}
-
-/// Requests in flight, and the answers so far. They make progress while the caller waits for an
-/// answer, and in the background after a drop.
+/// Requests in flight, and the answers so far. The requests make progress while the caller waits
+/// for an answer. When this value is dropped, they go on in the background.
 pub(super) struct Requests<T: Answer> {
-    members: Members,
+    members: Group,
     calls: Calls<'static, T>,
-    /// By member.
+    /// The answer of each member, by its index. `None` if it has not answered or was not asked.
     answers: Vec<Option<T>>,
     start: Moment,
 }
 
 impl<T: Answer> Requests<T> {
-    pub(super) fn new(members: &Members) -> Self {
+    pub(super) fn new(members: &Group) -> Self {
         Self {
             members: members.clone(),
             calls: Calls::new(),
@@ -72,7 +53,7 @@ impl<T: Answer> Requests<T> {
         }
     }
 
-    /// The answers, by member.
+    /// The answer of each member, by its index.
     pub(super) fn answers(&self) -> &[Option<T>] {
         &self.answers
     }
@@ -136,8 +117,8 @@ impl<T: Answer> Requests<T> {
         self.record(next)
     }
 
-    /// How much longer to wait for slow members if the result depends on them. A member that was
-    /// given up may have recovered, so it gets as much time as the others.
+    /// How much longer to wait for slow members if the result depends on them. A member that has
+    /// long been silent may have recovered, so it gets at least the time of a healthy member.
     pub(super) fn time_for_slow_members(&self) -> Duration {
         let least = self.members.patience().saturating_sub(self.start.elapsed());
         self.longest(|member| member.health.time_to_answer().max(least))

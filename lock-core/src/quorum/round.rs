@@ -1,6 +1,6 @@
 //! One attempt: asking the members until a majority has decided.
 //!
-//! An attempt keeps its entries until it ends. Once it has given them back, it never asks again: a
+//! An attempt keeps its entries until it ends. Once it has released them, it never asks again: a
 //! late copy of that release would delete a new entry of the same owner. A caller that waits makes
 //! its next attempt with a new owner.
 
@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use super::Quorum;
 use super::gate::{Gate, busy_at};
+use super::group::with_causes;
+use super::health::MIN_PATIENCE;
 use super::member::Waiter;
-use super::members::{MIN_PATIENCE, with_causes};
 use super::owners::ActiveOwner;
 use super::requests::Requests;
 use crate::backend::{AcquireRequest, Attempt, Busy, Grant};
@@ -27,7 +28,8 @@ const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::
 /// The longest time for which members that have refused are asked again.
 const RETRY_LIMIT: Duration = Duration::from_secs(1);
 
-/// The pauses before each search for the attempt that has won a split vote, in milliseconds.
+/// An attempt that loses a split vote looks for the winner, to name it as the holder. These are the
+/// pauses before each look, in milliseconds.
 const WINNER_PAUSES: [u64; 6] = [0, 1, 2, 4, 8, 16];
 
 /// An attempt in progress.
@@ -48,7 +50,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Asks the gate, and returns its answer if it refuses. Only there a waiter gets a place.
+    /// Asks only the gate, and returns its answer if it refuses. No other member queues the waiter.
     pub(super) async fn ask_alone(&mut self, gate: &Gate) -> Option<Busy> {
         let waiter = self.request.waits.then(|| Waiter {
             place: gate.place.clone(),
@@ -79,7 +81,8 @@ impl<'a> Round<'a> {
             let (ttl, waiter) = (self.request.ttl, waiter.cloned());
             async move {
                 let vote = member.acquire(Arc::clone(&owner), ttl, waiter).await;
-                // Here, because a refusal after the end of the attempt shows contention too.
+                // Recorded inside the request, so that a refusal also counts if it comes after the
+                // attempt has ended.
                 if let Ok(Attempt::Busy(_)) = vote {
                     contention.record_refusal(owner.key());
                 }
@@ -95,13 +98,15 @@ impl<'a> Round<'a> {
         self.ask_missing();
         loop {
             if self.grants().filter(|is_grant| *is_grant).count() >= members.majority() {
-                // Each request is sent before a release can be.
+                // Polls the remaining requests once, so that each is sent before the caller can
+                // release the lock.
                 while self.votes.next_within(Duration::ZERO).await.is_some() {}
                 self.quorum.contention.record_grant(self.request.key);
                 return Ok(Attempt::Granted(Grant::default()));
             }
             if let Some((member, holder)) = self.holder() {
-                // The others have most likely refused too. Then there is nothing to give back.
+                // The remaining members have most likely refused too. Waiting for their answers
+                // saves the releases to them.
                 self.votes.gather().await;
                 // Rare futures are boxed, so that the future of a lock that is free stays small.
                 Box::pin(self.give_back()).await;
@@ -115,7 +120,8 @@ impl<'a> Round<'a> {
                 let may_be_applied = Box::pin(self.give_back()).await;
                 return Err(members.failure(&errors, may_be_applied));
             }
-            // The vote is split. Slow members may decide it, or other attempts may give way.
+            // The vote is split. Slow members may still decide it, or competing attempts may
+            // release their entries.
             let may_retry = start.elapsed() < self.retry_limit();
             if !may_retry && self.votes.time_for_slow_members().is_zero() {
                 return Box::pin(self.give_way()).await;
@@ -143,13 +149,14 @@ impl<'a> Round<'a> {
         self.quorum.members.holder(named)
     }
 
-    /// How long the attempt keeps its part of a split vote, and asks for the rest.
+    /// How long the attempt keeps its entries in a split vote, and asks the other members again.
     ///
-    /// The attempt with the first member has priority. That member's entry may be left over, so
-    /// another attempt goes on briefly if members after its own are enough. Two of those never wait
-    /// for each other.
+    /// The attempt that the first answering member has granted keeps its entries longest. That
+    /// member's entry may also be left over from an ended attempt. So another attempt goes on
+    /// briefly if its own members and those behind them are a majority. It waits only for later
+    /// members, so two such attempts never wait for each other.
     fn retry_limit(&self) -> Duration {
-        // By default, the caller waits for a fifth of the ttl.
+        // A tenth of the ttl is half of the caller's default operation timeout.
         let limit = RETRY_LIMIT.min(divide(self.request.ttl, 10));
         let own = self.grants().filter(|is_grant| *is_grant).count();
         let later = self.grants().rev().position(|is_grant| is_grant);
@@ -162,7 +169,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Leaves the members to another attempt, and names it if it gets the lock.
+    /// Ends the attempt after a split vote, and releases its entries. Returns a busy answer if
+    /// another attempt soon has a majority, and an error otherwise.
     async fn give_way(mut self) -> Result<Attempt, BackendError> {
         let may_be_applied = self.give_back().await;
         let own = Some(Owner::id_of(self.request.owner.expose()));
@@ -187,8 +195,8 @@ impl<'a> Round<'a> {
         Err(with_causes(kind, message.to_owned(), &self.votes.errors()))
     }
 
-    /// Releases what the members have granted or may still grant. Returns whether a majority may
-    /// have the owner's entry all the same.
+    /// Releases the entries that members have granted or may still grant. Returns whether a
+    /// majority may still have the owner's entry afterwards.
     async fn give_back(&mut self) -> bool {
         let members = &self.quorum.members;
         let may_have_entry = |index: &usize| match self.votes.answer_of(*index) {

@@ -1,7 +1,8 @@
 //! The requests to shorten an entry that one member has not answered.
 //!
 //! A majority is enough to shorten a lock, so the request to another member may arrive after the
-//! holder has extended the lock again. Until it has answered, that member confirms no longer ttl.
+//! holder has extended the lock again. Until that member has answered the shortening, it does not
+//! count for a renewal with a longer ttl.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -22,13 +23,13 @@ type ByOwner = HashMap<(LockKey, Owner), Unanswered>;
 struct Unanswered {
     count: usize,
     shortest: Duration,
-    /// The holder's deadline is not later than this.
+    /// The latest deadline that the holder can have. Afterwards this record may be removed.
     until: Deadline,
 }
 
 impl Shortenings {
-    /// Runs `send`, which sends `batch` to the member. A confirmation that may be undone becomes an
-    /// unknown outcome.
+    /// Runs `send`, which sends `batch` to the member. If an unanswered shortening can still undo a
+    /// confirmed renewal, the result of that renewal becomes an unknown outcome.
     pub(super) async fn track(
         &self,
         batch: &[RenewRequest<'_>],
@@ -52,7 +53,8 @@ impl Shortenings {
         answers
     }
 
-    /// Records a request. Returns whether an earlier one may shorten the entry after it.
+    /// Records that `renewal` is sent. Returns whether an earlier shortening may arrive after it
+    /// and undo it.
     fn begin(&self, renewal: &RenewRequest<'_>) -> bool {
         let (mut all, shortens) = (self.lock(), renewal.how == Renew::Exactly);
         if all.is_empty() && !shortens {
@@ -60,7 +62,7 @@ impl Shortenings {
         }
         let now = Moment::now();
         if shortens && all.len() == all.capacity() {
-            // Before the map grows, it forgets the locks that have ended.
+            // The records of locks that have ended are removed whenever the map would have to grow.
             all.retain(|_, open| !open.until.left(&now).is_zero());
         }
         let until = now.after(renewal.ttl);

@@ -1,4 +1,4 @@
-//! Counting what the members say about one owner's entry.
+//! Counting the members' answers about one owner's entry.
 
 use crate::backend::Ownership;
 use crate::types::error::BackendError;
@@ -6,7 +6,7 @@ use crate::types::error::BackendError;
 /// The answers of all members to one renewal or release.
 #[derive(Default)]
 pub(super) struct Tally {
-    /// How many members have, or had, the entry.
+    /// How many members had the owner's entry when the request arrived.
     pub(super) held: usize,
     /// Whether a member has the entry of another owner.
     pub(super) is_taken: bool,

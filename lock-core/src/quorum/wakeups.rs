@@ -1,4 +1,4 @@
-//! Wake-ups of the members.
+//! Waking a quorum's waiters through the wake-ups of its members.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,38 +8,41 @@ use async_trait::async_trait;
 
 use super::calls::Calls;
 use super::gate::Gate;
-use super::members::Members;
+use super::group::Group;
 use crate::backend::{Place, Wakeup, Wakeups};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 
-/// How long a waiter listens to one member alone before it listens to the others too.
+/// A waiter subscribes at one member. After this time without a wake-up, it subscribes at the other
+/// members too.
 const SILENCE: Duration = Duration::from_millis(100);
 
-/// How long a waiter that was woken by another member waits for its first one. A release reaches
-/// all members at nearly the same time, and an attempt for each of their wake-ups would be a waste.
+/// How long a wake-up is held back if it does not come from the waiter's first subscription. A
+/// release reaches all members at nearly the same time, so the delay merges their wake-ups into one
+/// attempt.
 const OTHERS_DELAY: Duration = Duration::from_millis(5);
 
 #[derive(Debug)]
-pub(super) struct QuorumWakeups(pub(super) Members);
+pub(super) struct QuorumWakeups(pub(super) Group);
 
-/// The subscriptions of a waiter. A release wakes it through each member to which it listens, and
-/// many processes may wait. So one member is enough, unless it is silent.
+/// The subscriptions of one waiter. Each subscription costs a message for each release, and many
+/// processes may wait. So the waiter subscribes at only one member, unless that member is silent.
 struct QuorumWakeup {
-    members: Members,
+    members: Group,
     key: LockKey,
-    /// The first one is never given up.
+    /// The first subscription lasts for the whole wait. The others end when the first one delivers
+    /// a wake-up.
     subscriptions: Vec<Subscription>,
     listens_to_all: bool,
-    /// When a wake-up of another member counts.
+    /// When a wake-up that is held back reaches the waiter: see [`OTHERS_DELAY`].
     resumes: Option<Deadline>,
 }
 
-/// A member, and the subscription there.
+/// The index of a member, and the waiter's subscription at that member.
 type Subscription = (usize, Box<dyn Wakeup>);
 
-impl Members {
+impl Group {
     /// The wake-ups of the members that have them, healthy members first.
     fn wakeups(&self) -> Vec<(usize, Arc<dyn Wakeups>)> {
         let wakeups = self.iter().map(|member| member.backend.wakeups());
@@ -59,7 +62,8 @@ impl Wakeups for QuorumWakeups {
         key: &LockKey,
         place: Option<&Place>,
     ) -> Result<Box<dyn Wakeup>, BackendError> {
-        // A waiter in the queue of a member is woken in its turn, and not with all others.
+        // A waiter in the queue of its gate subscribes only there, so that it is woken in its turn
+        // and not with all other waiters.
         if let Some((wakeups, place)) = self.queue_of(place) {
             return wakeups.subscribe(key, Some(&place)).await;
         }
@@ -99,7 +103,7 @@ impl Wakeups for QuorumWakeups {
 }
 
 impl QuorumWakeups {
-    /// The member with this place in its queue, and the place there.
+    /// The wake-ups of the gate that `place` names, and the waiter's place in that member's queue.
     fn queue_of(&self, place: Option<&Place>) -> Option<(Arc<dyn Wakeups>, Place)> {
         let Gate { member, place } = Gate::parse(place?)?;
         let wakeups = self.0.get(member)?.backend.wakeups()?;
@@ -152,7 +156,8 @@ impl Wakeup for QuorumWakeup {
                     break;
                 }
                 Some(_) => {
-                    // Kept, in case the caller drops this future during the delay.
+                    // Stored in `self`, so that the wake-up is not lost if the caller drops this
+                    // future during the delay.
                     let resumes = || Moment::now().after(OTHERS_DELAY);
                     self.resumes.get_or_insert_with(resumes);
                 }

@@ -209,6 +209,14 @@ impl<C: Client> Deployment<C> {
         }
     }
 
+    /// The address that the open connection has reached, if it identifies the server.
+    pub(crate) fn peer(&self) -> Option<Address> {
+        match &*self.link().ok()? {
+            Link::Server(server) => server.peer(),
+            Link::Cluster(_) => None,
+        }
+    }
+
     /// The connections of the current runtime.
     fn link(&self) -> Result<Arc<Link<C>>, BackendError> {
         self.links.get(|| match &self.topology {

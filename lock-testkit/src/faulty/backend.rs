@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use lock_core::backend::Role;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, Holder, LockBackend,
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -225,8 +226,8 @@ impl<B: LockBackend> LockBackend for Faulty<B> {
         self.inner.address()
     }
 
-    async fn is_replica(&self, key: &LockKey) -> Result<bool, BackendError> {
-        self.inner.is_replica(key).await
+    async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
+        self.inner.role(key).await
     }
 
     async fn idle(&self) {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
+use lock_core::backend::Role;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, ForceRelease, Forced,
     Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
@@ -128,8 +129,8 @@ impl LockBackend for HonestStore {
         None
     }
 
-    async fn is_replica(&self, _: &LockKey) -> Result<bool, BackendError> {
-        Ok(false)
+    async fn role(&self, _: &LockKey) -> Result<Role, BackendError> {
+        Ok(Role::default())
     }
 
     async fn idle(&self) {}

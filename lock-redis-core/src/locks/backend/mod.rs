@@ -222,6 +222,14 @@ impl<C: Client> Backend<C> {
         }
     }
 
+    /// The IP address and port of the open connection, if they identify its server.
+    pub(crate) fn peer(&self) -> Option<String> {
+        match &self.transport {
+            Transport::Managed(deployment) => deployment.peer().map(|peer| peer.to_string()),
+            Transport::External(_) => None,
+        }
+    }
+
     fn is_cluster(&self) -> bool {
         match &self.transport {
             Transport::Managed(deployment) => deployment.is_cluster(),

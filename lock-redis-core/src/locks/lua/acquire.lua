@@ -218,6 +218,12 @@ local function acquire()
   -- for the earlier copy as well.
   local state, kind, _, head = ownership(lock, owner)
   if state == 'held' then
+    -- A replica has this entry if its primary has granted the same attempt, and must not grant it
+    -- too. The key exists, so this write changes nothing.
+    local write = redis.pcall('SET', lock, owner, 'NX', 'PX', ttl)
+    if type(write) == 'table' and write.err and write.err:find('READONLY') then
+      return {'left', 'SET', write.err}
+    end
     local last = last_token(fence)
     if not last or last < tokens then return {'unnumbered'} end
     return {'granted', last - tokens + 1, last}

@@ -8,7 +8,7 @@
 --   counter WHAT             the fencing counter cannot count
 --   unnumbered               granted earlier, but the counter is gone
 --   failed COMMAND ERROR     the server refused a command, and nothing was changed
---   left COMMAND ERROR       the same, but the lock's entry could not be deleted again
+--   left COMMAND ERROR       the same, but the owner may have an entry
 -- In the most common cases it returns text, which costs less: `granted TOKEN`, `granted TOKEN
 -- LETTERS` (see acquire_many.lua), or `released LETTERS`.
 

@@ -1,5 +1,5 @@
-//! Everything that is more than one plain Redis server: clusters, Sentinel, replicas, TLS and
-//! Valkey.
+//! Everything that is more than one plain Redis server: clusters, Sentinel, replicas, quorums, TLS
+//! and Valkey.
 
 mod by_url;
 #[cfg(feature = "cluster")]
@@ -7,6 +7,7 @@ mod cluster;
 mod distance;
 mod late_copies;
 mod native;
+mod quorum;
 mod replicas;
 mod sentinel;
 mod settings;

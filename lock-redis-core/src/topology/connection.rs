@@ -12,7 +12,7 @@ use lock_core::backend::kit::{self, Connector, Open, Reconnecting};
 use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
 
-use crate::connect::endpoint::Protocol;
+use crate::connect::endpoint::{Address, Protocol};
 use crate::connect::repetition::{
     endangered_lock, is_release, known_from_second_copy, may_be_repeated, with_source,
 };
@@ -34,6 +34,8 @@ pub(crate) type OpenConnection<C> = Open<Session<C>>;
 pub(crate) struct Session<C: Client> {
     connection: C::Connection,
     protocol: Protocol,
+    /// The address after its lookup. `None` with TLS, where the host name can choose the server.
+    peer: Option<Address>,
     /// `None` without sentinels.
     switch: Option<Switch>,
     opened: Moment,
@@ -76,6 +78,7 @@ impl<C: Client> Connector for Server<C> {
         Ok(Session {
             connection,
             protocol: server.protocol,
+            peer: (!server.tls).then_some(server.address),
             switch,
             opened: Moment::now(),
             last_request: AtomicU64::new(0),
@@ -97,6 +100,11 @@ impl<C: Client> ManagedConnection<C> {
 
     pub(crate) fn server(&self) -> &Server<C> {
         self.0.connector()
+    }
+
+    /// The address that the open connection has reached, if it identifies the server.
+    pub(crate) fn peer(&self) -> Option<Address> {
+        self.0.current()?.peer.clone()
     }
 
     /// Whether there is an open connection that is known to lead to one server, and not to a proxy

@@ -4,29 +4,30 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::health::is_lasting;
+use super::health::{MIN_PATIENCE, is_lasting};
+use super::independence::Independence;
 use super::member::Member;
 use crate::backend::LockBackend;
 use crate::types::error::{BackendError, BackendErrorKind};
 
-/// A member is slow if it takes so many times as long as a majority does.
+/// A member counts as slow if it takes this many times as long to answer as the fastest majority.
 const PATIENCE_FACTOR: u32 = 4;
 
-/// A member that answers within this time is never slow.
-pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
-
-/// The longest wait for a member that the answer does not depend on.
+/// The longest wait for a member whose answer cannot change the result.
 const MAX_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The stores of a quorum, in the order that all clients use. Clones share them.
+/// All members of a quorum, in the order that all clients use. Clones share the members.
 #[derive(Clone)]
-pub(super) struct Members(Arc<[Arc<Member>]>);
+pub(super) struct Group(Arc<[Arc<Member>]>);
 
-impl Members {
-    /// `backends` must have an odd number.
+impl Group {
+    /// The number of `backends` must be odd.
     pub(super) fn new(backends: Vec<Arc<dyn LockBackend>>) -> Self {
-        let numbered = backends.into_iter().zip(1..);
-        let members = numbered.map(|(backend, number)| Arc::new(Member::new(number, backend)));
+        let independence = Independence::of_members(backends.len());
+        let members = backends.into_iter().zip(independence).zip(1..);
+        let members = members.map(|((backend, independence), number)| {
+            Arc::new(Member::new(number, backend, independence))
+        });
         Self(members.collect())
     }
 
@@ -46,12 +47,13 @@ impl Members {
         self.len().div_ceil(2)
     }
 
-    /// Whether so many failures leave no majority.
+    /// Whether the other members are no majority if `failures` members have failed.
     pub(super) fn are_too_many(&self, failures: usize) -> bool {
         self.len().saturating_sub(failures) < self.majority()
     }
 
-    /// How long a member may take now without being slow.
+    /// The time after which a member without an answer counts as slow. It follows the latency of
+    /// the fastest majority.
     pub(super) fn patience(&self) -> Duration {
         let working = self.iter().filter(|member| !member.health.is_failing());
         let mut delays: Vec<_> = working.map(|member| member.health.delay()).collect();
@@ -63,7 +65,7 @@ impl Members {
             .clamp(MIN_PATIENCE, MAX_PATIENCE)
     }
 
-    /// Whether a member works, and is not slow.
+    /// Whether the member at `index` is not slow, and its last request has succeeded.
     pub(super) fn is_healthy(&self, index: usize) -> bool {
         self.get(index).is_some_and(|member| {
             let delay = member.health.delay();
@@ -71,8 +73,8 @@ impl Members {
         })
     }
 
-    /// The error of a request that too many members have refused or not answered. With
-    /// `may_be_applied`, some of them have done a part of it.
+    /// The error of a request that too many members have refused or not answered. `may_be_applied`
+    /// says that other members may have applied the request.
     pub(super) fn failure(&self, errors: &[BackendError], may_be_applied: bool) -> BackendError {
         let lasting = errors.iter().filter(|error| is_lasting(error));
         if self.are_too_many(lasting.clone().count())
@@ -90,7 +92,7 @@ impl Members {
     }
 }
 
-/// An error of the quorum that also names those of its members.
+/// An error of the quorum whose message includes the errors of its members.
 pub(super) fn with_causes(
     kind: BackendErrorKind,
     mut message: String,
@@ -106,7 +108,7 @@ pub(super) fn with_causes(
     }
 }
 
-impl fmt::Debug for Members {
+impl fmt::Debug for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let backends = self.iter().map(|member| &member.backend);
         f.debug_list().entries(backends).finish()

@@ -1,0 +1,22 @@
+//! What a server says about itself.
+
+/// The answer to [`LockBackend::role`](super::LockBackend::role). The default says nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Role {
+    /// Whether the server copies the entries of another one.
+    pub is_replica: bool,
+    /// An identifier that no other server has, and that is the same under all names of this one.
+    pub server_id: Option<String>,
+}
+
+impl Role {
+    /// Creates a role from its fields.
+    #[must_use]
+    pub const fn new(is_replica: bool, server_id: Option<String>) -> Self {
+        Self {
+            is_replica,
+            server_id,
+        }
+    }
+}
