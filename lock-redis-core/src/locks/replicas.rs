@@ -48,7 +48,7 @@ impl<C: Client> Replicas<C> {
         let by_digest = commands("EVALSHA", &script.sha1);
         let mut replies = self.send(grant.key, &by_digest).await?;
         if matches!(replies.first(), Some(Err(failure)) if failure.is_no_script()) {
-            let by_source = commands("EVAL", script.source);
+            let by_source = commands("EVAL", &script.source);
             replies = self.send(grant.key, &by_source).await?;
         }
         let mut replies = replies.into_iter();

@@ -63,7 +63,7 @@ pub(crate) fn is_release(command: &[&str]) -> bool {
 pub(crate) fn with_source<'a>(command: &[&'a str]) -> Vec<&'a str> {
     match command {
         ["EVALSHA", script, rest @ ..] if scripts::RELEASE.is(script) => {
-            [&["EVAL", scripts::RELEASE.source][..], rest].concat()
+            [&["EVAL", scripts::RELEASE.source.as_str()][..], rest].concat()
         }
         _ => command.to_vec(),
     }

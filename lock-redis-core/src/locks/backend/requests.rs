@@ -46,7 +46,7 @@ impl<C: Client> Backend<C> {
             && refusal.is_no_script()
         {
             let is_resent = refusal.may_be_resent();
-            command.splice(..2, ["EVAL", script.source]);
+            command.splice(..2, ["EVAL", &script.source]);
             reply = after_refusal(is_resent, self.send(keys, &command).await)?;
         }
         Ok(reply.map_err(|failure| failure.about(keys)))

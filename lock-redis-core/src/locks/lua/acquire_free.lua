@@ -1,6 +1,9 @@
+-- Reads: take_free.
+-- Sets: made, taken.
+--
 -- Takes an exclusive lock with one token, if no other waiter is before the caller. For everything
 -- else, a permission check, an unusual counter or one without a clock, acquire.lua behind this in
--- the same script returns the answer. KEYS and ARGV are described there.
+-- the same script returns the answer. KEYS and ARGV: see acquire_arguments.lua.
 
 -- The reply to SET, nil if acquire.lua still has to try; and whether the entry was made.
 local taken, made

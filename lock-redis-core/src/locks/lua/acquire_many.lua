@@ -1,3 +1,6 @@
+-- Reads: no_queues, take_free.
+-- Sets: nothing.
+--
 -- Takes those of several locks that are free and have no waiters. KEYS: locks, then their fencing
 -- counters, then their wait queues if waiters are served in order. ARGV: ttl (ms), how long a
 -- counter is kept (ms), owner of each lock. Returns the token of all grants, and a letter for each

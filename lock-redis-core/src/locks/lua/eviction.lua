@@ -1,3 +1,6 @@
+-- Reads: answer, call.
+-- Sets: nothing.
+--
 -- Whether this server evicts keys with a ttl when its memory is used up. Returns keeps; evicts and
 -- the policy; or untold if there is no INFO, or the user has no right to it. The right is checked
 -- first, because the server logs refusals.

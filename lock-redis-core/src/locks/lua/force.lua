@@ -1,3 +1,6 @@
+-- Reads: answer, busy, call, reserve.
+-- Sets: nothing.
+--
 -- Takes a lock from its holders, for operators. KEYS: lock, fencing counter. ARGV: wake channel,
 -- 'PUBLISH', 'SPUBLISH' or '', how long the counter is kept (ms, see reserve), 'unless data' or ''.
 -- Returns busy with the holder, and with a token above the holder's.

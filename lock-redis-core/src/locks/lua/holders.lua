@@ -1,3 +1,6 @@
+-- Reads: UNLIMITED, call, count, is_shared, looks.
+-- Sets: count, least, look, looks.
+--
 -- Reads `count` and `least` of a lock, and removes the entries of a shared lock that have ended. If
 -- there are too many, the limits of some still count, until the next run removes them.
 local function look(key, ms)

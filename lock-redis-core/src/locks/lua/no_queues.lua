@@ -1,3 +1,6 @@
+-- Reads: nothing.
+-- Sets: no_queues.
+--
 -- Whether it is known that none of the wait queues from KEYS[first] on exists. One command for a
 -- batch costs less than one for each lock. The right to it is optional, and a refusal would be
 -- logged, so servers before 7, which cannot check a right, are not asked.

@@ -1,4 +1,10 @@
--- Shared by all scripts. A script returns an array that starts with a word:
+-- Reads: nothing.
+-- Sets: MARK, UNLIMITED, answer, answer_each, busy, call, clock, expire_with_last, is_shared,
+--   last_token, ownership, refusal, reserve, step.
+--
+-- Functions that most scripts use.
+--
+-- A script returns an array that starts with a word:
 --   granted FIRST LAST | held | absent | taken
 --   busy HEAD PTTL LAST OTHERS, and for waiters RECHECK (ms) ARRIVAL, see acquire.lua
 --   unordered REPLY          the user may not use the wait queue
@@ -12,9 +18,13 @@
 -- In the most common cases it returns text, which costs less: `granted TOKEN`, `granted TOKEN
 -- LETTERS` (see acquire_many.lua), or `released LETTERS`.
 
--- A lock is a string with its owner, which expires with the ttl. If several owners may have it at
--- the same time, it is a sorted set: MARK has score 0, each OWNER has the end of its entry (ms),
--- and #OWNER its limit, which is at most UNLIMITED. The key expires with the last entry.
+-- An exclusive lock is a string with its owner, which expires with the ttl. A lock that several
+-- owners may have at the same time is a sorted set, which expires with its last entry:
+--
+--   member    score
+--   MARK      0. It tells a lock from other sorted sets
+--   #OWNER    how many holders this owner accepts: 2 to UNLIMITED
+--   OWNER     the end of this owner's entry (ms), which is above UNLIMITED
 local MARK, UNLIMITED = '#fencelock', 1000000000
 
 -- 32 hex digits, a colon and a label of at most 128 bytes.

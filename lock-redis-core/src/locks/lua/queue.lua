@@ -1,9 +1,13 @@
+-- Reads: nothing.
+-- Sets: RECHECK, admit, count, keep_queue, least, looks.
+--
 -- The wait queue of a lock: waiters are served in the order of their first attempts. It is a sorted
 -- set with two members for each waiter, and expires with the last waiter.
 --
 --   member                 score
---   LIMIT:CLIENT.NUMBER    the waiter's arrival (us)
+--   LIMIT:CLIENT.NUMBER    the waiter's arrival (us), which is above 1e15
 --   !LIMIT:CLIENT.NUMBER   the time until which it counts as alive (ms), plus WOKEN if it was woken
+--   window                 once for the queue: a time (ms), see serve.lua
 --
 -- All leading waiters for which the lock has room are woken together. Their room is kept until they
 -- take it or count as dead. A waiter tries again after RECHECK at the latest, and each attempt says

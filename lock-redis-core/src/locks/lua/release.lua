@@ -1,3 +1,7 @@
+-- Reads: answer_each, call, clock, expire_with_last, least, leaver, look, others, ownership,
+--   publish, serve, size.
+-- Sets: nothing.
+--
 -- Releases locks, and wakes the next waiter of each. KEYS: locks, then their wait queues if waiters
 -- are served in order. ARGV: two for each lock, owner or '' and wake channel; then 'PUBLISH',
 -- 'SPUBLISH' or '', and perhaps a waiter that leaves the queue of the first lock. An error of a

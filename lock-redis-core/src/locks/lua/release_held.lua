@@ -1,3 +1,6 @@
+-- Reads: nothing.
+-- Sets: awaited, leaver, others, publish, size.
+--
 -- Releases the locks that their owners hold alone, which is the most common case. It comes before
 -- the functions are defined, because a script costs what it runs. If there is more to do, serve.lua
 -- or release.lua behind this in the same script returns the answer. KEYS and ARGV are described in

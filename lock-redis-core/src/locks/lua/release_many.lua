@@ -1,3 +1,6 @@
+-- Reads: no_queues.
+-- Sets: nothing.
+--
 -- Releases a batch of locks with one DEL, if each owner holds its lock alone and no lock has a wait
 -- queue. Otherwise it changes nothing, and release_held.lua behind this in the same script goes on.
 -- KEYS and ARGV are described in release.lua.

@@ -1,3 +1,6 @@
+-- Reads: answer_each, call, clock, expire_with_last, ownership.
+-- Sets: nothing.
+--
 -- Renews entries, and never creates one. KEYS: locks, then perhaps their fencing counters. ARGV:
 -- how long a counter outlasts its lock (ms), or '' without counters; the owner of each lock; then
 -- the terms, once for all locks or for each: ttl (ms), '1' to shorten too.

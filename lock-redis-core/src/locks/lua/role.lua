@@ -1,3 +1,6 @@
+-- Reads: nothing.
+-- Sets: nothing.
+--
 -- Finds out whether the server is a replica, and changes nothing. KEYS: a key that never exists.
 -- Returns primary and perhaps the server's run ID, or the failure of a write on a replica. After
 -- that failure the client connects again, because the address may lead to a new primary by now.

@@ -1,3 +1,6 @@
+-- Reads: admit, awaited, count, keep_queue, others, publish, size.
+-- Sets: count, least, serve.
+--
 -- Wakes the next waiters of each lock that release_held.lua has released, and returns the answer if
 -- that was all.
 

@@ -1,3 +1,6 @@
+-- Reads: answer, call, expire_with_last, ownership.
+-- Sets: nothing.
+--
 -- Writes after a grant, so that WAIT on the same connection waits for both. KEYS: lock, fencing
 -- counter. ARGV: owner.
 local function settle()

@@ -1,3 +1,6 @@
+-- Reads: nothing.
+-- Sets: take_free.
+--
 -- Takes a lock that is free and has no waiters, which is the most common case. It comes before the
 -- other functions are defined, because a script costs what it runs. For the same reason it uses no
 -- variables around it, and its numbers are text: the server formats others again for each command.

@@ -1,19 +1,28 @@
 //! The Lua scripts. Each is one atomic step at the server.
+//!
+//! A script is joined from parts in `lua/`, and a part can use the variables of the parts before
+//! it. Each part begins with a header. `Reads` lists the variables of earlier parts that it uses.
+//! `Sets` lists those that it assigns, and its own ones that later parts use. A test checks both.
+
+#[cfg(test)]
+mod tests;
 
 use std::sync::LazyLock;
 
 /// A script, and the digest by which a server that has run it before knows it.
 pub(crate) struct Script {
-    pub(crate) source: &'static str,
+    pub(crate) source: String,
     pub(crate) sha1: String,
 }
 
 impl Script {
-    fn new(source: &'static str) -> Self {
-        Self {
-            source,
-            sha1: sha1_smol::Sha1::from(source).digest().to_string(),
-        }
+    /// Joins `parts`, without the lines that are only comments.
+    fn new(parts: &[&str]) -> Self {
+        let lines = parts.iter().flat_map(|part| part.lines());
+        let code = lines.filter(|line| !line.is_empty() && !line.trim_start().starts_with("--"));
+        let source: String = code.flat_map(|line| [line, "\n"]).collect();
+        let sha1 = sha1_smol::Sha1::from(&source).digest().to_string();
+        Self { source, sha1 }
     }
 
     /// Whether `EVALSHA` or `EVAL` runs this script if it is followed by `name`.
@@ -22,64 +31,63 @@ impl Script {
     }
 }
 
-macro_rules! script {
-    // The most common case comes before the prelude: a script costs the server what it runs.
-    ($(#[$doc:meta])* $name:ident, $($file:literal),+) => {
-        $(#[$doc])*
-        pub(crate) static $name: LazyLock<Script> = LazyLock::new(|| {
-            Script::new(concat!($(include_str!(concat!("lua/", $file, ".lua")), "\n"),+))
-        });
+macro_rules! scripts {
+    ($($(#[$doc:meta])* $name:ident: $($file:literal),+;)+) => {
+        $(
+            $(#[$doc])*
+            pub(crate) static $name: LazyLock<Script> =
+                LazyLock::new(|| Script::new(&[$(part!($file)),+]));
+        )+
+
+        /// Each script, with the name and the text of each of its parts.
+        #[cfg(test)]
+        static ALL: &[(&LazyLock<Script>, &[tests::Part])] =
+            &[$((&$name, &[$(($file, part!($file))),+])),+];
     };
 }
 
-script!(
-    /// KEYS: lock, fencing counter, perhaps the wait queue. ARGV: owner, ttl (ms), how long the
-    /// counter is kept (ms) or nothing, [`PUBLISH`] or nothing; then perhaps number of tokens,
-    /// owner to take over from or empty, limit, waiter, its arrival, and how long it counts as
-    /// alive (ms); then perhaps commands of which to check the permission.
-    ACQUIRE, "take_free", "acquire_free", "prelude", "queue", "holders", "acquire"
-);
-script!(
+macro_rules! part {
+    ($file:literal) => {
+        include_str!(concat!("../lua/", $file, ".lua"))
+    };
+}
+
+// The most common case comes before the prelude: a script costs the server what it runs.
+scripts! {
+    /// KEYS and ARGV: see `lua/acquire_arguments.lua`.
+    ACQUIRE: "take_free", "acquire_free", "prelude", "queue", "holders", "acquire_arguments",
+    "rights", "acquire";
+
     /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then perhaps their wait
     /// queues. ARGV: ttl (ms), how long the counters are kept (ms), owner of each lock.
-    ACQUIRE_MANY, "no_queues", "take_free", "acquire_many"
-);
-script!(
+    ACQUIRE_MANY: "no_queues", "take_free", "acquire_many";
+
     /// KEYS: locks, at most [`MAX_RENEWALS`], then perhaps their fencing counters. ARGV: how long a
     /// counter outlasts its lock (ms), or nothing without counters; the owner of each lock; then
     /// once for all locks or for each: ttl (ms), `1` to shorten too.
-    RENEW, "prelude", "renew"
-);
-script!(
+    RENEW: "prelude", "renew";
+
     /// KEYS: locks, at most [`MAX_TOGETHER`], then perhaps their wait queues. ARGV: for each lock
     /// owner and wake channel; then [`PUBLISH`] or nothing, perhaps a waiter that leaves the queue.
-    RELEASE, "no_queues", "release_many", "release_held", "queue", "serve",
-    "prelude", "holders", "release"
-);
-script!(
-    /// KEYS: lock, fencing counter. ARGV: owner.
-    SETTLE, "prelude", "settle"
-);
-script!(
-    /// KEYS: lock, fencing counter.
-    INSPECT, "prelude", "inspect"
-);
+    RELEASE: "no_queues", "release_many", "release_held", "queue", "serve",
+    "prelude", "holders", "release";
 
-script!(
+    /// KEYS: lock, fencing counter. ARGV: owner.
+    SETTLE: "prelude", "settle";
+
+    /// KEYS: lock, fencing counter.
+    INSPECT: "prelude", "inspect";
+
     /// KEYS: lock, fencing counter. ARGV: wake channel, [`PUBLISH`] or nothing, how long the
     /// counter is kept (ms) or nothing, `unless data` or nothing.
-    FORCE, "prelude", "force"
-);
+    FORCE: "prelude", "force";
 
-script!(
     /// KEYS: a helper key that never exists. No arguments.
-    ROLE, "role"
-);
+    ROLE: "role";
 
-script!(
     /// No keys, no arguments.
-    EVICTION, "prelude", "eviction"
-);
+    EVICTION: "prelude", "eviction";
+}
 
 /// How many locks one call takes or releases. In a longer call, each lock would cost the server
 /// little less. With several calls, the client handles one answer while the server runs the next.
