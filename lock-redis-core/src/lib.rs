@@ -8,25 +8,25 @@
 //!
 //! | Question | Answer |
 //! |---|---|
-//! | Why is my Redis error not retried? | `server_error.rs` knows which of the server's error codes are permanent, and `error.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core decides by that. |
-//! | How does a waiter learn that the lock is free? | The script of a release (`lua/serve.lua`) publishes a message for the first waiter in the lock's queue (`next_waiter` in `lua/queue.lua`), or for all waiters if the queue is empty or not used. A task in `subscriptions.rs` receives it, and `wakeups.rs` wakes the waiters. |
-//! | How is a lock taken, renewed or released? | `backend/operations.rs` and `backend/renewals.rs` send one script for each: `lua/acquire.lua`, `lua/renew.lua`, `lua/release.lua`. Requests that are ready at the same time share one: `backend/batches.rs`. |
-//! | When is a request sent again? | `may_be_repeated` in `repetition.rs` decides. |
+//! | How is a lock taken, renewed or released? | `operations.rs` and `renewals.rs` in `locks/backend/` send one script for each. Requests that are ready at the same time share one: `batches.rs`. `locks/scripts/` says which parts in `locks/lua/` make a script. |
+//! | How does a waiter learn that the lock is free? | The script of a release publishes a message for each leading waiter that fits (`admit` in `locks/lua/queue.lua`), or for all waiters if there is no queue. A task in `wakeups/subscriptions.rs` receives it. |
+//! | Why is my Redis error not retried? | `errors/server_error.rs` knows which of the server's error codes are permanent, and `errors/mod.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core decides by that. |
+//! | When is a request sent again? | `may_be_repeated` in `topology/repetition.rs` decides. |
+//! | Which server is the primary behind Sentinel? | `topology/sentinel/watcher.rs` asks the sentinels, and `votes.rs` counts their answers. |
 //! | What is the difference between the two client libraries? | `driver.rs` has the traits that `lock-redis` and `lock-fred` implement. |
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `driver` | the traits that a client library implements |
-//! | `public_types` | a macro that defines the public types of a client crate |
-//! | `builder`, `settings`, `server_url`, `endpoint`, `credentials` | what to connect to, and how |
-//! | `topology` | one server, Sentinel or a cluster: which server gets a request |
-//! | `resolver` | the addresses of host names, and which of them to use |
-//! | `connection`, `repetition`, `silence`, `runtimes` | one connection to one server, for each tokio runtime |
-//! | `backend`, `native`, `force`, `list`, `eviction`, `replicas`, `role` | the lock operations |
-//! | `scripts`, `lua/`, `keys`, `prefix` | the wire format |
-//! | `reply`, `script_reply` | replies |
-//! | `failure`, `server_error`, `error` | what a failure means, and the errors that callers see |
-//! | `wakeups`, `subscriptions` | waking waiters |
+//! | `public_types`, `builder`, `prefix` | the public types of a client crate, and their settings |
+//! | `locks/` | the lock operations, with scripts or native commands, and the names of their keys |
+//! | `wakeups/` | subscriptions, and waking waiters |
+//! | `topology/` | one server, Sentinel or a cluster: which server gets a request, over which connection |
+//! | `connect/` | URLs and endpoints, and opening one connection |
+//! | `driver`, `reply` | the traits that a client library implements, and the replies that it returns |
+//! | `errors/` | what a failure means, and the errors that callers see |
+//!
+//! [`lock_core::backend::kit`] provides what other stores need too: reconnecting, a value for each
+//! runtime, name lookups and credentials.
 
 mod builder;
 mod connect;

@@ -11,6 +11,9 @@ use lock_core::backend::kit::{CredentialsSource, Resolver};
 
 use crate::errors::failure::{Failure, FailureKind};
 
+/// The advice in a warning about a password that is sent without encryption.
+pub(crate) const ENCRYPTION: &str = "use a rediss:// URL";
+
 /// One server, and how to connect to it. `S` is what the client library needs besides: its
 /// certificates, for example.
 ///

@@ -1,8 +1,7 @@
-//! What to connect to, and the connection to one server.
+//! What to connect to, and how to open one connection.
 
 pub(crate) mod addresses;
-pub(crate) mod connection;
+pub(crate) mod dial;
 pub(crate) mod endpoint;
-pub(crate) mod repetition;
 pub(crate) mod server_url;
 pub(crate) mod settings;

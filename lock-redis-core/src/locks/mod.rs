@@ -1,6 +1,8 @@
 //! The lock operations and their wire format.
 
+pub(crate) mod arguments;
 pub(crate) mod backend;
+pub(crate) mod busy;
 pub(crate) mod eviction;
 pub(crate) mod force;
 pub(crate) mod keys;

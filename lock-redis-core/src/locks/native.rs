@@ -19,7 +19,8 @@ use tokio::runtime::Handle;
 use crate::driver::Client;
 use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
-use crate::locks::backend::{busy, milliseconds};
+use crate::locks::arguments::milliseconds;
+use crate::locks::busy::busy;
 use crate::reply::Reply;
 use crate::topology::{Deployment, Dispatch};
 

@@ -18,14 +18,15 @@ use tokio::runtime::Handle;
 
 use super::opening::open_for_request;
 use super::resent::stop_repeated_release;
+use super::server::Server;
 use super::slots::{self, Range, Redirection, SlotMap};
-use super::{Dispatch, Server, no_owner};
-use crate::connect::connection::{ManagedConnection, OpenConnection, not_sent};
+use super::{Dispatch, no_owner};
 use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::Client;
 use crate::errors::failure::{Failure, after_earlier_copy, unless_all_failed};
 use crate::errors::{cannot_connect, no_connection_within};
 use crate::reply::Reply;
+use crate::topology::connection::{ManagedConnection, OpenConnection, not_sent};
 
 /// How many redirections a request follows. Nodes that redirect have not applied it.
 pub(crate) const MAX_REDIRECTIONS: usize = 16;

@@ -13,14 +13,15 @@ use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
 
 use crate::connect::endpoint::{Address, Protocol};
-use crate::connect::repetition::{
-    endangered_lock, is_release, known_from_second_copy, may_be_repeated, with_source,
-};
 use crate::driver::{Client, Connection as _};
 use crate::errors::failure::{Failure, FailureKind, after_earlier_copy};
 use crate::errors::reports_demotion;
 use crate::reply::Reply;
-use crate::topology::{Server, Switch};
+use crate::topology::repetition::{
+    endangered_lock, is_release, known_from_second_copy, may_be_repeated, with_source,
+};
+use crate::topology::sentinel::Switch;
+use crate::topology::server::Server;
 
 /// A connection that breaks before the first reply after such a pause was closed during the pause.
 const LONG_PAUSE: Duration = Duration::from_secs(5);

@@ -1,7 +1,9 @@
 //! Where the locks are: on one server, on the primary that sentinels know, or in a cluster.
 
 mod cluster;
+pub(crate) mod connection;
 mod opening;
+pub(crate) mod repetition;
 mod resent;
 mod sentinel;
 mod server;
@@ -15,25 +17,21 @@ use std::time::Duration;
 use lock_core::backend::kit::PerRuntime;
 use lock_core::{__plaintext_password as plaintext_password, BackendError};
 
-use crate::connect::connection::{ManagedConnection, OpenConnection, not_sent};
-use crate::connect::endpoint::{Address, Endpoint, Protocol};
+use crate::connect::dial::Subscription;
+use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint, Protocol};
 use crate::driver::{ChannelKind, Client, Subscriber as _};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{request_failed, request_to_single_server_failed};
 use crate::reply::Reply;
+use connection::{ManagedConnection, OpenConnection, not_sent};
 
 pub(crate) use cluster::MAX_REDIRECTIONS;
 use cluster::{Cluster, ClusterInfo};
 use opening::open_for_request;
 use sentinel::Sentinels;
-pub(crate) use sentinel::Switch;
-pub(crate) use server::Server;
-use server::Subscription;
+use server::Server;
 use slots::parse_redirection;
 pub(crate) use slots::slot;
-
-/// How to send a password with encryption.
-const ENCRYPTION: &str = "use a rediss:// URL";
 
 /// What a backend is connected to, with connections of their own for each tokio runtime.
 pub struct Deployment<C: Client> {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use lock_core::BackendError;
 
-use crate::connect::connection::{ManagedConnection, OpenConnection};
 use crate::driver::Client;
 use crate::errors::no_connection_within;
+use crate::topology::connection::{ManagedConnection, OpenConnection};
 
 /// The open connection, or one that opens within the wait of a request. After that time, opening
 /// goes on for the next request.

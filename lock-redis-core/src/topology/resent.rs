@@ -1,8 +1,8 @@
 //! Commands that were sent twice, because the connection broke, and then redirected by a node of a
 //! cluster. That node may have applied the first copy.
 
-use crate::connect::repetition::is_release;
 use crate::errors::failure::{Failure, FailureKind};
+use crate::topology::repetition::is_release;
 
 /// The failure of `command`. If it would send a repeated release to another node, it is replaced:
 /// that node would find no entry, and this would look like a lost lock.

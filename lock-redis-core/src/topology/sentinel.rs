@@ -16,9 +16,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use lock_core::{__plaintext_password as plaintext_password, Moment};
 
-use super::ENCRYPTION;
-use super::server::{Connected, connect};
-use crate::connect::endpoint::{Address, Endpoint};
+use crate::connect::dial::{Connected, connect};
+use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint};
 use crate::driver::{Client, Connection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;

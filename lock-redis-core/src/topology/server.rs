@@ -4,13 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt};
+use futures_util::StreamExt;
 use lock_core::BackendError;
 
 use super::sentinel::{Sentinels, Switch};
-use crate::connect::addresses::connect_to_any;
+use crate::connect::dial::{Connected, Subscription, connect, subscriber};
 use crate::connect::endpoint::Endpoint;
-use crate::driver::{ChannelKind, Client, Event};
+use crate::driver::{ChannelKind, Client};
 use crate::errors::failure::Failure;
 use crate::errors::{cannot_connect, no_connection_within};
 
@@ -28,9 +28,6 @@ impl<C: Client> Clone for Server<C> {
         }
     }
 }
-
-/// A connection for subscriptions, and what comes over it.
-pub(super) type Subscription<C> = (<C as Client>::Subscriber, BoxStream<'static, Event>);
 
 impl<C: Client> Server<C> {
     /// Connects within the connect timeout. After the switch, the connection must be replaced.
@@ -102,65 +99,5 @@ impl<C: Client> fmt::Display for Server<C> {
             Self::Endpoint(endpoint) => write!(f, "{}", endpoint.address),
             Self::Sentinels(sentinels) => write!(f, "{sentinels}"),
         }
-    }
-}
-
-/// A connection for commands, and the endpoint that was reached.
-pub(crate) type Connected<C> = (<C as Client>::Connection, Endpoint<<C as Client>::Settings>);
-
-pub(super) async fn connect<C: Client>(
-    endpoint: &Endpoint<C::Settings>,
-) -> Result<Connected<C>, Failure> {
-    let open = |server: Endpoint<_>| async move { C::connect(&server).await };
-    open_any(endpoint, open).await
-}
-
-async fn subscriber<C: Client>(
-    endpoint: &Endpoint<C::Settings>,
-    channels: ChannelKind,
-) -> Result<Subscription<C>, Failure> {
-    let open = |server: Endpoint<_>| async move { C::subscriber(&server, channels).await };
-    let (subscription, _) = open_any(endpoint, open).await?;
-    Ok(subscription)
-}
-
-/// Opens a connection to an address of the server that answers, with RESP2 if it refuses RESP3, or
-/// closes the connection as some proxies do. Also returns the address and the protocol.
-async fn open_any<S: Clone, T, F>(
-    endpoint: &Endpoint<S>,
-    open: impl Fn(Endpoint<S>) -> F,
-) -> Result<(T, Endpoint<S>), Failure>
-where
-    F: Future<Output = Result<T, Failure>>,
-{
-    let open = &open;
-    let open_one = move |server: Endpoint<S>| async move {
-        match open(server.clone()).await {
-            // Not after another lookup, which may take longer than the connect timeout.
-            Err(failure) if server.may_fall_back && failure.may_speak_resp2() => {
-                let server = server.in_resp2();
-                let opened = open(server.clone()).await;
-                opened.map(|connection| (connection, server))
-            }
-            opened => opened.map(|connection| (connection, server)),
-        }
-    };
-    // An attempt that takes long may be distant, or may hang. So it goes on, and another one starts
-    // beside it, with a new lookup of the name.
-    let mut attempts = FuturesUnordered::new();
-    let opened = loop {
-        attempts.push(connect_to_any(endpoint, open_one));
-        if endpoint.connection_wait >= endpoint.connect_timeout {
-            break attempts.select_next_some().await;
-        }
-        let next = attempts.select_next_some();
-        if let Ok(opened) = tokio::time::timeout(endpoint.connection_wait, next).await {
-            break opened;
-        }
-    };
-    if endpoint.credentials.is_some() {
-        opened.map_err(Failure::with_new_credentials)
-    } else {
-        opened
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use lock_core::Moment;
+use lock_core::{LockKey, Moment};
 
 use crate::connect::endpoint::Address;
 use crate::errors::failure::Failure;
@@ -17,7 +17,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The slot of `key`: of its hash tag, if it has one.
 pub(crate) fn slot(key: &str) -> u16 {
-    let hashed = crate::locks::keys::hash_tag(key).unwrap_or(key);
+    let hashed = LockKey::__hash_tag(key).unwrap_or(key);
     crc16::State::<crc16::XMODEM>::calculate(hashed.as_bytes()) % SLOTS
 }
 

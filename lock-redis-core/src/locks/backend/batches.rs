@@ -25,8 +25,9 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::renewals::BY_SLOT;
-use super::{Backend, Transport, milliseconds};
+use super::{Backend, Transport};
 use crate::driver::Client;
+use crate::locks::arguments::milliseconds;
 use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;

@@ -6,7 +6,6 @@ mod queue;
 mod renewals;
 mod requests;
 
-use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8};
@@ -16,6 +15,7 @@ use lock_core::{BackendError, Capabilities, LockKey, Moment, Wakeups};
 
 use crate::connect::settings::DEFAULT_SUBSCRIPTIONS_AT_MOST;
 use crate::driver::{Client, ExternalConnection};
+use crate::locks::arguments::milliseconds;
 use crate::locks::keys;
 use crate::locks::native::Native;
 use crate::locks::replicas::Replicas;
@@ -23,7 +23,6 @@ use crate::locks::scripts;
 use crate::topology::Deployment;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
-pub(crate) use operations::busy;
 
 /// How long a fencing counter outlasts its lock, unless the application says otherwise.
 const COUNTER_LIFETIME: Duration = Duration::from_secs(15 * 60);
@@ -333,35 +332,5 @@ impl<C: Client> Backend<C> {
             (true, false) => &["ASKING"],
             (true, true) => &["ASKING", "SSUBSCRIBE", "SUNSUBSCRIBE", "PING"],
         }
-    }
-}
-
-/// A number as an argument. Most of them are 1 or 2, which need no allocation.
-fn argument<N: ToString + PartialEq + From<u8>>(number: N) -> Cow<'static, str> {
-    if number == N::from(1) {
-        Cow::Borrowed("1")
-    } else if number == N::from(2) {
-        Cow::Borrowed("2")
-    } else {
-        Cow::Owned(number.to_string())
-    }
-}
-
-/// A ttl in whole milliseconds, rounded up and at least one.
-pub(crate) fn milliseconds(ttl: Duration) -> String {
-    let milliseconds = ttl.as_nanos().div_ceil(1_000_000).max(1);
-    i64::try_from(milliseconds).unwrap_or(i64::MAX).to_string()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_ttl_is_rounded_up_to_whole_milliseconds() {
-        for (nanoseconds, text) in [(0, "1"), (1, "1"), (10_500_000, "11"), (11_000_000, "11")] {
-            assert_eq!(milliseconds(Duration::from_nanos(nanoseconds)), text);
-        }
-        assert_eq!(milliseconds(Duration::MAX), i64::MAX.to_string());
     }
 }

@@ -1,26 +1,23 @@
 //! Taking, releasing and inspecting a lock: each is one script, or a few native commands.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, FencingRange, Grant, Holder,
     LockKey, MAX_TOKENS, Owner, Ownership,
 };
 
+use super::Backend;
 use super::batches::answer_of;
 use super::queue::{QueuedWaiter, limit_of};
-use super::{Backend, argument, milliseconds};
 use crate::driver::Client;
 use crate::errors::{after_unsettled_attempt, unexpected_reply};
+use crate::locks::arguments::{argument, milliseconds};
+use crate::locks::busy::busy;
 use crate::locks::native::AclCheck;
 use crate::locks::replicas::{Granted, Replicas};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
-
-/// When to try again if nothing is known about the holder: another library's entry without an
-/// expiry, for example.
-const RECHECK: Duration = Duration::from_secs(1);
 
 /// The operations of [`LockBackend`](lock_core::LockBackend). The client crates' types implement
 /// that trait with these, so that the trait boxes each future once and not twice.
@@ -199,15 +196,5 @@ impl<C: Client> Backend<C> {
                 "{error}; the lock is not released yet"
             ))),
         }
-    }
-}
-
-/// The answer that the lock is held. For a hand-over, an empty answer would mean that it is free.
-pub(crate) fn busy(request: &AcquireRequest<'_>, holder: Holder) -> Busy {
-    let busy = Busy::new(holder);
-    if request.from.is_some() && busy == Busy::default() {
-        busy.with_recheck(RECHECK)
-    } else {
-        busy
     }
 }

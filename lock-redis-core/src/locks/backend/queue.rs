@@ -8,10 +8,11 @@ use async_trait::async_trait;
 use lock_core::{AcquireRequest, BackendError, Busy, LockKey, Ownership, Place, Wakeup, Wakeups};
 use tokio::runtime::Handle;
 
+use super::Backend;
 use super::requests::after_refusal;
-use super::{Backend, argument};
 use crate::driver::Client;
 use crate::errors::unexpected_reply;
+use crate::locks::arguments::argument;
 use crate::locks::keys;
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts::{self, Script};

@@ -10,14 +10,15 @@ use lock_core::{
     BackendError, BackendErrorKind, Deadline, LockKey, Moment, Ownership, Renew, RenewRequest,
 };
 
-use super::{Backend, milliseconds};
-use crate::connect::repetition::SHORTENS;
+use super::Backend;
 use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::unexpected_reply;
+use crate::locks::arguments::milliseconds;
 use crate::locks::keys::{Names, check_prefix};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
+use crate::topology::repetition::SHORTENS;
 use crate::topology::slot;
 
 /// All locks share requests.

@@ -5,15 +5,16 @@ use std::sync::atomic::Ordering;
 use futures_util::future::join_all;
 use lock_core::{AcquireRequest, BackendError};
 
-use super::{Backend, Transport, argument, milliseconds};
-use crate::connect::connection::not_sent;
+use super::{Backend, Transport};
 use crate::driver::Client;
 use crate::errors::failure::{Failure, after_earlier_copy};
 use crate::errors::{request_failed, request_to_single_server_failed};
+use crate::locks::arguments::{argument, milliseconds};
 use crate::locks::keys;
 use crate::locks::scripts::Script;
 use crate::reply::Reply;
 use crate::topology::Dispatch;
+use crate::topology::connection::not_sent;
 
 impl<C: Client> Backend<C> {
     /// Runs a script by its digest, and by its source if the server does not know that.

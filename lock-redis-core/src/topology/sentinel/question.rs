@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use crate::connect::dial::connect;
 use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::{Client, Connection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;
-use crate::topology::server::connect;
 
 /// The least time that a sentinel has to accept a connection, whatever the connect timeout is.
 const MIN_CONNECT_TIME: Duration = Duration::from_secs(5);
