@@ -58,13 +58,14 @@ impl StoreHandle {
     }
 
     /// Waits until no request is in flight, also in the background of the backend.
+    #[cfg(feature = "blocking")]
     pub(crate) async fn idle(&self) {
         self.in_flight.idle().await;
         self.backend_idle().await;
     }
 
-    /// Rejects new requests from now on, runs `release_scheduled`, and waits like
-    /// [`idle`](Self::idle).
+    /// Rejects new requests from now on, and runs `release_scheduled`. Then waits until no request
+    /// is in flight, also in the background of the backend.
     pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
         self.in_flight.shut_down(release_scheduled).await;
         self.backend_idle().await;

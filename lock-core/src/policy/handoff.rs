@@ -16,7 +16,7 @@ use crate::types::fencing::MAX_TOKENS;
 /// If the store wakes waiters but does not serve them in order, the process also pauses for a
 /// moment, so that others can ask first. It does so when it has had the lock for
 /// [`within`](Self::within), or four times as long if it has seen no other holder within the last
-/// second.
+/// second. A waiter that is too far away for such a pause claims its turn at the store instead.
 ///
 /// # Waiters that do not run
 ///

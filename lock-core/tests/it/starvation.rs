@@ -1,9 +1,10 @@
 //! On a store without a queue, a process that takes a lock again and again starves no other.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::{
-    Capabilities, DistributedLock, LockBackend, LockError, LockKey, Locks, RetryPolicy,
+    Capabilities, DistributedLock, LockBackend, LockError, LockKey, Locks, Quorum, RetryPolicy,
 };
 use lock_testkit::{Effect, Faulty, LeakCheck, Op, Scripted};
 use tokio::task::JoinSet;
@@ -20,8 +21,9 @@ fn distant(backend: &Scripted, each_way: Duration) -> DistributedLock {
 }
 
 /// A process beside the store, whose tasks take the lock `k` again and again.
-fn greedy(backend: &Scripted, tasks: usize, hold: Duration) -> JoinSet<()> {
-    let (lock, mut set) = (lock(backend).with_wait(HOUR), JoinSet::new());
+fn greedy(backend: &(impl LockBackend + Clone), tasks: usize, hold: Duration) -> JoinSet<()> {
+    let lock = Locks::new(backend.clone()).lock("k").with_wait(HOUR);
+    let mut set = JoinSet::new();
     for _ in 0..tasks {
         let lock = lock.clone();
         set.spawn(async move {
@@ -86,6 +88,26 @@ async fn a_distant_waiter_is_served_with_wakeups() {
 async fn a_distant_waiter_is_served_without_wakeups() {
     assert_served(Capabilities::new().with_fencing(true)).await;
     assert_served(Capabilities::new()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_waiter_is_served_by_a_quorum() {
+    for each_way in [2 * MS, 50 * MS, 400 * MS] {
+        let stores = [(); 3].map(|()| Scripted::honest());
+        let near = stores
+            .clone()
+            .map(|store| Arc::new(store) as Arc<dyn LockBackend>);
+        let far = stores.map(|store| Faulty::around(store).with_latency(each_way));
+        let far = far.map(|store| Arc::new(store) as Arc<dyn LockBackend>);
+        let _greedy = greedy(&Faulty::around(Quorum::new(near).unwrap()), 1, 7 * MS);
+        let far = Locks::new(Quorum::new(far).unwrap()).lock("k");
+        for _ in 0..3 {
+            sleep(100 * MS).await;
+            let (guard, took) = timed(far.acquire()).await;
+            assert!(took <= promised(7 * MS, each_way), "{each_way:?}: {took:?}");
+            guard.unwrap().release().await.unwrap();
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -217,6 +239,20 @@ async fn neither_a_claim_nor_a_failed_look_makes_a_wait_fail_or_last_longer() {
             }
             assert!(count(&backend, Op::Inspect) > 0);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_need_a_key_of_at_most_495_bytes() {
+    for (bytes, has_claims) in [(495, true), (496, false)] {
+        let backend = Scripted::honest();
+        let lock = locks(&backend).lock("k".repeat(bytes));
+        for _ in 0..5 {
+            let guard = lock.acquire().await.unwrap();
+            sleep(SECOND).await;
+            guard.release().await.unwrap();
+        }
+        assert_eq!(count(&backend, Op::Inspect) > 0, has_claims, "{bytes}");
     }
 }
 
