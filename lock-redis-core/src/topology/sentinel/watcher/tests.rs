@@ -129,7 +129,7 @@ impl Stage {
     /// What a new connection gets.
     async fn leaders(&self) -> Result<(Vec<Address>, Switch), Failure> {
         let state = &self.watcher.state;
-        state.leaders(DEFAULT_CONNECT_TIMEOUT / 2).await
+        state.leaders(DEFAULT_CONNECT_TIMEOUT.mul_f64(0.5)).await
     }
 }
 
@@ -146,7 +146,7 @@ async fn switch(delay: Duration, ports: [u16; 3], limit: Duration) -> Option<Vec
     stage.set(ports, Duration::ZERO);
     timeout(limit, switch.happened()).await.ok()?;
     // The first sentinel that names another server can make a tie.
-    sleep(5 * MS).await;
+    sleep(Duration::from_millis(5)).await;
     Some(stage.leaders().await.unwrap().0)
 }
 
