@@ -64,9 +64,7 @@ pub async fn unleash(
 ) -> io::Result<Vec<Done>> {
     let start = Moment::now();
     let (of_processes, of_network, of_server) = tokio::join!(
-        track(start, &schedule.processes, async |fault| {
-            inject_into_processes(fault, processes).await
-        }),
+        unleash_on_processes(schedule, processes),
         track(start, &schedule.network, async |fault| {
             inject_into_network(fault, proxy).await;
             Ok(())
@@ -81,6 +79,30 @@ pub async fn unleash(
     let mut done = [of_processes?, of_network?, of_server?].concat();
     done.sort_by_key(|done| done.from);
     Ok(done)
+}
+
+/// Injects only the faults of `schedule` that stop and kill processes, and returns them with their
+/// times. It is for a store that is not Redis, or whose server belongs to somebody else.
+///
+/// The thread that polls this must live as long as the processes do, as for [`unleash`].
+///
+/// # Errors
+///
+/// If a process cannot be started.
+pub async fn unleash_on_processes(
+    schedule: &Schedule,
+    processes: &mut Processes,
+) -> io::Result<Vec<Done>> {
+    track(Moment::now(), &schedule.processes, async |fault| {
+        inject_into_processes(fault, processes).await
+    })
+    .await
+}
+
+/// The present time, in nanoseconds on the clock of [`History::new`](crate::History::new).
+#[must_use]
+pub fn now() -> u64 {
+    history::now()
 }
 
 /// Makes the system kill this process when the thread that started it ends, even if this process is

@@ -98,6 +98,11 @@ impl Processes {
         generations.sum()
     }
 
+    /// Whether each place has a process that has not exited. A stopped process has not.
+    pub fn are_running(&mut self) -> bool {
+        self.places.iter_mut().all(ProcessSlot::is_running)
+    }
+
     /// Tells all processes to end, and waits for them. Returns their outputs in the order of their
     /// places.
     ///

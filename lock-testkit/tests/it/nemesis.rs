@@ -32,8 +32,10 @@ async fn processes_end_when_told_and_killed_ones_are_replaced() {
     three.kill(1);
     three.restart(1).unwrap();
     three.kill(1);
+    assert!(!three.are_running());
     three.restart(1).unwrap();
     three.stop(2);
+    assert!(three.are_running());
     three.resume(2);
     assert_eq!(three.count(), 5);
     let outputs = three.end(PATIENCE).await.unwrap();

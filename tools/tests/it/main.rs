@@ -1,4 +1,10 @@
 //! Runs the programs on real servers.
+#![cfg(all(
+    feature = "fred",
+    feature = "postgres",
+    feature = "redis",
+    target_os = "linux"
+))]
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -7,5 +13,6 @@
     reason = "a test"
 )]
 
-#[cfg(all(feature = "redis", target_os = "linux"))]
+mod counter;
 mod nemesis;
+mod output;

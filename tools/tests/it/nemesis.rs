@@ -1,207 +1,199 @@
-//! Runs the nemesis for some seconds. Locks must keep their promises under faults, and
-//! workers that break a rule must be found.
+//! Locks keep their promises under the nemesis, and it finds clients that break a rule.
 
-#[path = "../../src/bin/nemesis/plan.rs"]
-mod plan;
-#[path = "../../src/bin/nemesis/run.rs"]
-mod run;
-#[path = "../../src/bin/nemesis/task.rs"]
-mod task;
-#[path = "../../src/bin/nemesis/worker.rs"]
-mod worker;
+use lock_testkit::server::{PostgresServer, RedisReplicas, RedisServer};
 
-use std::process::Command;
+use crate::output::Output;
 
-use lock_testkit::nemesis::Breach;
-use plan::Plan;
-use run::{Options, Outcome};
-use worker::{Broken, Client, Worker};
+const ALL_KINDS: [&str; 8] = [
+    "exclusive locks",
+    "read locks",
+    "semaphores",
+    "sets",
+    "elections",
+    "keep_for",
+    "renew_for",
+    "hand-overs",
+];
 
-type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+fn nemesis(arguments: &str, urls: &[String]) -> Output {
+    Output::of(env!("CARGO_BIN_EXE_nemesis"), arguments, urls)
+}
 
-const STORM: Options = Options {
-    seconds: 7,
-    processes: 4,
-    seed: 1,
-    lose_data: false,
-    broken: None,
-    client: if cfg!(feature = "fred") {
-        Client::Both
-    } else {
-        Client::Redis
-    },
-};
-
-/// Not a test. The tests below start it as a process of its own.
-#[test]
-fn a_worker() {
-    if let Some(worker) = Worker::told().unwrap() {
-        worker.run().unwrap();
+/// Runs the nemesis with a random seed, and asserts that the processes were served on all `kinds`.
+fn run_soundly(arguments: &str, urls: &[String], kinds: &[&str]) -> Output {
+    let seconds = std::env::var("FENCELOCK_NEMESIS_SECONDS").unwrap_or_else(|_| "7".to_owned());
+    let output = nemesis(&format!("--seconds {seconds} {arguments}"), urls);
+    output.assert(0, "\nSOUND\n");
+    let served = output.after("\nserved: ").split(", ");
+    let served: Vec<_> = served.map(|it| it.rsplit_once(' ').unwrap().0).collect();
+    assert_eq!(served, kinds, "{output}");
+    for fault in ["process silenced", "late copy"] {
+        assert!(output.after("\nfaults: ").contains(fault), "{output}");
     }
+    output
 }
 
-/// Runs the nemesis, and again for longer if a busy machine had too few events.
-fn run(mut options: Options) -> Outcome {
-    loop {
-        let outcome = run_once(options);
-        let is_sound = outcome.audit.breaches.is_empty() && outcome.flaws.is_empty();
-        let is_enough = has_enough_events(&outcome) && outcome.lacks().is_none();
-        if is_enough || !is_sound || options.seconds > 100 {
-            return outcome;
-        }
-        remove(&outcome);
-        options.seconds *= 3;
+/// `.ci/run` repeats these for longer, with `FENCELOCK_NEMESIS_SECONDS`.
+mod stores {
+    use super::*;
+
+    #[test]
+    fn redis_keeps_its_promises_with_both_clients() {
+        run_soundly("--client both", &[], &ALL_KINDS);
     }
-}
 
-/// The workers are processes of this test program.
-#[tokio::main]
-async fn run_once(options: Options) -> Outcome {
-    let program = std::env::current_exe().unwrap();
-    let worker = move || {
-        let mut command = Command::new(&program);
-        command.args(["--exact", "nemesis::a_worker", "--nocapture"]);
-        command
-    };
-    // Printed first, so that a run that is killed can be repeated too.
-    println!("with {options}");
-    let outcome = run::run(options, worker).await.unwrap();
-    println!("{outcome}");
-    outcome
-}
+    #[test]
+    fn no_stale_write_is_accepted_after_redis_has_lost_its_data() {
+        let output = run_soundly("--client fred --lose-data --processes 3", &[], &ALL_KINDS);
+        let faults = output.after("\nfaults: ");
+        let has_lost = faults.contains("data flushed") || faults.contains("restarted empty");
+        assert!(has_lost, "{output}");
+    }
 
-/// Whether there were enough events for a meaningful result.
-fn has_enough_events(outcome: &Outcome) -> bool {
-    outcome.holds.len() > 20 && outcome.done.len() > 10 && outcome.kinds.len() == 3
-}
+    #[test]
+    fn postgresql_keeps_its_promises() {
+        let server = PostgresServer::start();
+        let kinds = [&ALL_KINDS[..1], &ALL_KINDS[3..]].concat();
+        run_soundly("", &[server.url()], &kinds);
+    }
 
-/// Runs until there were enough events, which may take several runs on a busy machine. No run may
-/// have a breach.
-fn run_soundly(options: Options) -> Outcome {
-    for _ in 0..10 {
-        let outcome = run(options);
-        assert!(
-            outcome.audit.breaches.is_empty() && outcome.flaws.is_empty(),
-            "{outcome}\nagain: {}",
-            outcome.options.command()
+    #[test]
+    fn a_quorum_of_different_stores_keeps_its_promises() {
+        let (postgres, redis) = (
+            PostgresServer::start(),
+            [0, 1].map(|_| RedisServer::start()),
         );
-        if has_enough_events(&outcome) && outcome.lacks().is_none() {
-            return outcome;
+        let fred = format!("fred+{}", redis[1].url());
+        let kinds = ["exclusive locks", "sets", "keep_for", "renew_for"];
+        run_soundly("", &[redis[0].url(), fred, postgres.url()], &kinds);
+    }
+
+    mod deployments {
+        use super::*;
+
+        #[test]
+        fn redis_behind_sentinel_keeps_its_promises() {
+            run_soundly("--sentinel --client both --processes 3", &[], &ALL_KINDS);
         }
     }
-    panic!("too few events in ten runs");
 }
 
-#[test]
-fn a_seed_reproduces_faults_and_actions() {
-    for seed in 0..100 {
-        let options = Options { seed, ..STORM };
-        assert_eq!(options.schedule().unwrap(), options.schedule().unwrap());
-        let plans = |seed| {
-            let mut rng = fastrand::Rng::with_seed(seed);
-            (0..100).map(move |_| format!("{:?}", Plan::draw(&mut rng)))
-        };
-        assert!(plans(seed).eq(plans(seed)));
-        assert!(plans(seed).ne(plans(seed + 1)));
+mod broken {
+    use super::*;
+
+    /// Runs the nemesis once, and asserts that it fails.
+    fn find(rule: &str, urls: &[String]) -> Output {
+        let output = nemesis(&format!("--seconds 3 --processes 3 --broken {rule}"), urls);
+        output.assert(1, "\nNOT SOUND\n");
+        std::fs::remove_dir_all(output.after("\nhistories: ")).unwrap();
+        assert!(!output.text.contains("exited unexpectedly"), "{output}");
+        output
+    }
+
+    fn find_overlap(rule: &str, key: &str) -> Output {
+        let output = find(rule, &[]);
+        assert!(output.number("\noverlaps: ") > 0, "{output}");
+        output.assert(1, &format!(" held \"{key}"));
+        output
+    }
+
+    #[test]
+    fn processes_without_locks_are_found() {
+        find_overlap("lock", "");
+    }
+
+    #[test]
+    fn holders_that_ignore_their_deadlines_are_found() {
+        let output = find_overlap("clock", "");
+        assert!(output.number(" admitted, ") > 0, "{output}");
+    }
+
+    #[test]
+    fn tokens_that_go_back_are_found() {
+        let output = find("token", &[]);
+        assert!(output.number("at the register: ") > 0, "{output}");
+    }
+
+    #[test]
+    fn too_many_holders_are_found() {
+        find_overlap("limit", "");
+    }
+
+    #[test]
+    fn a_holder_that_relies_on_a_released_set_is_found() {
+        find_overlap("set", "");
+    }
+
+    #[test]
+    fn a_leader_that_outlasts_its_term_is_found() {
+        find_overlap("leader", "leader");
+    }
+
+    #[test]
+    fn a_lock_that_is_not_kept_is_found() {
+        find_overlap("keep", "kept:");
+    }
+
+    #[test]
+    fn a_holder_that_ignores_its_shortening_is_found() {
+        find_overlap("shortening", "late:Shortening");
+    }
+
+    #[test]
+    fn a_process_that_is_never_served_is_found() {
+        let output = find("progress --patience 5", &[]);
+        output.assert(1, "no progress: process 0 was served 0 of 3 times on sets");
+    }
+
+    /// On a server with a URL, where only lock requests can show it.
+    #[test]
+    fn a_lock_that_is_left_behind_is_found() {
+        let server = RedisServer::start();
+        find("leak", &[server.url()]).assert(1, "the lock \"a\" stays busy");
     }
 }
 
 #[test]
-fn locks_keep_their_promises_under_faults() {
-    run_soundly(STORM);
+fn a_given_server_gets_only_lock_requests_with_the_prefix_and_its_password_is_not_printed() {
+    let server = RedisServer::start();
+    let rights = "~fencelock-nemesis-* &fencelock-nemesis-* +@all -@dangerous -@admin";
+    server.add_user("guest", "hunter2", rights);
+    server.cli(&["SET", "other", "data"]);
+    let url = server.url_for("guest", "hunter2");
+    let output = nemesis("--seconds 2 --processes 2", &[url]);
+    output.assert(0, "\nSOUND\n");
+    assert!(!output.text.contains("hunter2"), "{output}");
+    assert_eq!(server.cli(&["GET", "other"]).text(), "data");
+    let refused = server.cli(&["ACL", "LOG"]);
+    assert!(refused.array().is_empty(), "{refused:?}");
 }
 
 #[test]
-fn locks_keep_their_promises_under_random_faults() {
-    let seed = fastrand::u64(..1_000_000);
-    run_soundly(Options { seed, ..STORM });
+fn a_quorum_of_a_primary_and_its_replicas_is_refused() {
+    let servers = RedisReplicas::start(2);
+    let all = [&servers.primary, &servers.replicas[0], &servers.replicas[1]];
+    let output = nemesis("--seconds 1", &all.map(RedisServer::url));
+    output.assert(1, "is a replica");
 }
 
 #[test]
-fn a_run_with_too_few_events_fails() {
-    let mut outcome = run_soundly(STORM);
-    let says = |outcome: &Outcome, what: &str| {
-        assert!(!outcome.is_sound(), "{outcome}");
-        let printed = outcome.to_string();
-        assert!(
-            printed.ends_with(&format!("TOO LITTLE SHOWN: {what} are needed")),
-            "{printed}"
-        );
-    };
-    outcome.options.seconds = 20;
-    outcome.writes.retain(|write| write.admitted);
-    says(&outcome, "stale writes refused: 0, at least 1");
-    outcome.done.clear();
-    says(&outcome, "faults: 0, at least 5");
-    outcome.holds.clear();
-    says(&outcome, "grants: 0, at least 20");
+fn options_for_servers_of_the_nemesis_are_refused_with_a_url() {
+    let server = RedisServer::start();
+    for option in ["--lose-data", "--sentinel", "--client fred"] {
+        nemesis(option, &[server.url()]).assert(2, "do not go with --url");
+    }
+    nemesis("", &[" ".to_owned()]).assert(2, "--url is empty");
 }
 
 #[test]
-fn no_stale_write_is_accepted_after_a_loss_of_data() {
-    let seed = fastrand::u64(..1_000_000);
-    let outcome = run_soundly(Options {
-        seed,
-        processes: 3,
-        lose_data: true,
-        ..STORM
-    });
-    let lost = outcome.done.iter().filter(|done| done.fault.loses_data());
-    assert!(lost.count() > 1, "{outcome}");
-}
-
-#[test]
-fn holders_that_ignore_their_deadlines_are_detected() {
-    // The register refuses their late writes, and accepts no stale one.
-    let refused = |breach: &Breach| matches!(breach, Breach::HolderRefused { .. });
-    let stale = |breach: &Breach| {
-        matches!(
-            breach,
-            Breach::StaleWrite { .. } | Breach::TokenFell { .. } | Breach::NobodysToken(_)
-        )
-    };
-    let (mut overlaps, mut refusals) = (false, false);
-    for seed in 1..=10 {
-        let outcome = run(Options {
-            broken: Some(Broken::Clock),
-            seed,
-            ..STORM
-        });
-        assert_eq!(outcome.flaws, [""; 0], "{outcome}");
-        assert!(!outcome.audit.breaches.iter().any(stale), "{outcome}");
-        overlaps |= outcome.audit.overlaps() > 0;
-        refusals |= outcome.audit.breaches.iter().any(refused);
-        remove(&outcome);
-        // A busy machine may grant too few locks in one run to show both.
-        if overlaps && refusals {
-            return;
+fn a_seed_reproduces_the_faults() {
+    let schedule = |seed: u32| {
+        let output = nemesis(&format!("--schedule --seed {seed}"), &[]);
+        for fault in ["process killed", "server stopped", "late copy"] {
+            output.assert(0, fault);
         }
-    }
-    panic!("overlaps: {overlaps}, refused writes: {refusals}");
-}
-
-#[test]
-fn processes_without_locks_or_limits_are_detected() {
-    for broken in [Broken::Lock, Broken::Limit] {
-        // A busy machine may grant too few locks in one run.
-        let is_detected = (1..=10).any(|seed| {
-            let outcome = run(Options {
-                seconds: 2,
-                broken: Some(broken),
-                seed,
-                ..STORM
-            });
-            assert_eq!(outcome.flaws, [""; 0], "{outcome}");
-            remove(&outcome);
-            outcome.audit.overlaps() > 0
-        });
-        assert!(is_detected, "{broken:?}");
-    }
-}
-
-/// Removes the histories that a failed run keeps, where the failure is expected.
-fn remove(outcome: &Outcome) {
-    if let Some(folder) = &outcome.folder {
-        std::fs::remove_dir_all(folder).unwrap();
-    }
+        output.text.split_once('\n').unwrap().1.to_owned()
+    };
+    assert_eq!(schedule(1), schedule(1));
+    assert_ne!(schedule(1), schedule(2));
 }

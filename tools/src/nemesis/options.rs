@@ -1,0 +1,207 @@
+//! The arguments of the program.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use lexopt::prelude::*;
+
+use super::broken::Broken;
+use crate::{NO_OPTION, Result, number};
+
+pub(super) const HELP: &str = "\
+Several processes use the locks of a store while faults are injected. It checks
+when they held locks, their writes, and that each is served after the faults.
+
+Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
+               [--patience N] [--broken HOW] [--schedule]
+               [--client redis|fred|both] [--lose-data | --sentinel]
+
+  --url URL      the store. Given several times, a quorum. A proxy stands before
+                 each host:port in it, so name the port, and for TLS use a
+                 certificate for 127.0.0.1. The servers get only lock requests,
+                 with a random prefix, and the store's table if it is missing.
+                 Default: a Redis server that this program starts and disturbs
+  --seconds N    the duration of the faults, 1 to 86400. Default: 60. The run
+                 goes on while it has too few events
+  --processes N  the number of processes, 2 to 64. Default: 5
+  --seed N       reproduces the faults and the actions of each task, with the
+                 same other arguments, but not how the operating system
+                 schedules them. Default: random
+  --patience N   the seconds within which each process must be served on each
+                 kind of lock after the faults, 1 to 3600. Default: 120
+  --broken HOW   breaks a rule, to show that the check finds it:
+                   lock        no locks are taken
+                   clock       holders do not renew, and ignore their deadlines
+                   token       fencing tokens repeat and go back
+                   limit       all locks are shared
+                   set         holders rely on a set after its release
+                   leader      leaders go on after their term
+                   keep        locks are released in place of keep_for
+                   shortening  holders ignore that they have shortened a lock
+                   progress    one process never gets a set
+                   leak        one process leaves a lock behind
+  --schedule     only prints the faults and their times
+  -h, --help     this text
+
+Without --url:
+  --client NAME  redis, fred or both. Default: redis
+  --lose-data    also flushes the server, and restarts it empty. Then two
+                 processes can hold a lock until the first one's deadline,
+                 but the register still accepts no stale write
+  --sentinel     starts a primary, a replica and three sentinels. In the end it
+                 orders a failover, and lets one sentinel be out of date
+
+Exit code: 0 if every check passed, 1 if one failed or on an error, 2 for wrong
+arguments. Without --url it needs redis-server. Keeps the histories of a run
+that failed.";
+
+const DEFAULT_PATIENCE: Duration = Duration::from_secs(120);
+
+/// The options of a run. It has no `Debug`, because URLs can contain passwords.
+pub(super) struct Options {
+    /// Empty if the nemesis starts its own servers.
+    pub(super) urls: Vec<String>,
+    pub(super) seconds: u32,
+    pub(super) processes: usize,
+    pub(super) seed: u64,
+    pub(super) patience: Duration,
+    pub(super) broken: Option<Broken>,
+    pub(super) only_schedule: bool,
+    pub(super) client: Client,
+    pub(super) lose_data: bool,
+    pub(super) sentinel: bool,
+}
+
+impl Options {
+    /// `None` for `--help`.
+    pub(super) fn parse() -> Result<Option<Self>> {
+        let mut parser = lexopt::Parser::from_env();
+        let mut options = Self {
+            urls: Vec::new(),
+            seconds: 60,
+            processes: 5,
+            // Short enough to type.
+            seed: fastrand::u64(..1_000_000),
+            patience: DEFAULT_PATIENCE,
+            broken: None,
+            only_schedule: false,
+            client: Client::Redis,
+            lose_data: false,
+            sentinel: false,
+        };
+        while let Some(argument) = parser.next()? {
+            match argument {
+                Long("url") => {
+                    let urls = parser.value()?.into_string().unwrap_or_default();
+                    if urls.trim().is_empty() {
+                        return Err("--url is empty, or not UTF-8".into());
+                    }
+                    let urls = urls.split_whitespace().map(str::to_owned);
+                    options.urls.extend(urls);
+                }
+                Long("seconds") => options.seconds = number("--seconds", &mut parser, 1..=86_400)?,
+                Long("processes") => {
+                    options.processes = number("--processes", &mut parser, 2..=64)?;
+                }
+                Long("seed") => options.seed = number("--seed", &mut parser, 0..=u64::MAX)?,
+                Long("patience") => {
+                    let seconds = number("--patience", &mut parser, 1..=3600)?;
+                    options.patience = Duration::from_secs(seconds);
+                }
+                Long("broken") => options.broken = Some(parser.value()?.string()?.parse()?),
+                Long("schedule") => options.only_schedule = true,
+                Long("client") => options.client = parser.value()?.string()?.parse()?,
+                Long("lose-data") => options.lose_data = true,
+                Long("sentinel") => options.sentinel = true,
+                Short('h') | Long("help") => return Ok(None),
+                Value(_) => return Err(NO_OPTION.into()),
+                other => return Err(other.unexpected().into()),
+            }
+        }
+        let needs_own_servers =
+            options.lose_data || options.sentinel || options.client != Client::Redis;
+        if needs_own_servers && !options.urls.is_empty() {
+            return Err(
+                "--client, --lose-data and --sentinel do not go with --url: \
+                        they are for servers that the nemesis starts"
+                    .into(),
+            );
+        }
+        if options.lose_data && options.sentinel {
+            return Err("--lose-data does not go with --sentinel".into());
+        }
+        Ok(Some(options))
+    }
+
+    /// Whether the server is paused and disturbed during the storms.
+    pub(super) const fn has_server_faults(&self) -> bool {
+        self.urls.is_empty() && !self.sentinel
+    }
+}
+
+/// The options as arguments, without the text of the URLs.
+impl fmt::Display for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "--seconds {} --processes {} --seed {}",
+            self.seconds, self.processes, self.seed
+        )?;
+        if self.lose_data {
+            f.write_str(" --lose-data")?;
+        }
+        if self.sentinel {
+            f.write_str(" --sentinel")?;
+        }
+        match self.client {
+            Client::Redis => {}
+            Client::Fred => f.write_str(" --client fred")?,
+            Client::Both => f.write_str(" --client both")?,
+        }
+        if let Some(broken) = self.broken {
+            write!(f, " --broken {broken}")?;
+        }
+        if self.patience != DEFAULT_PATIENCE {
+            write!(f, " --patience {}", self.patience.as_secs())?;
+        }
+        f.write_str(&" --url URL".repeat(self.urls.len()))
+    }
+}
+
+/// The client library for the Redis servers that the nemesis starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Client {
+    Redis,
+    Fred,
+    /// Two clients use redis-rs, the next two use fred, and so on. So both are used in both kinds
+    /// of runtime.
+    Both,
+}
+
+impl Client {
+    /// The beginning of a URL that chooses the library for the client with this number.
+    pub(super) const fn scheme_prefix(self, number: usize) -> &'static str {
+        match self {
+            Self::Redis => "",
+            Self::Both if (number / 2).is_multiple_of(2) => "",
+            Self::Fred | Self::Both => "fred+",
+        }
+    }
+}
+
+impl FromStr for Client {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "redis" => Ok(Self::Redis),
+            "fred" | "both" if !cfg!(feature = "fred") => Err(format!(
+                "--client {text}: this was built without the feature fred"
+            )),
+            "fred" => Ok(Self::Fred),
+            "both" => Ok(Self::Both),
+            _ => Err(format!("--client {text:?}: use redis, fred or both")),
+        }
+    }
+}
