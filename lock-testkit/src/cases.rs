@@ -44,10 +44,10 @@
 
 use std::pin::Pin;
 
+use crate::case::Case;
 use crate::erased::Erased;
 #[cfg(doc)]
 use crate::fixture::Fixture;
-use crate::report::Case;
 use steps::*;
 pub(crate) use steps::{case_timeout, scaled};
 

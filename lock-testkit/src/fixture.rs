@@ -6,8 +6,8 @@ use std::time::Duration;
 use lock_core::{ForceRelease, LockBackend, LockKey, PassingOn};
 
 use crate::ability::Ability;
+use crate::case::Case;
 use crate::gap::Gap;
-use crate::report::Case;
 
 /// A store under test, and everything that must live as long as the test, such as a server process
 /// or a directory.

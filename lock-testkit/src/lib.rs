@@ -170,6 +170,7 @@
 )]
 
 mod ability;
+mod case;
 pub mod cases;
 mod child_processes;
 pub mod deployment;
@@ -196,6 +197,7 @@ mod sweep;
 pub mod tcp_proxy;
 
 pub use ability::Ability;
+pub use case::Case;
 pub use cases::CASES;
 pub use faulty::{Call, Effect, Faulty, Op, Record, Renewal, Request, Script};
 pub use fixture::Fixture;
@@ -203,7 +205,7 @@ pub use gap::Gap;
 pub use history::{Attempted, End, Held, History, Hold, Violation};
 pub use honest::{Entry, Honest, HonestStore};
 pub use leak::LeakCheck;
-pub use report::{Case, Report};
+pub use report::Report;
 pub use run::{__run_test, run_case};
 pub use scripted::Scripted;
 pub use seed::seed;

@@ -7,12 +7,12 @@ use lock_core::LockBackend as _;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
+use crate::case::Case;
 use crate::cases::{CASES, case_timeout, function_of};
 use crate::child_processes::{self, ChildContext};
 use crate::erased::Erased;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
-use crate::report::Case;
 use crate::skip::skip_as;
 
 impl Case {

@@ -9,18 +9,20 @@
 //! | [`force`] | an optional trait for operators |
 //! | [`observed`] | a wrapper that reports every call |
 
-use std::fmt::{self, Debug};
+use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 
 pub use self::capabilities::Capabilities;
+pub use self::messages::{
+    AcquireRequest, Attempt, Busy, Grant, Ownership, Place, Renew, RenewRequest, UNLIMITED,
+};
+pub(crate) use self::messages::{MAX_SILENCE, USUAL_SILENCE};
 pub use self::role::Role;
 pub use crate::runtime::clock::{Deadline, Moment};
 pub use crate::runtime::threads::SharedRuntime;
 pub use crate::types::error::{BackendError, BackendErrorKind};
-use crate::types::fencing::{FencingRange, MAX_TOKENS};
 use crate::types::holder::Holder;
 pub use crate::types::key::{KeyHasher, LockKey, MAX_KEY_BYTES};
 pub use crate::types::owner::{MAX_LABEL_BYTES, Owner};
@@ -28,6 +30,7 @@ pub use crate::types::owner::{MAX_LABEL_BYTES, Owner};
 mod capabilities;
 pub mod force;
 pub mod kit;
+mod messages;
 pub mod observed;
 #[doc(hidden)]
 pub mod plaintext_password;
@@ -250,264 +253,4 @@ pub trait Wakeup: Debug + Send {
     /// 3. Cancel safe: dropping the future does not lose a wake-up.
     ///    `waiting::an_unfinished_wait_can_be_dropped`
     async fn notified(&mut self);
-}
-
-/// One attempt to take a lock.
-#[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
-pub struct AcquireRequest<'a> {
-    /// The lock.
-    pub key: &'a LockKey,
-    /// The owner, which is new for each attempt.
-    pub owner: &'a Owner,
-    /// How long the entry lasts, counted from when the store applies the request.
-    pub ttl: Duration,
-    /// The number of fencing tokens to reserve: a hint up to [`MAX_TOKENS`]. With 0, the caller has
-    /// no use for them, and the grant may have none.
-    pub tokens: u16,
-    /// The waiter's place in the store's queue, as the store returned it in [`Busy`].
-    pub place: Option<&'a Place>,
-    /// For moving a lock to another process: the owner that loses the entry to the new one.
-    pub from: Option<&'a Owner>,
-    /// How many owners may have the lock at the same time, this one included: 1 for an exclusive
-    /// lock, [`UNLIMITED`] for a reader. The smallest limit of all present holders and the new one
-    /// applies. More than 1 is sent only to a store with [`Capabilities::shared`] or
-    /// [`Capabilities::counted`]. With `from`, the limit of that owner stays.
-    pub at_most: u32,
-    /// Whether the caller waits if the lock is busy. Only then may it get a place in the store's
-    /// queue.
-    pub waits: bool,
-    /// How long the store keeps the waiter's place, and its turn, without a further attempt. It is
-    /// 3 s, or up to 30 s for a distant waiter. For that, [`Busy::recheck`] is at most a second.
-    pub max_silence: Duration,
-}
-
-/// The default of [`AcquireRequest::max_silence`].
-pub(crate) const USUAL_SILENCE: Duration = Duration::from_secs(3);
-
-/// The greatest [`AcquireRequest::max_silence`]. A frozen waiter delays the others for so long.
-pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(30);
-
-/// The limit of readers: any number of owners may have the lock at the same time.
-pub const UNLIMITED: u32 = u32::MAX;
-
-impl<'a> AcquireRequest<'a> {
-    /// A request of a waiter for an exclusive lock for `ttl`, with one fencing token, without
-    /// `place` and `from`.
-    #[must_use]
-    pub const fn new(key: &'a LockKey, owner: &'a Owner, ttl: Duration) -> Self {
-        Self {
-            key,
-            owner,
-            ttl,
-            tokens: 1,
-            place: None,
-            from: None,
-            at_most: 1,
-            waits: true,
-            max_silence: USUAL_SILENCE,
-        }
-    }
-
-    /// Sets the number of fencing tokens, limited to 1 to [`MAX_TOKENS`].
-    #[must_use]
-    pub fn with_tokens(mut self, tokens: u16) -> Self {
-        self.tokens = tokens.clamp(1, MAX_TOKENS);
-        self
-    }
-
-    /// The caller has no use for fencing tokens.
-    #[must_use]
-    pub const fn without_tokens(mut self) -> Self {
-        self.tokens = 0;
-        self
-    }
-
-    /// Sets the waiter's place in the store's queue.
-    #[must_use]
-    pub const fn with_place(mut self, place: Option<&'a Place>) -> Self {
-        self.place = place;
-        self
-    }
-
-    /// Sets the owner from which to take the entry over.
-    #[must_use]
-    pub const fn with_from(mut self, from: Option<&'a Owner>) -> Self {
-        self.from = from;
-        self
-    }
-
-    /// Sets how many owners may have the lock at the same time.
-    #[must_use]
-    pub const fn with_at_most(mut self, at_most: u32) -> Self {
-        self.at_most = at_most;
-        self
-    }
-
-    /// The caller does not wait if the lock is busy, and gets no place in the store's queue.
-    #[must_use]
-    pub const fn without_waiting(mut self) -> Self {
-        self.waits = false;
-        self
-    }
-}
-
-/// The answer to an attempt.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Attempt {
-    /// The owner of the request owns the entry.
-    Granted(Grant),
-    /// The entry belongs to another owner.
-    Busy(Busy),
-}
-
-/// The details of a grant.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub struct Grant {
-    /// The reserved fencing tokens; `None` if the store has none.
-    pub fencing: Option<FencingRange>,
-}
-
-impl Grant {
-    /// A grant with these fencing tokens.
-    #[must_use]
-    pub const fn new(fencing: Option<FencingRange>) -> Self {
-        Self { fencing }
-    }
-}
-
-/// The details of a busy answer.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub struct Busy {
-    /// The holder of the lock.
-    pub holder: Holder,
-    /// The waiter's place in the store's queue, if the store has one.
-    pub place: Option<Place>,
-    /// The time after which the waiter should try again at the latest.
-    pub recheck: Option<Duration>,
-    /// The wake-ups for `place` were active before the attempt. So the waiter subscribes without
-    /// trying again, and gets the wake-ups since then.
-    pub listening: bool,
-}
-
-impl Busy {
-    /// A busy answer for a lock that `holder` has.
-    #[must_use]
-    pub const fn new(holder: Holder) -> Self {
-        Self {
-            holder,
-            place: None,
-            recheck: None,
-            listening: false,
-        }
-    }
-
-    /// Sets the waiter's place in the store's queue.
-    #[must_use]
-    pub fn with_place(mut self, place: Place) -> Self {
-        self.place = Some(place);
-        self
-    }
-
-    /// Sets the time after which the waiter should try again.
-    #[must_use]
-    pub const fn with_recheck(mut self, recheck: Duration) -> Self {
-        self.recheck = Some(recheck);
-        self
-    }
-
-    /// Sets whether the wake-ups for the place were active before the attempt.
-    #[must_use]
-    pub const fn with_listening(mut self, listening: bool) -> Self {
-        self.listening = listening;
-        self
-    }
-}
-
-/// A waiter's place in the store's queue. Only the store interprets it; waiters keep it between
-/// attempts.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Place(Arc<str>);
-
-impl Place {
-    /// Creates a place from the store's text.
-    #[must_use]
-    pub fn new(text: impl Into<Arc<str>>) -> Self {
-        Self(text.into())
-    }
-
-    /// The store's text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl Debug for Place {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Place")
-    }
-}
-
-/// Whether an entry belongs to the owner of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Ownership {
-    /// It does. In the answer to a release: it did, and is deleted now.
-    Held,
-    /// There is no entry.
-    Absent,
-    /// It belongs to another owner.
-    Taken,
-}
-
-/// The renewal of one entry.
-#[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
-pub struct RenewRequest<'a> {
-    /// The key.
-    pub key: &'a LockKey,
-    /// The required owner of the entry.
-    pub owner: &'a Owner,
-    /// How long the entry lasts, counted from when the store applies the request. With
-    /// [`LockGuard::keep_for`](crate::LockGuard::keep_for) it can be longer than any ttl of a
-    /// grant: up to 30 years. `renewal::a_renewal_may_be_for_longer_than_the_grant`
-    pub ttl: Duration,
-    /// What to do if the entry already lasts longer than `ttl`.
-    pub how: Renew,
-    /// How long the caller waits for the answers of this batch, if that is known. A backend that
-    /// spreads a batch over several servers stops waiting for a silent server before that time, and
-    /// returns the answers of the others.
-    pub patience: Option<Duration>,
-}
-
-impl<'a> RenewRequest<'a> {
-    /// A request to renew `owner`'s entry of `key`.
-    #[must_use]
-    pub const fn new(key: &'a LockKey, owner: &'a Owner, ttl: Duration, how: Renew) -> Self {
-        Self {
-            key,
-            owner,
-            ttl,
-            how,
-            patience: None,
-        }
-    }
-
-    /// Sets how long the caller waits for the answer.
-    #[must_use]
-    pub const fn with_patience(mut self, patience: Option<Duration>) -> Self {
-        self.patience = patience;
-        self
-    }
-}
-
-/// What a renewal does to an entry that lasts longer than requested.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Renew {
-    /// Keeps the longer time, so that a late renewal does no harm.
-    AtLeast,
-    /// Shortens it.
-    Exactly,
 }

@@ -61,6 +61,7 @@ fn each_numbered_promise_names_cases_that_exist() {
     let cases: HashSet<_> = CASES.iter().map(Case::path).collect();
     let promises: Vec<_> = [
         "backend/mod.rs",
+        "backend/messages.rs",
         "backend/capabilities.rs",
         "backend/force.rs",
     ]

@@ -1,0 +1,161 @@
+//! Reading the slot map of a cluster from whichever node answers.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use lock_core::{BackendError, Moment};
+use tokio::runtime::Handle;
+
+use super::{Cluster, Wait};
+use crate::connect::endpoint::{Address, Endpoint};
+use crate::driver::Client;
+use crate::errors::{cannot_connect, no_connection_within};
+use crate::topology::slots::{self, Range};
+
+impl<C: Client> Cluster<C> {
+    /// Reads the slot map and connects to all nodes that have slots, so that later requests need
+    /// not wait for that. Nodes that do not answer are left out. `name` is for the error.
+    pub(in crate::topology) async fn connect(&self, name: &str) -> Result<(), BackendError> {
+        let (template, start) = (&self.info.template, Moment::now());
+        let credentials = template.credentials_timeout();
+        let limit = template.connect_timeout.saturating_add(credentials);
+        let discovered = tokio::time::timeout(limit, self.discover(Wait::Connect)).await;
+        discovered.unwrap_or_else(|_| Err(no_connection_within(name, limit)))?;
+        let owners = self.slots().owners();
+        let connecting = owners.iter().map(|address| {
+            let node = self.node(address);
+            async move { drop(node.open(Wait::Connect).await) }
+        });
+        // The other nodes are about as distant as the first one.
+        let took = start.elapsed();
+        let patience = took.saturating_add(self.node_patience());
+        let patience = patience.min(limit.saturating_sub(took));
+        let _ = tokio::time::timeout(patience, join_all(connecting)).await;
+        Ok(())
+    }
+
+    /// How to connect to each node that has slots, after reading the slot map.
+    pub(in crate::topology) async fn owners(
+        &self,
+    ) -> Result<Vec<Endpoint<C::Settings>>, BackendError> {
+        self.discover(Wait::Connect).await?;
+        let owners = self.slots().owners();
+        Ok(owners.iter().map(|owner| self.endpoint(owner)).collect())
+    }
+
+    /// Reads the slot map from a connected node. If these nodes fail or are slow, all nodes that
+    /// were ever found are asked too.
+    pub(super) async fn discover(&self, wait: Wait) -> Result<(), BackendError> {
+        let is_answered = AtomicBool::new(false);
+        let mut from_connected = pin!(self.refresh(&is_answered));
+        let from_all = async {
+            let mut all = self.slots().owners();
+            all.extend(self.state().nodes.keys().cloned());
+            all.extend(self.info.seeds.iter().cloned());
+            all.sort();
+            all.dedup();
+            self.read_slots(&all, wait, &is_answered).await
+        };
+        match tokio::time::timeout(self.node_patience(), &mut from_connected).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) => from_all.await,
+            Err(_) => tokio::select! {
+                Ok(()) = from_connected => Ok(()),
+                result = from_all => result,
+            },
+        }
+    }
+
+    /// Reads the slot map in the background if it is old. The request does not wait for that.
+    pub(super) fn refresh_if_old(&self) {
+        if !self.slots().begin_refresh() {
+            return;
+        }
+        if let (Some(cluster), Ok(runtime)) = (self.this.upgrade(), Handle::try_current()) {
+            runtime.spawn(async move { cluster.refresh(&AtomicBool::new(false)).await });
+        }
+    }
+
+    /// Reads the slot map from a connected node.
+    async fn refresh(&self, is_answered: &AtomicBool) -> Result<(), BackendError> {
+        let connected: Vec<_> = {
+            let mut state = self.state();
+            state.refreshed = Some(Moment::now());
+            let nodes = state.nodes.values();
+            let connected = nodes.filter(|node| node.connected.load(Ordering::Relaxed));
+            connected.map(|node| node.address.clone()).collect()
+        };
+        self.read_slots(&connected, Wait::Request, is_answered)
+            .await
+    }
+
+    /// How long a request waits for one node before it turns to the others.
+    pub(super) fn node_patience(&self) -> Duration {
+        self.info.template.connection_wait.mul_f64(0.3)
+    }
+
+    /// Keeps the nodes that have slots, and the seeds.
+    fn replace_slots(&self, ranges: Vec<Range>) {
+        let mut state = self.state();
+        state.nodes.retain(|address, _| {
+            self.info.seeds.contains(address) || ranges.iter().any(|(_, _, owner)| owner == address)
+        });
+        for node in state.nodes.values() {
+            node.suspect.store(false, Ordering::Relaxed);
+        }
+        drop(state);
+        self.slots().replace(ranges);
+    }
+
+    /// Takes the slot map of the first of these nodes that answers, and sets `is_answered` then.
+    async fn read_slots(
+        &self,
+        nodes: &[Address],
+        wait: Wait,
+        is_answered: &AtomicBool,
+    ) -> Result<(), BackendError> {
+        let asked = nodes
+            .iter()
+            .map(|address| self.read_slots_from(address, wait, is_answered));
+        let mut answers: FuturesUnordered<_> = asked.collect();
+        let mut last = BackendError::transient("no node of the cluster is known");
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(ranges) => {
+                    is_answered.store(true, Ordering::Relaxed);
+                    self.replace_slots(ranges);
+                    return Ok(());
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    async fn read_slots_from(
+        &self,
+        address: &Address,
+        wait: Wait,
+        is_answered: &AtomicBool,
+    ) -> Result<Vec<Range>, BackendError> {
+        let node = self.node(address);
+        let open = node.open(wait).await?;
+        // Requests wait for this, so it must also find out which connections do not answer.
+        let sent = node
+            .connection
+            .send_optional(&open, &["CLUSTER", "SLOTS"], is_answered);
+        let reply = sent.await;
+        let reply = reply.map_err(|failure| cannot_connect(&address.to_string(), &failure))?;
+        match slots::parse_ranges(&reply, address) {
+            Some(ranges) if !ranges.is_empty() => Ok(ranges),
+            Some(_) => Err(BackendError::transient(
+                "the cluster has no slots yet, or its nodes have no host names (`cluster-announce-hostname`)",
+            )),
+            None => Err(BackendError::transient("unexpected reply to CLUSTER SLOTS")),
+        }
+    }
+}
