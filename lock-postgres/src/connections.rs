@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{Connector, Open, PerRuntime, Reconnecting};
+use lock_core::backend::kit::{Connect, Open, PerRuntime, Reconnecting};
 use lock_core::{BackendError, Moment};
 use tokio::task::AbortHandle;
 use tokio_postgres::Row;
@@ -54,7 +54,7 @@ pub(crate) struct Connections {
 /// Opens sessions with the host that accepts writes.
 struct Primary(Arc<Server>);
 
-impl Connector for Primary {
+impl Connect for Primary {
     type Connection = Session;
 
     async fn connect(&self) -> Result<Session, BackendError> {

@@ -33,6 +33,10 @@ pub(crate) fn parse(url: &str) -> Result<Config, BackendError> {
     if hosts.iter().any(is_password) {
         return Err(invalid(": write each `@` of the password as `%40`"));
     }
+    // The server would repeat the name in its error, with the password of the second URL.
+    if config.get_dbname().is_some_and(|name| name.contains("://")) {
+        return Err(invalid(": put a blank between two URLs"));
+    }
     Ok(config)
 }
 
@@ -47,6 +51,8 @@ mod tests {
         assert!(!error("postgres://app:s3@x?cret=1@h/db").contains("cret"));
         assert!(!error("host=h password=s3 cret").contains("cret"));
         assert!(!error("postgres://app:s3@cret@h/db").contains("cret"));
+        assert!(error("postgres://app@h/db|redis://:s3cret@r").contains("two URLs"));
+        assert!(!error("postgres://h/db|redis://:s3cret@r").contains("cret"));
         assert!(error("postgres:///db").contains("no host"));
     }
 }

@@ -48,8 +48,8 @@ impl Gate {
 }
 
 /// A waiter that the gate has refused and queued. Unless the waiter `stays`, dropping this value
-/// removes it from the gate's queue. A caller that has not learned its place could not leave, and
-/// would block the waiters behind it.
+/// removes it from the gate's queue. That is for an attempt that is dropped before its caller has
+/// got the place: no other code could give that place up.
 struct QueuedWaiter<'a> {
     quorum: &'a Quorum,
     key: &'a LockKey,
@@ -127,8 +127,9 @@ impl Quorum {
         if is_others_turn || has_waited && has_changed_hands {
             return Ok(Some(waiter.stay(busy)));
         }
-        // The gate's entry may belong to an owner without a majority. Inspecting all members shows
-        // that. An attempt would show it too, but its release would wake waiters.
+        // The gate's entry may belong to an owner without a majority, and the lock may be free. An
+        // inspection of all members finds that out. An attempt at all members would too, but if it
+        // failed, releasing its entries would wake waiters for nothing.
         Ok(match self.find_holder(request.key).await? {
             Some((_, holder)) if holder.is_same(&busy.holder) => {
                 Some(waiter.stay(Busy { holder, ..busy }))

@@ -140,7 +140,8 @@ impl Quorum {
                 Arc::ptr_eq(store, other) || address.is_some() && other.address() == address
             };
             if rest.iter().any(is_same) {
-                let advice = format!("{store:?} is there twice; use independent stores");
+                let name = address.unwrap_or_else(|| format!("{store:?}"));
+                let advice = format!("{name} is there twice; use independent stores");
                 return Err(LockError::invalid("quorum", advice));
             }
             others = rest;

@@ -77,9 +77,9 @@ impl Repair {
         let first_ttl = left()?.min(MAX_TTL);
         Some(async move {
             let attempt = Arc::clone(&member).acquire(Arc::clone(&owner), first_ttl, None);
-            // After `keep_for` no later renewal corrects the entry, so this one does. The entry can
-            // be too short for two reasons: the period may exceed the longest ttl of an attempt,
-            // and the owner's first attempt may have arrived late and created the entry.
+            // The restored entry can end before the period of `keep_for` does: an attempt is
+            // limited to 24 h, and it does not change an entry that a late copy has created. No
+            // renewal follows `keep_for`, so the entry is extended here.
             if matches!(attempt.await, Ok(Attempt::Granted(_)))
                 && how == Renew::Exactly
                 && let Some(ttl) = left()

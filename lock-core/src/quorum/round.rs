@@ -151,10 +151,12 @@ impl<'a> Round<'a> {
 
     /// How long the attempt keeps its entries in a split vote, and asks the other members again.
     ///
-    /// The attempt that the first answering member has granted keeps its entries longest. That
-    /// member's entry may also be left over from an ended attempt. So another attempt goes on
-    /// briefly if its own members and those behind them are a majority. It waits only for later
-    /// members, so two such attempts never wait for each other.
+    /// The order of the members breaks the tie. Of the members that have answered, one comes first
+    /// in the quorum's list, and the attempt with that member's entry waits longest.
+    ///
+    /// That entry may also be left over from an ended attempt. So another attempt waits briefly if
+    /// it can reach a majority with the members that come after its last one in the list. Two such
+    /// attempts never wait for each other, because each waits only for later members.
     fn retry_limit(&self) -> Duration {
         // A tenth of the ttl is half of the caller's default operation timeout.
         let limit = RETRY_LIMIT.min(divide(self.request.ttl, 10));

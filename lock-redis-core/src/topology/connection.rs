@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use lock_core::backend::kit::{self, Connector, Open, Reconnecting};
+use lock_core::backend::kit::{self, Connect, Open, Reconnecting};
 use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
 
@@ -71,7 +71,7 @@ impl<C: Client> Session<C> {
     }
 }
 
-impl<C: Client> Connector for Server<C> {
+impl<C: Client> Connect for Server<C> {
     type Connection = Session<C>;
 
     async fn connect(&self) -> Result<Session<C>, BackendError> {

@@ -11,7 +11,7 @@
 //! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
 //! | [`Silence`] | decides when a connection that the application owns counts as lost |
 //!
-//! `lock-postgres` is a short example of how they fit together.
+//! In `lock-postgres`, `connections.rs` and `listener.rs` show how they fit together.
 
 mod addresses;
 mod backoff;
@@ -28,7 +28,7 @@ pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
 pub use self::credentials::CredentialsSource;
 pub use self::per_runtime::{PerRuntime, current_runtime};
-pub use self::reconnecting::{Connector, Open, PendingReply, Reconnecting};
+pub use self::reconnecting::{Connect, Open, PendingReply, Reconnecting};
 pub use self::resolver::Resolver;
 pub use self::silence::Silence;
 pub use self::subscribers::{Subscribers, Subscription};

@@ -234,9 +234,10 @@ impl Lease {
         Some((call, lease))
     }
 
-    /// Whether the lease has as much time left as a guard usually has, so that it needs no renewal
-    /// before the caller gets it. That is two thirds of the ttl, the least between two renewals. A
-    /// lease that is not renewed, or is left to expire, needs its whole validity.
+    /// Whether a lease that is handed off has enough time left to be given to the next holder
+    /// without a renewal. Enough is two thirds of the ttl, which a guard has just before a regular
+    /// renewal. If the next holder does not renew, or leaves the lock to expire, it is the whole
+    /// validity of a new grant.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
         let (options, ttl) = (&self.options, self.options.ttl());
         let is_renewed = options.renewal_interval(ttl).is_some();

@@ -39,8 +39,8 @@ pub(super) enum ReleasePlan {
     AlreadyClosed(LossReason),
 }
 
-/// Holds back later attempts of this process until it is dropped. They would find the lock busy
-/// until the store has applied the release.
+/// A release keeps this value until the store has answered. Meanwhile no other task of this process
+/// sends an attempt for the lock, because the store would still answer that it is busy.
 pub(super) enum Successor {
     /// The head position of the wait queue, which the next waiter gets.
     Queue { _slot: HeadSlot },

@@ -13,12 +13,11 @@ use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::telemetry;
 
-/// The resolution of the jitter: a lease waits for a random number of these parts of its renewal
-/// interval.
+/// The renewal interval is divided into this many parts. A lease waits for a random number of
+/// them between two renewals, so that leases that were renewed together drift apart.
 const PARTS: u32 = 1024;
 
-/// The fewest parts between two renewals, which is 95 % of the interval. The jitter separates
-/// leases that happen to be renewed together.
+/// The smallest of these random numbers, which is 95 % of the interval.
 const MIN_PARTS: u32 = 973;
 
 /// How to renew a lease that is due.
@@ -102,8 +101,8 @@ impl Lease {
         state.schedule_slot = Some(slot);
     }
 
-    /// Schedules the next renewal of a lease that was due at `slot`, and returns how to renew it
-    /// now. `now` may be slightly in the past.
+    /// Schedules the next renewal of a lease that is due, and returns how to renew it now. `slot`
+    /// is the place that the lease had in its schedule. `now` may be slightly in the past.
     ///
     /// After `Some`, no other renewal or update can start until [`Lease::finish_renewal`] is
     /// called, or [`Lease::start_renewal`] returns `false`.
@@ -114,7 +113,7 @@ impl Lease {
     ) -> Option<RenewalPlan> {
         let options = &self.options;
         let mut state = self.state();
-        // If the lease has another slot by now, it was rescheduled or has ended, and is not due.
+        // A lease that has left this place in the schedule was rescheduled or has ended.
         state.schedule_slot.take_if(|current| *current == slot)?;
         if state.entry == EntryState::Offered {
             drop(state);
@@ -177,8 +176,9 @@ impl Lease {
         match answer {
             RenewalAnswer::Held => {
                 self.confirm(&mut state, now, sent, ttl);
-                // `plan_renewal` has scheduled the next renewal already. But a slot without slack
-                // is a check at the old deadline, and the renewal must replace that check.
+                // Usually `plan_renewal` has scheduled the next renewal already. If the old
+                // deadline came before that, it has scheduled a check at exactly that deadline
+                // instead. The deadline is later now, so a renewal replaces that check.
                 if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
                     self.schedule_next(&mut state, ttl, now);
                 }

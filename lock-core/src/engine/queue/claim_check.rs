@@ -16,7 +16,8 @@ const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_
 /// The time between two checks, in round trips. A distant process then checks less often.
 const ROUND_TRIPS: u32 = 32;
 
-/// The releases before the first check. Another process claims a turn only after it has missed one.
+/// A process checks for a claim only after it has released the lock this often. Before that, it
+/// cannot have overtaken a waiter of another process, so there is no claim against it.
 const MIN_RELEASES: u8 = 2;
 
 /// The timer of a lock starts anew if this process has not wanted the lock for this time.

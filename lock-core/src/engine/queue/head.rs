@@ -156,8 +156,8 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Whether the queue has a next waiter whose requirements satisfy `predicate`. The first call
-    /// for the head of a new queue returns `false` without locking the shard.
+    /// Whether the queue has a next waiter whose requirements satisfy `predicate`. A queue that was
+    /// just created has no waiters, so its first call saves locking the shard and returns `false`.
     pub(crate) fn next_waiter_satisfies(
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,

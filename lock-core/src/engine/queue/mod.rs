@@ -109,8 +109,9 @@ pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_millis(250);
 /// Every waiter checks the queue at least this often.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A single attempt repeats the store's busy answer to the queue head only up to this age. Since an
-/// older answer, the lock may have come free, or the store may have failed.
+/// If the store has told the queue head that the lock is busy, `try_acquire` in the same process
+/// returns that answer too, for this long. Later it asks the store itself, because the lock may
+/// have come free, or the store may have failed.
 const MAX_BUSY_AGE: Duration = Duration::from_millis(100);
 
 /// The number of mutexes over which the queues are spread. It must be a power of two.
@@ -126,8 +127,9 @@ pub(crate) trait Holding: Send + Sync + Sized + 'static {
 
     /// Tells the lease that the waiter to which it was offered has not accepted it.
     ///
-    /// `slot` is the head position. With it, the lease may be offered to the next waiter. Without
-    /// it, another task is the head already, and the lease must be released.
+    /// `slot` is `Some` if that waiter still had the head position. The lease may then be offered
+    /// to the next waiter. With `None`, another task has become the head and asks the store, so the
+    /// lease must be released.
     fn returned(self: &Arc<Self>, slot: Option<HeadSlot<Self>>);
 }
 

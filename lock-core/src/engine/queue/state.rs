@@ -153,8 +153,8 @@ impl<H: Holding> WaitQueue<H> {
             _ => (None, false),
         };
         let waiter = rank.and_then(|rank| self.waiters.remove(rank));
-        // A reader that receives an offered lease must return that lease first, and starts no
-        // group.
+        // A reader or semaphore task starts a head group. The exception is one that was offered an
+        // exclusive lease: it cannot use the lease, and needs the head position to give it back.
         let member = waiter
             .as_ref()
             .filter(|waiter| waiter.requirements.is_shared() && lease.is_none());

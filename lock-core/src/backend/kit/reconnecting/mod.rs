@@ -18,7 +18,7 @@ use crate::runtime::timer;
 use crate::types::error::BackendError;
 
 /// Opens the connections of a [`Reconnecting`]. It displays the server's address, without secrets.
-pub trait Connector: Display + Send + Sync + 'static {
+pub trait Connect: Display + Send + Sync + 'static {
     /// An open connection.
     type Connection: Send + Sync + 'static;
 
@@ -34,7 +34,7 @@ pub trait Connector: Display + Send + Sync + 'static {
 /// demoted. Clones share it.
 ///
 /// ```
-/// use lock_core::backend::kit::{Connector, Reconnecting};
+/// use lock_core::backend::kit::{Connect, Reconnecting};
 /// use lock_core::backend::{BackendError, Moment};
 /// # struct Client;
 /// # enum Reply { Done, NotThePrimary }
@@ -44,7 +44,7 @@ pub trait Connector: Display + Send + Sync + 'static {
 ///
 /// async fn send<C>(connection: &Reconnecting<C>, request: &str) -> Result<Reply, BackendError>
 /// where
-///     C: Connector<Connection = Client>,
+///     C: Connect<Connection = Client>,
 /// {
 ///     let client = connection.get().await?;
 ///     // If this future is dropped before the reply, the connection may count as silent.
@@ -57,9 +57,9 @@ pub trait Connector: Display + Send + Sync + 'static {
 ///     reply
 /// }
 /// ```
-pub struct Reconnecting<C: Connector>(Arc<Slot<C>>);
+pub struct Reconnecting<C: Connect>(Arc<Slot<C>>);
 
-struct Slot<C: Connector> {
+struct Slot<C: Connect> {
     connector: C,
     /// `None` for the runtime of the caller.
     runtime: Option<SharedRuntime>,
@@ -90,7 +90,7 @@ impl<T> Deref for Open<T> {
     }
 }
 
-impl<C: Connector> Reconnecting<C> {
+impl<C: Connect> Reconnecting<C> {
     /// Connects on the runtime of the caller. Keep one for each runtime, in a
     /// [`PerRuntime`](super::PerRuntime).
     pub fn new(connector: C) -> Self {
@@ -130,7 +130,7 @@ impl<C: Connector> Reconnecting<C> {
     ///
     /// # Errors
     ///
-    /// The error of [`Connector::connect`]. Also a transient error if the operation timeout of an
+    /// The error of [`Connect::connect`]. Also a transient error if the operation timeout of an
     /// attempt, a release or an inspection ends first: a request that was never sent has no unknown
     /// outcome.
     ///
@@ -212,7 +212,7 @@ impl<C: Connector> Reconnecting<C> {
     }
 }
 
-impl<C: Connector> Slot<C> {
+impl<C: Connect> Slot<C> {
     async fn open(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
         let start = Moment::now();
         let result = self.connector.connect().await.map(|connection| {
@@ -227,13 +227,13 @@ impl<C: Connector> Slot<C> {
     }
 }
 
-impl<C: Connector> Clone for Reconnecting<C> {
+impl<C: Connect> Clone for Reconnecting<C> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<C: Connector> fmt::Debug for Reconnecting<C> {
+impl<C: Connect> fmt::Debug for Reconnecting<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Reconnecting({})", self.0.connector)
     }
@@ -241,13 +241,13 @@ impl<C: Connector> fmt::Debug for Reconnecting<C> {
 
 /// A request that has no reply yet: see [`Reconnecting::pending_reply`].
 #[must_use = "dropping it counts the request as unanswered"]
-pub struct PendingReply<'a, C: Connector> {
+pub struct PendingReply<'a, C: Connect> {
     reconnecting: &'a Reconnecting<C>,
     open: &'a Arc<Open<C::Connection>>,
     sent: Moment,
 }
 
-impl<C: Connector> PendingReply<'_, C> {
+impl<C: Connect> PendingReply<'_, C> {
     /// The server has replied, perhaps with an error, or the connection has ended.
     pub fn finish(self) {
         self.open.silence.end();
@@ -261,7 +261,7 @@ impl<C: Connector> PendingReply<'_, C> {
     }
 }
 
-impl<C: Connector> Drop for PendingReply<'_, C> {
+impl<C: Connect> Drop for PendingReply<'_, C> {
     fn drop(&mut self) {
         if self.open.silence.continues(&self.sent) {
             self.reconnecting.discard(self.open);
@@ -269,7 +269,7 @@ impl<C: Connector> Drop for PendingReply<'_, C> {
     }
 }
 
-impl<C: Connector> fmt::Debug for PendingReply<'_, C> {
+impl<C: Connect> fmt::Debug for PendingReply<'_, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "PendingReply({})", self.reconnecting.0.connector)
     }

@@ -24,7 +24,7 @@ impl Display for Server {
     }
 }
 
-impl Connector for Server {
+impl Connect for Server {
     type Connection = u32;
 
     async fn connect(&self) -> Result<u32, BackendError> {
