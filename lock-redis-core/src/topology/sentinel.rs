@@ -12,8 +12,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesOrdered;
+use futures_util::future::join_all;
 use lock_core::{__plaintext_password as plaintext_password, Moment};
 
 use crate::connect::dial::{Connected, connect};
@@ -101,31 +100,35 @@ impl<C: Client> Sentinels<C> {
             tokio::select! {
                 biased;
                 () = switch.clone().happened() => {}
-                connected = self.attempt_at_first(&leaders, primary) => {
+                connected = self.attempt_at_one_of(&leaders, primary) => {
                     return Ok((connected?, switch));
                 }
             }
         }
     }
 
-    /// Connects to the first of `leaders` that works. In a tie, all clients must choose the same
-    /// server.
-    async fn attempt_at_first(
+    /// Connects to the only one of `leaders` that works as a primary. If several do, a choice could
+    /// differ from that of other clients, which may have had more votes to count.
+    async fn attempt_at_one_of(
         &self,
         leaders: &[Address],
         primary: &Endpoint<C::Settings>,
     ) -> Result<Connected<C>, ControlFlow<Failure, Failure>> {
         let attempts = leaders.iter().map(|it| self.attempt_at(it, primary));
-        let mut attempts: FuturesOrdered<_> = attempts.collect();
-        let mut last = Continue(no_answer());
-        while let Some(attempt) = attempts.next().await {
+        let (mut only, mut last) = (None, Continue(no_answer()));
+        for attempt in join_all(attempts).await {
             match attempt {
-                Ok(connected) => return Ok(connected),
+                Ok(_) if only.is_some() => {
+                    let names: Vec<_> = leaders.iter().map(Address::to_string).collect();
+                    let text = format!("the sentinels disagree: they name {}", names.join(" and "));
+                    return Err(Continue(Failure::new(FailureKind::NotSent, text)));
+                }
+                Ok(connected) => only = Some(connected),
                 Err(failure) if last.is_continue() => last = failure,
                 Err(_) => {}
             }
         }
-        Err(last)
+        only.ok_or(last)
     }
 
     /// Connects to a server that sentinels name.

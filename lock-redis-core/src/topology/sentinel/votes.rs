@@ -6,11 +6,18 @@ use crate::connect::endpoint::Address;
 use crate::errors::failure::Failure;
 
 /// The last answer of each sentinel.
+///
+/// A sentinel that fails keeps its vote until another one changes its answer. So only a switch
+/// moves the client, and not the failure of sentinels that know better than an outdated one.
 pub(super) struct Votes {
     sentinels: usize,
     /// By the index of the sentinel. `None` if asking it has failed. A sentinel whose answer is
     /// still expected has no item.
     answers: BTreeMap<usize, Option<Address>>,
+    /// What each sentinel has named last, and the value of `changes` at that time.
+    named: BTreeMap<usize, (Address, u64)>,
+    /// How often a sentinel has named another server than before.
+    changes: u64,
     /// Grows with each [recovery](Self::record_recovery).
     period: u64,
     last_failure: Option<Failure>,
@@ -21,6 +28,8 @@ impl Votes {
         Self {
             sentinels,
             answers: BTreeMap::new(),
+            named: BTreeMap::new(),
+            changes: 0,
             period: 0,
             last_failure: None,
         }
@@ -31,6 +40,11 @@ impl Votes {
     }
 
     pub(super) fn record_answer(&mut self, sentinel: usize, primary: Address) {
+        let before = self.named.get(&sentinel).map(|(before, _)| before);
+        if before != Some(&primary) {
+            self.changes = self.changes.wrapping_add(1);
+        }
+        self.named.insert(sentinel, (primary.clone(), self.changes));
         self.answers.insert(sentinel, Some(primary));
     }
 
@@ -85,7 +99,11 @@ impl Votes {
     /// How many sentinels name each server.
     fn counts(&self) -> BTreeMap<&Address, usize> {
         let mut counts = BTreeMap::<_, usize>::new();
-        for address in self.answers.values().flatten() {
+        let votes = self.answers.iter().filter_map(|(sentinel, answer)| {
+            let (address, changes) = self.named.get(sentinel)?;
+            (answer.is_some() || *changes == self.changes).then_some(address)
+        });
+        for address in votes {
             let count = counts.entry(address).or_default();
             *count = count.saturating_add(1);
         }

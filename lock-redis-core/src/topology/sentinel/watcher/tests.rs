@@ -213,6 +213,22 @@ async fn a_minority_does_not_decide_after_an_outage_of_the_network() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outdated_sentinel_does_not_decide_because_others_have_failed() {
+    for ports in [[1, 2, DOWN], [1, DOWN, DOWN], [1, SILENT, SILENT]] {
+        let stage = Stage::start([1, 2, 2], 400 * MS);
+        let (_, switch) = stage.leaders().await.unwrap();
+        sleep(SECOND).await;
+        stage.set(ports, 400 * MS);
+        sleep(60 * SECOND).await;
+        assert!(!switch.has_happened(), "{ports:?}");
+        // Now it knows more than the others did.
+        stage.set([3, DOWN, DOWN], 400 * MS);
+        sleep(20 * SECOND).await;
+        assert_eq!(stage.leaders().await.unwrap().0, [server(3)], "{ports:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn there_is_no_new_connection_while_all_sentinels_fail() {
     let stage = Stage::start([1; 3], Duration::ZERO);
     stage.leaders().await.unwrap();

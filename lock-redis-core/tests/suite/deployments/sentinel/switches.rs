@@ -174,24 +174,26 @@ async fn the_default_timeouts_suffice_if_only_one_sentinel_answers() {
 }
 
 #[tokio::test]
-async fn all_clients_choose_the_same_primary_in_a_tie() {
+async fn a_tie_between_two_primaries_lasts_until_one_of_them_is_gone() {
     let sentinel = start();
     let [first, second] = [0, 1].map(|index| &sentinel.sentinels[index]);
-    let mut servers = [RedisServer::start(), RedisServer::start()];
-    // The tie goes to the lower address, so the first client must move.
-    servers.sort_by_key(RedisServer::port);
-    let [new, old] = &servers;
-    name(first, old);
-    name(second, old);
-    let before = client([first.url(), second.url()], "other").await;
-    name(second, new);
-    wait_until_at(&before, new).await;
-    take(&before, &key("k"), &owner()).await;
-    for (near, other) in [(first, second), (second, first)] {
-        let (_proxy, other) = far(other);
-        let after = client([near.url(), other], "other").await;
-        busy(attempt(&after, &key("k"), &owner()).await);
-    }
+    let (mut old, new) = (RedisServer::start(), RedisServer::start());
+    name(first, &old);
+    name(second, &new);
+    let (_proxy, distant) = far(second);
+    let urls = [first.url(), distant];
+    let error = Backend::sentinel(urls.clone(), "other")
+        .connect()
+        .await
+        .unwrap_err();
+    assert_eq!(
+        error.kind(),
+        lock_core::BackendErrorKind::Transient,
+        "{error}"
+    );
+    assert!(error.to_string().contains("disagree"), "{error}");
+    old.stop();
+    wait_until_at(&client(urls, "other").await, &new).await;
 }
 
 #[tokio::test]
