@@ -29,8 +29,7 @@ pub(crate) struct Store {
     pub(crate) locks: Locks,
 }
 
-/// When to connect to a single store. The stores of a quorum connect at their first call, because
-/// some of them may be down.
+/// When to connect.
 #[derive(Clone, Copy)]
 pub(crate) enum Connecting {
     Now,
@@ -69,6 +68,12 @@ pub(crate) async fn connect_to_one(args: &StoreArgs) -> Result<Arc<dyn ForceRele
 async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
     let connector = connector(args).await?;
     if connector.url_count() > 1 {
+        // Without a majority, the command's own request reports what each store has answered.
+        if let Connecting::Now = when
+            && let Ok(store) = connector.clone().connect().await
+        {
+            return Ok(store);
+        }
         return Ok(connector.connect_lazy()?);
     }
     let now = || connector.clone().connect();

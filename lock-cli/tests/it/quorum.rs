@@ -96,3 +96,22 @@ fn a_far_server_gets_the_release_or_the_period_before_the_exit() {
         assert!(is_right, "{options:?}: {left} ms");
     }
 }
+
+/// As with TLS at a distance: connecting takes longer than a request waits for its connection.
+#[test]
+fn a_single_attempt_waits_for_the_connections_to_a_majority() {
+    let stage = Stage::new();
+    let servers = [0, 1, 2].map(|_| RedisServer::start());
+    let proxies = servers.each_ref().map(|it| TcpProxy::start(it.port()));
+    let set_delay = |delay| proxies.iter().for_each(|proxy| proxy.set_delay(delay));
+    set_delay(2 * SECOND);
+    let urls = proxies
+        .each_ref()
+        .map(|it| format!("redis://{}", it.address()));
+    let tool = Tool::start(on(&urls, stage.run("--try", "exit 5")));
+    eventually("it connects", || {
+        proxies.iter().all(|it| it.round_trips() > 0)
+    });
+    set_delay(std::time::Duration::ZERO);
+    assert_eq!(tool.code(), 5);
+}
