@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
@@ -20,6 +21,10 @@ use crate::statement::{Statement, hash};
 
 /// The number of connections for locks on each runtime. Each is opened when it is needed.
 const LOCKS: usize = 4;
+
+/// How long a request waits for the connection of its key before it uses another one that is open.
+/// Logging in to a distant server takes longer than a request may.
+const PATIENCE: Duration = Duration::from_millis(100);
 
 /// The longest pause between two searches for old rows.
 pub(crate) const CLEANING_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -40,11 +45,13 @@ pub(crate) enum Subject<'a> {
 pub(crate) struct Connections {
     pub(crate) server: Arc<Server>,
     /// On the runtimes of the callers, because a way to another thread and back takes as long as
-    /// the request. A key always has the same one, so that a release does not overtake a late
+    /// the request. A key has the same one once that is open, so that a release does not overtake a late
     /// attempt.
     locks: PerRuntime<[Reconnecting<Primary>; LOCKS]>,
     /// A renewal does not wait for grants, which wait for the disk.
     renewals: Reconnecting<Primary>,
+    /// Until the first renewal, other requests may use that connection too.
+    has_renewed: AtomicBool,
     /// A list reads the whole table, and blocks its connection while its caller is not polled.
     lists: Reconnecting<Primary>,
     /// The task that deletes old rows.
@@ -84,6 +91,7 @@ impl Connections {
         Self {
             locks: PerRuntime::default(),
             renewals: shared(),
+            has_renewed: AtomicBool::new(false),
             lists: shared(),
             cleaning: runtime.handle().spawn(cleaning).abort_handle(),
             server,
@@ -102,9 +110,11 @@ impl Connections {
         arguments: &[Argument<'_>],
     ) -> Result<Vec<Row>, Failure> {
         let connection = match subject {
-            // A caller outside a runtime can only use the thread of the library.
-            Subject::Key(key) => self.of_lock(key).unwrap_or_else(|| self.renewals.clone()),
-            Subject::Renewals => self.renewals.clone(),
+            Subject::Key(key) => self.for_lock(key).await.map_err(Failure::Other)?,
+            Subject::Renewals => {
+                self.has_renewed.store(true, Ordering::Relaxed);
+                self.renewals.clone()
+            }
             Subject::List => self.lists.clone(),
         };
         let session = connection.get().await.map_err(Failure::Other)?;
@@ -119,12 +129,21 @@ impl Connections {
         })
     }
 
-    fn of_lock(&self, key: &str) -> Option<Reconnecting<Primary>> {
+    async fn for_lock(&self, key: &str) -> Result<Reconnecting<Primary>, BackendError> {
         let new = |_| Reconnecting::new(Primary(Arc::clone(&self.server)));
-        let connections = self.locks.get(|| std::array::from_fn(new)).ok()?;
-        connections
-            .get(hash(key.as_bytes()) as usize % LOCKS)
-            .cloned()
+        let all = self.locks.get(|| std::array::from_fn(new)).ok();
+        let all = all.as_deref().map_or(&[][..], |all| &all[..]);
+        let Some(own) = all.get(hash(key.as_bytes()) as usize % LOCKS) else {
+            // A caller outside a runtime can only use the thread of the library.
+            return Ok(self.renewals.clone());
+        };
+        if own.get_within(PATIENCE).await?.is_some() {
+            return Ok(own.clone());
+        }
+        let unused = Some(&self.renewals).filter(|_| !self.has_renewed.load(Ordering::Relaxed));
+        let mut others = all.iter().chain(unused);
+        let open = others.find(|other| other.current().is_some());
+        Ok(open.unwrap_or(own).clone())
     }
 }
 

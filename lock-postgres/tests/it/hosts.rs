@@ -67,6 +67,23 @@ async fn many_callers_are_served_with_default_timeouts_at_a_distance() {
     assert!(guards.iter().all(lock_core::LockGuard::is_held));
 }
 
+/// New connections stay silent here. To a distant server they take longer than an attempt may.
+#[tokio::test]
+async fn the_first_requests_after_connecting_need_no_further_connection() {
+    let (server, _) = server_and_client().await;
+    let proxy = TcpProxy::start(server.port());
+    let url = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
+    let backend = PostgresBackend::connect(url).await.unwrap();
+    let (listener, _) = silent_host();
+    proxy.redirect(listener.local_addr().unwrap());
+    let locks = Locks::new(backend);
+    for name in ["0", "1", "2", "3"] {
+        let lock = locks.lock(name).with_ttl(TTL).with_op_timeout(10 * SECOND);
+        assert_eq!(lock.status().await.unwrap(), None);
+        lock.try_acquire().await.unwrap().release().await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn a_failure_of_the_function_for_credentials_is_transient() {
     let (_listener, silent) = silent_host();

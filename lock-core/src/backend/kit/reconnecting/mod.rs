@@ -6,6 +6,7 @@ use std::ops::Deref;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -143,6 +144,23 @@ impl<C: Connect> Reconnecting<C> {
             // Boxed, because it is rare.
             None => Box::pin(self.opened()).await,
         }
+    }
+
+    /// Like [`get`](Self::get), but `None` if the connection is not open within `patience`. Opening
+    /// goes on, and the caller can use another connection meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`get`](Self::get).
+    ///
+    /// # Cancel safety
+    ///
+    /// Opening goes on.
+    pub async fn get_within(
+        &self,
+        patience: Duration,
+    ) -> Result<Option<Arc<Open<C::Connection>>>, BackendError> {
+        timer::timeout(patience, pin!(self.get())).await.transpose()
     }
 
     async fn opened(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
