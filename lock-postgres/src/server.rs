@@ -259,8 +259,7 @@ fn tls() -> Result<crate::tls::Rustls, BackendError> {
 fn tls() -> Result<NoTls, BackendError> {
     Err(BackendError::new(
         lock_core::BackendErrorKind::Unsupported,
-        "TLS in this build: enable the feature `postgres-tls-ring` of fencelock, or `tls-ring` of \
-         lock-postgres",
+        "this URL needs TLS: enable the feature `tls` of fencelock, or `tls-ring` of lock-postgres",
     ))
 }
 

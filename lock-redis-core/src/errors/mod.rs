@@ -168,7 +168,7 @@ pub(crate) fn invalid_url(reason: impl fmt::Display) -> BackendError {
 /// `fencelock`, or of the client's crate.
 pub(crate) fn tls_is_disabled(client: &str) -> BackendError {
     invalid_url(format_args!(
-        "rediss:// needs TLS: enable the feature `{client}-tls` of fencelock, or `tls` of lock-{client}"
+        "rediss:// needs TLS: enable the feature `tls` or `{client}-tls` of fencelock, or `tls` of lock-{client}"
     ))
 }
 
