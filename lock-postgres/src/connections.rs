@@ -45,8 +45,8 @@ pub(crate) enum Subject<'a> {
 pub(crate) struct Connections {
     pub(crate) server: Arc<Server>,
     /// On the runtimes of the callers, because a way to another thread and back takes as long as
-    /// the request. A key has the same one once that is open, so that a release does not overtake a late
-    /// attempt.
+    /// the request. A key has the same one once that is open, so that a release does not
+    /// overtake a late attempt.
     locks: PerRuntime<[Reconnecting<Primary>; LOCKS]>,
     /// A renewal does not wait for grants, which wait for the disk.
     renewals: Reconnecting<Primary>,

@@ -52,7 +52,7 @@ mod tests {
         assert!(!error("host=h password=s3 cret").contains("cret"));
         assert!(!error("postgres://app:s3@cret@h/db").contains("cret"));
         assert!(error("postgres://app@h/db|redis://:s3cret@r").contains("two URLs"));
-        assert!(!error("postgres://h/db|redis://:s3cret@r").contains("cret"));
+        assert!(!error("postgres://app@h/db|redis://:s3cret@r").contains("cret"));
         assert!(error("postgres:///db").contains("no host"));
     }
 }
