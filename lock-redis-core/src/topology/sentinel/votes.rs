@@ -40,8 +40,9 @@ impl Votes {
     }
 
     pub(super) fn record_answer(&mut self, sentinel: usize, primary: Address) {
-        let before = self.named.get(&sentinel).map(|(before, _)| before);
-        if before != Some(&primary) {
+        // A first answer is no sign of a switch: an outdated sentinel may have started late.
+        let before = self.named.get(&sentinel);
+        if before.is_some_and(|(before, _)| *before != primary) {
             self.changes = self.changes.wrapping_add(1);
         }
         self.named.insert(sentinel, (primary.clone(), self.changes));

@@ -229,6 +229,15 @@ async fn an_outdated_sentinel_does_not_decide_because_others_have_failed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outdated_sentinel_that_starts_late_does_not_decide() {
+    let stage = Stage::start([DOWN, 2, 2], Duration::ZERO);
+    let (_, switch) = stage.leaders().await.unwrap();
+    stage.set([1, DOWN, DOWN], Duration::ZERO);
+    sleep(60 * SECOND).await;
+    assert!(!switch.has_happened());
+}
+
+#[tokio::test(start_paused = true)]
 async fn there_is_no_new_connection_while_all_sentinels_fail() {
     let stage = Stage::start([1; 3], Duration::ZERO);
     stage.leaders().await.unwrap();
