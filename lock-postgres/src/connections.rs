@@ -46,7 +46,7 @@ pub(crate) struct Connections {
     pub(crate) server: Arc<Server>,
     /// On the runtimes of the callers, because a way to another thread and back takes as long as
     /// the request. A key has the same one once that is open, so that a release does not
-    /// overtake a late attempt.
+    /// overtake a late attempt. If one does, lock-core's second release ends that entry.
     locks: PerRuntime<[Reconnecting<Primary>; LOCKS]>,
     /// A renewal does not wait for grants, which wait for the disk.
     renewals: Reconnecting<Primary>,

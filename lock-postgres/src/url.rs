@@ -33,8 +33,9 @@ pub(crate) fn parse(url: &str) -> Result<Config, BackendError> {
     if hosts.iter().any(is_password) {
         return Err(invalid(": write each `@` of the password as `%40`"));
     }
-    // The server would repeat the name in its error, with the password of the second URL.
-    if config.get_dbname().is_some_and(|name| name.contains("://")) {
+    // The server would repeat these in an error, with the password of the second URL.
+    let texts = [config.get_dbname(), config.get_options()];
+    if texts.iter().flatten().any(|text| text.contains("://")) {
         return Err(invalid(": put a blank between two URLs"));
     }
     Ok(config)
@@ -53,6 +54,7 @@ mod tests {
         assert!(!error("postgres://app:s3@cret@h/db").contains("cret"));
         assert!(error("postgres://app@h/db|redis://:s3cret@r").contains("two URLs"));
         assert!(!error("postgres://app@h/db|redis://:s3cret@r").contains("cret"));
+        assert!(error("postgres://app@h/db?options=x|redis://:s3cret@r").contains("two URLs"));
         assert!(error("postgres:///db").contains("no host"));
     }
 }
