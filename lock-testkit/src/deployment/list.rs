@@ -8,7 +8,7 @@ use crate::run::block_on;
 use crate::skip::skip;
 
 /// Creates a `#[test]` for each case of these topics, in one module per topic, for a
-/// [`Deployment`](crate::deployment::Deployment).
+/// [`Deployment`].
 ///
 /// Use it once per module. The module [`deployment`](crate::deployment) has an example, and lists
 /// the topics.

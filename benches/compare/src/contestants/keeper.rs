@@ -20,7 +20,11 @@ script!(
 );
 script!(
     RENEW_ALL,
-    lua!("../../../../lock-redis-core/src/locks/lua", "prelude", "renew")
+    lua!(
+        "../../../../lock-redis-core/src/locks/lua",
+        "prelude",
+        "renew"
+    )
 );
 
 /// `SET NX PX`, and one task that renews all keys every third of the ttl.

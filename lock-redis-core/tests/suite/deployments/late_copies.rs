@@ -2,7 +2,6 @@
 
 use lock_testkit::deployment::Deployment;
 
-use crate::suite::support::fixture::url_at;
 use crate::suite::support::*;
 
 mod sentinel {
@@ -43,6 +42,7 @@ mod cluster {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::suite::support::fixture::url_at;
 
     /// A cluster of one node. It can announce only one port, and each client needs its own. So a
     /// relay for each client puts its port into the replies.
