@@ -22,6 +22,8 @@ script!(
         "prelude",
         "queue",
         "holders",
+        "acquire_arguments",
+        "rights",
         "acquire"
     )
 );
