@@ -16,8 +16,9 @@ const MAX_SILENCE: Duration = Duration::from_millis(500);
 /// Decides when a connection that gets no replies counts as lost, for example because a proxy or a
 /// firewall has forgotten it. Neither client libraries nor TCP notice that in time.
 ///
-/// Only requests whose callers gave up count. The connection is lost if such a request has waited
-/// for half a second, or was sent after the caller of another one gave up, with no reply between.
+/// A request counts only if its caller gives up. The connection is lost if that request has waited
+/// for half a second, or for as long as opening took if that is longer. The connection is also lost
+/// after two such requests in a row, with no reply between them.
 ///
 /// [`Reconnecting`](super::Reconnecting) does this for its connections.
 #[derive(Debug)]

@@ -222,8 +222,8 @@ impl Lease {
 
     /// Waits until the lease has ended, and returns the reason.
     pub(crate) async fn ended(&self) -> LossReason {
-        // The `Notify` must exist before the first check, or an end after that check would wake
-        // nobody.
+        // The `Notify` must exist before the first check, or an end after that check would not wake
+        // this task.
         let changed = self.changed.get_or_init(Box::default);
         loop {
             let changed = pin!(changed.notified());

@@ -214,9 +214,9 @@ impl Lease {
         self.release_on(&schedule, LossReason::ShutDown);
     }
 
-    /// Returns a guard whose drop releases the entry in the background. That task drops `successor`
-    /// after the first answer. It keeps the lease alive until then, because waiters would take the
-    /// head position of a lease that no longer exists.
+    /// Returns a guard. Dropping it releases the entry in a background task, which drops
+    /// `successor` after the first answer. The task keeps the lease alive until then, because
+    /// waiters would take the head position of a lease that no longer exists.
     fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,

@@ -152,7 +152,7 @@ impl Lease {
         let permit = pin!(async {
             loop {
                 // Register for the notification before the check, or an update that ends right
-                // after the check would wake nobody.
+                // after the check would not wake this task.
                 let finished = changed.notified();
                 let permit = {
                     let mut state = self.state();

@@ -10,7 +10,7 @@
 
 use super::heartbeat::Heartbeat;
 
-/// The size limit of a new group, and of one whose last attempt was refused.
+/// The size limit of a new group. A group returns to it after a refused attempt.
 const MIN_SIZE: usize = 32;
 
 /// The size limit of a group after many grants in a row.
