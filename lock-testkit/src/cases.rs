@@ -134,7 +134,7 @@ macro_rules! for_each_case {
                 renewing_after_the_end_does_not_resurrect
                 renewing_after_a_release_does_not_resurrect
                 renewing_after_an_eviction_does_not_resurrect [Evict]
-                renewing_after_a_takeover_leaves_the_new_holder_alone
+                renewing_after_a_takeover_leaves_the_new_holder_alone [Clock]
                 a_renewal_may_be_for_longer_than_the_grant [AnyTtl]
                 a_renewal_with_at_least_never_shortens_an_entry [AnyTtl]
                 a_renewal_with_exactly_can_shorten_an_entry [AnyTtl]
@@ -164,7 +164,7 @@ macro_rules! for_each_case {
             fencing {
                 tokens_rise_over_a_thousand_grants [Fencing]
                 a_grant_has_at_least_one_token_and_no_more_than_requested [Fencing]
-                tokens_rise_across_expiry [Fencing]
+                tokens_rise_across_expiry [Fencing Clock]
                 tokens_rise_across_eviction [Fencing Evict]
                 tokens_fit_into_53_bits [Fencing]
                 each_guard_carries_a_greater_token [Fencing]
@@ -264,7 +264,7 @@ macro_rules! for_each_case {
             }
             force {
                 force_frees_the_lock_and_names_its_holder [ForceRelease]
-                force_on_a_free_lock_reports_no_holder [ForceRelease]
+                force_on_a_free_lock_reports_no_holder [ForceRelease Clock]
                 tokens_rise_across_force [Fencing ForceRelease]
                 a_holder_loses_its_lock_at_the_next_renewal_after_force [ForceRelease]
                 force_wakes_all_waiters [Wakeups ForceRelease]
@@ -290,8 +290,8 @@ macro_rules! for_each_case {
                 tokens_rise_across_a_restart [Fencing Restart]
             }
             lifecycle {
-                a_repeated_attempt_answers_the_same_grant_and_touches_nothing
-                a_busy_answer_names_the_holder
+                a_repeated_attempt_answers_the_same_grant_and_touches_nothing [Clock]
+                a_busy_answer_names_the_holder [Clock]
                 an_inspection_returns_the_holder_and_changes_nothing
                 capabilities_never_change_and_match_the_behaviour
                 declared_gaps_match_what_the_store_lacks

@@ -49,6 +49,9 @@ pub enum Gap {
     /// The test cannot stop and continue another process, because it does not run on Unix or there
     /// are no [other processes](Self::Processes).
     Signals,
+    /// The store does not stamp its writes. A client sees the end of an entry only after it has
+    /// watched the entry for its whole ttl.
+    Clock,
 }
 
 impl Gap {
@@ -71,6 +74,7 @@ impl Gap {
         Self::ForceRelease,
         Self::Processes,
         Self::Signals,
+        Self::Clock,
     ];
 
     /// Whether the backend declares the capability. `None` for a hook, which belongs to the
@@ -93,7 +97,8 @@ impl Gap {
             | Self::CutConnections
             | Self::ForceRelease
             | Self::Processes
-            | Self::Signals => None,
+            | Self::Signals
+            | Self::Clock => None,
         }
     }
 
@@ -119,6 +124,7 @@ impl Gap {
             Self::ForceRelease => "`Fixture::operator`",
             Self::Processes => "`Fixture::address` and `Fixture::join`",
             Self::Signals => "`Fixture::address` on Unix",
+            Self::Clock => "entries that end by the store's clock",
         };
         format!("implement {what}, or declare `Gap::{self:?}` in `Fixture::GAPS`")
     }
@@ -144,6 +150,7 @@ impl fmt::Display for Gap {
             Self::ForceRelease => "way to take a lock from its holder",
             Self::Processes => "way for other processes to find the store",
             Self::Signals => "way to stop a process",
+            Self::Clock => "clock in the store",
         })
     }
 }

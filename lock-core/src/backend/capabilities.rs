@@ -1,5 +1,7 @@
 //! What a store can do beyond the minimum.
 
+use std::time::Duration;
+
 #[cfg(doc)]
 use super::{AcquireRequest, Busy, LockBackend, UNLIMITED};
 
@@ -41,6 +43,13 @@ pub struct Capabilities {
     pub role: bool,
     /// Requests can go on after their call has ended, and [`LockBackend::idle`] waits for them.
     pub background: bool,
+    /// Each machine has its own store at the same address, as with files. A
+    /// [`Quorum`](crate::Quorum) refuses it, because two machines could each reach a majority.
+    pub one_machine: bool,
+    /// The pause that the store prefers between the attempts for a busy lock, because requests cost
+    /// money or are limited. It grows to a sixth of the ttl in long waits. It replaces the delays
+    /// of the default retry policy and the default recheck, and no other values.
+    pub pause: Option<Duration>,
 }
 
 impl Capabilities {
@@ -60,6 +69,8 @@ impl Capabilities {
             counted: false,
             role: false,
             background: false,
+            one_machine: false,
+            pause: None,
         }
     }
 
@@ -144,6 +155,20 @@ impl Capabilities {
     #[must_use]
     pub const fn with_background(mut self, background: bool) -> Self {
         self.background = background;
+        self
+    }
+
+    /// Declares whether only the processes of one machine share the store.
+    #[must_use]
+    pub const fn with_one_machine(mut self, one_machine: bool) -> Self {
+        self.one_machine = one_machine;
+        self
+    }
+
+    /// Declares the pause that the store prefers between the attempts for a busy lock.
+    #[must_use]
+    pub const fn with_pause(mut self, pause: Option<Duration>) -> Self {
+        self.pause = pause;
         self
     }
 }

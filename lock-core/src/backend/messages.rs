@@ -19,7 +19,7 @@ pub struct AcquireRequest<'a> {
     pub key: &'a LockKey,
     /// The owner, which is new for each attempt.
     pub owner: &'a Owner,
-    /// How long the entry lasts, counted from when the store applies the request.
+    /// How long the entry lasts, counted from no earlier than the call.
     pub ttl: Duration,
     /// The number of fencing tokens to reserve: a hint up to [`MAX_TOKENS`]. With 0, the caller has
     /// no use for them, and the grant may have none.
@@ -229,7 +229,7 @@ pub struct RenewRequest<'a> {
     pub key: &'a LockKey,
     /// The required owner of the entry.
     pub owner: &'a Owner,
-    /// How long the entry lasts, counted from when the store applies the request. With
+    /// How long the entry lasts, counted from no earlier than the call. With
     /// [`LockGuard::keep_for`](crate::LockGuard::keep_for) it can be longer than any ttl of a
     /// grant: up to 30 years. `renewal::a_renewal_may_be_for_longer_than_the_grant`
     pub ttl: Duration,

@@ -1,6 +1,7 @@
 //! For authors of backends: the interface between this crate and a store.
 //!
-//! Implement [`LockBackend`], and [`Wakeups`] if the store can wake waiters.
+//! Implement [`LockBackend`], and [`Wakeups`] if the store can wake waiters. A store that can swap
+//! a record implements the smaller trait `RecordStore` of the crate `lock-record` instead.
 //!
 //! | Module | Content |
 //! |---|---|
@@ -59,8 +60,8 @@ pub mod threaded;
 /// For each key the store has at most one *entry*: an owner, and the instant at which the entry
 /// ends. Only locks with several holders have more.
 ///
-/// 1. A request checks and changes an entry in one atomic step at the store. Never read first and
-///    write later. A further command may read the details of a refusal.
+/// 1. A request takes effect in one atomic step at the store. A backend that reads first writes
+///    only if the store finds the entry unchanged, and otherwise reads again.
 ///    `exclusion::of_many_concurrent_attempts_one_is_granted`,
 ///    `exclusion::small_histories_are_linearizable`
 /// 2. An entry always has an end, which is set in the same step as the entry.
@@ -85,6 +86,10 @@ pub mod threaded;
 ///    `errors::a_value_that_is_not_a_lock_is_a_conflict`. An entry in the store's lock layout that
 ///    another program wrote is busy. The store's own tests check that, because no conformance case
 ///    knows the layout.
+///
+/// Clients may see the end of an entry at different times, but none before its ttl. Until a write
+/// removes the entry, a client that has not seen the end may still renew it. That gives no second
+/// holder.
 ///
 /// `lock-testkit` tests this contract. Each promise, here and below, is followed by the names of
 /// its conformance cases.

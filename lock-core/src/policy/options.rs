@@ -11,6 +11,8 @@ pub const MIN_TTL: Duration = Duration::from_millis(10);
 /// The longest ttl.
 pub const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
+const DEFAULT_RECHECK: Duration = Duration::from_secs(1);
+
 /// How a lock is acquired, renewed and released. Invalid values are reported when a lock is used.
 ///
 /// ```
@@ -51,7 +53,7 @@ impl Default for LockOptions {
             label: None,
             op_timeout: None,
             min_validity: None,
-            recheck: Duration::from_secs(1),
+            recheck: DEFAULT_RECHECK,
             names_key: false,
         }
     }
@@ -199,6 +201,10 @@ impl LockOptions {
 
     pub(crate) const fn recheck(&self) -> Duration {
         self.recheck
+    }
+
+    pub(crate) fn has_default_recheck(&self) -> bool {
+        self.recheck == DEFAULT_RECHECK
     }
 
     pub(super) const fn names_key(&self) -> bool {

@@ -140,6 +140,11 @@ impl RetryPolicy {
         self.at_most.is_some() || matches!(self.pace, Pace::Never)
     }
 
+    /// Whether the delays are those of the default policy, without a limit of their number.
+    pub(crate) fn has_default_pace(&self) -> bool {
+        self.pace == Self::default().pace && !self.is_counted()
+    }
+
     /// Whether the policy allows only one attempt.
     pub(crate) fn is_single(&self) -> bool {
         let none_left = self.at_most == Some(0) || matches!(self.pace, Pace::Never);

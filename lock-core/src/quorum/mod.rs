@@ -125,13 +125,17 @@ impl Quorum {
     ///
     /// # Errors
     ///
-    /// [`LockError::Invalid`] for another number, and if two of them are known to be the same
-    /// store ([`LockBackend::address`]).
+    /// [`LockError::Invalid`] for another number, if two of them are known to be the same store
+    /// ([`LockBackend::address`]), and for a store of [one machine](Capabilities::one_machine).
     pub fn new(stores: impl IntoIterator<Item = Arc<dyn LockBackend>>) -> Result<Self, LockError> {
         let stores: Vec<_> = stores.into_iter().collect();
         if stores.len() < 3 || stores.len().is_multiple_of(2) {
             let what = format!("quorum of {} stores", stores.len());
             return Err(LockError::invalid(what, "use an odd number, at least 3"));
+        }
+        if stores.iter().any(|store| store.capabilities().one_machine) {
+            let advice = "a store such as files differs on each machine; use servers only";
+            return Err(LockError::invalid("quorum", advice));
         }
         let mut others = stores.as_slice();
         while let Some((store, rest)) = others.split_first() {
@@ -210,6 +214,7 @@ impl LockBackend for Quorum {
             .with_resends(of_members().any(|store| store.resends))
             .with_any_runtime(of_members().all(|store| store.any_runtime))
             .with_background(true)
+            .with_pause(of_members().filter_map(|store| store.pause).max())
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {

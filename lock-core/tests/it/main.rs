@@ -32,6 +32,7 @@ mod local_handoff;
 mod lock_set;
 mod names;
 mod place;
+mod preferred_pause;
 mod property;
 mod queue;
 mod queue_head;

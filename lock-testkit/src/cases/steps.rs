@@ -437,6 +437,8 @@ pub(crate) async fn hook<F: Fixture>(fixture: &F, hook: Gap, key: &LockKey) -> b
         Gap::ForceRelease => fixture.operator().await.is_some(),
         Gap::Processes => fixture.address().is_some(),
         Gap::Signals => fixture.address().is_some() && cfg!(unix),
+        // No call shows whether a store has a clock, so this gap is believed.
+        Gap::Clock => false,
         Gap::Fencing
         | Gap::Wakeups
         | Gap::Order
@@ -494,6 +496,8 @@ pub(crate) async fn take_and_let_end<F: Fixture>(
     let grant = take(fixture, backend, key, owner, SHORT).await;
     sleep(SHORT).await;
     eventually("the entry ends", async || is_free(backend, key).await).await;
+    // Other clients may see the end later.
+    sleep(resolution(fixture)).await;
     grant
 }
 

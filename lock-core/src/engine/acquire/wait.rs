@@ -30,6 +30,9 @@ const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(5);
 /// The maximum pause between attempts when the holder's entry should have ended already.
 const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// A store's preferred pause grows to this part of the time waited, and at most of the ttl.
+const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
+
 /// The state of one wait, from the first attempt to the last.
 pub(super) struct RetryLoop<'a> {
     acquirer: &'a Acquirer<'a>,
@@ -101,9 +104,12 @@ impl<'a> RetryLoop<'a> {
         mut waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
         let retry = self.acquirer.options.retry();
+        // A head that pauses as the store prefers is not late for a waiter that would do the same.
+        let is_paced = self.store().capabilities.pause.is_some() && retry.has_default_pace();
+        let longest_delay = retry.longest_delay().filter(|_| !is_paced);
         loop {
             let now = Moment::now();
-            let mut pause = match waiter.check(now, retry.longest_delay()) {
+            let mut pause = match waiter.check(now, longest_delay) {
                 Turn::Now(head) => return Ok(head),
                 Turn::CheckIn(pause) => pause,
             };
@@ -187,7 +193,8 @@ impl<'a> RetryLoop<'a> {
         let has_wakeups = is_busy && matches!(session.subscription, Subscription::Active(..));
         let mut next = if has_wakeups && !is_counted {
             self.next_retry = None;
-            (self.recheck_interval(), WakeReason::Recheck)
+            let recheck = with_jitter(self.acquirer.options.recheck());
+            (recheck, WakeReason::Recheck)
         } else {
             let Some(next_retry) = self.next_retry() else {
                 return Err(self.give_up(failure));
@@ -196,7 +203,9 @@ impl<'a> RetryLoop<'a> {
             (delay, WakeReason::RetryDelay)
         };
         if let AttemptFailure::Busy { holder, .. } = &failure {
-            if self.claim_turn(holder, has_wakeups) && has_wakeups {
+            if !self.claim_turn(holder, has_wakeups) {
+                next.0 = self.preferred_pause(next.1).unwrap_or(next.0);
+            } else if has_wakeups {
                 next = earlier(next, (MAX_CLAIMANT_PAUSE, WakeReason::Recheck));
             }
             if let Some(recheck) = recheck {
@@ -288,9 +297,18 @@ impl<'a> RetryLoop<'a> {
         self.next_retry
     }
 
-    fn recheck_interval(&self) -> Duration {
-        let factor = 1.0 - RECHECK_JITTER * fastrand::f64();
-        scale(self.acquirer.options.recheck(), factor)
+    /// The pause that the store prefers, if the option for `reason` has its default value.
+    fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
+        let (least, options) = (self.store().capabilities.pause?, self.acquirer.options);
+        let is_default = match reason {
+            WakeReason::Recheck => options.has_default_recheck(),
+            _ => options.retry().has_default_pace(),
+        };
+        let grown = scale(
+            self.start.elapsed().min(options.ttl()),
+            PREFERRED_PAUSE_SHARE,
+        );
+        is_default.then(|| with_jitter(least.max(grown)))
     }
 
     /// Subscribes to wake-ups, unless that was tried already for this place in the store's queue.
@@ -358,6 +376,10 @@ impl<'a> RetryLoop<'a> {
         self.store().check_open(self.key())?;
         Ok(woken.is_some())
     }
+}
+
+fn with_jitter(pause: Duration) -> Duration {
+    scale(pause, 1.0 - RECHECK_JITTER * fastrand::f64())
 }
 
 fn earlier(one: (Duration, WakeReason), other: (Duration, WakeReason)) -> (Duration, WakeReason) {

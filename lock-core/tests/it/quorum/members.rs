@@ -171,3 +171,13 @@ async fn the_requests_to_a_silent_store_have_a_bound() {
     let _guard = lock.acquire().await.unwrap();
     assert!(owners_at(&stores).iter().all(Option::is_some));
 }
+
+#[test]
+fn a_store_of_one_machine_is_refused() {
+    let local = lock_core::Capabilities::new().with_one_machine(true);
+    let local = Scripted::honest().with_capabilities(local);
+    let stores = [Scripted::honest(), local, Scripted::honest()];
+    let stores = stores.map(|store| std::sync::Arc::new(store) as _);
+    let error = lock_core::Quorum::new(stores).unwrap_err();
+    assert!(error.to_string().contains("each machine"), "{error}");
+}
