@@ -1,0 +1,83 @@
+//! Bounds of the store's clock, from a sample and from the time since then.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use lock_core::{BackendError, Moment};
+
+use crate::lock;
+use crate::store::{RecordStore, Stamp};
+
+/// How long a sample is used before the next one is taken.
+pub(super) const SAMPLE_LASTS: Duration = Duration::from_secs(60);
+
+/// The time in which the store has handled a request.
+#[derive(Clone, Copy)]
+pub(super) struct Span {
+    pub(super) asked: Moment,
+    pub(super) answered: Moment,
+}
+
+impl Span {
+    /// The span of a request that is answered now.
+    pub(super) fn since(asked: Moment) -> Self {
+        let answered = Moment::now();
+        Self { asked, answered }
+    }
+}
+
+/// The least that another clock counts while this one counts `time`.
+fn at_slowest(time: Duration) -> Duration {
+    time.mul_f64(0.99)
+}
+
+/// The most that another clock counts while this one counts `time`.
+pub(crate) fn at_fastest(time: Duration) -> Duration {
+    time.mul_f64(1.01)
+}
+
+/// Bounds of the store's clock, since 1970.
+#[derive(Clone, Copy)]
+pub(super) struct StoreTime {
+    pub(super) earliest: Duration,
+    pub(super) latest: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct StoreClock {
+    /// The stamp is `None` on a store without a clock.
+    sample: Mutex<Option<(Option<Stamp>, Span)>>,
+    /// Callers take one sample at a time, and the later ones use its result.
+    sampling: tokio::sync::Mutex<()>,
+}
+
+impl StoreClock {
+    /// Takes a sample, unless there is a recent one.
+    pub(super) async fn refresh(&self, store: &impl RecordStore) -> Result<(), BackendError> {
+        if self.is_recent() {
+            return Ok(());
+        }
+        let _turn = self.sampling.lock().await;
+        if !self.is_recent() {
+            let asked = Moment::now();
+            let stamp = store.now().await?;
+            *lock(&self.sample) = Some((stamp, Span::since(asked)));
+        }
+        Ok(())
+    }
+
+    fn is_recent(&self) -> bool {
+        lock(&self.sample).is_some_and(|(_, span)| span.asked.elapsed() < SAMPLE_LASTS)
+    }
+
+    /// The store's time at `moment`, which may be before the sample.
+    pub(super) fn at(&self, moment: Moment) -> Option<StoreTime> {
+        let (stamp, Span { asked, answered }) = (*lock(&self.sample))?;
+        let stamp = stamp?;
+        let earliest = (stamp.since_epoch)
+            .saturating_add(at_slowest(answered.until(&moment)))
+            .saturating_sub(at_fastest(moment.until(&answered)));
+        let latest = (stamp.rounded_up()).saturating_add(at_fastest(asked.until(&moment)));
+        Some(StoreTime { earliest, latest })
+    }
+}

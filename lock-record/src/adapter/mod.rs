@@ -1,0 +1,218 @@
+//! A `LockBackend` on a `RecordStore`.
+
+mod cache;
+mod clock;
+mod swap;
+mod view;
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, UNIX_EPOCH};
+
+use async_trait::async_trait;
+use lock_core::{
+    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
+    LockKey, Moment, Owner, Ownership, RenewRequest, Wakeups,
+};
+
+use crate::check::{self, CheckError};
+use crate::format::Notes;
+use crate::lock;
+use crate::renewals::renew_each;
+use crate::rules::{LockState, Now, Step};
+use crate::store::RecordStore;
+use cache::Cache;
+pub(crate) use clock::at_fastest;
+use clock::{Span, StoreClock};
+use swap::{Purpose, record_of};
+use view::View;
+
+const DEFAULT_MARGIN: Duration = Duration::from_secs(2);
+
+/// Makes a [`LockBackend`] of a [`RecordStore`], with fencing tokens, readers, semaphores,
+/// hand-overs and [`ForceRelease`]. Waiters are served in no order.
+///
+/// The [crate documentation](crate) has an example, and says when an entry ends.
+pub struct RecordBackend<S: RecordStore> {
+    store: S,
+    /// `None` if stamps do not end entries.
+    margin: Option<Duration>,
+    wall_clock: Box<dyn Fn() -> Duration + Send + Sync>,
+    clock: StoreClock,
+    views: Mutex<Cache<Arc<View<S::Version>>>>,
+}
+
+impl<S: RecordStore> RecordBackend<S> {
+    /// Creates a client of the locks in `store`. It sends nothing yet.
+    pub fn new(store: S) -> Self {
+        Self {
+            store,
+            margin: Some(DEFAULT_MARGIN),
+            wall_clock: Box::new(|| UNIX_EPOCH.elapsed().unwrap_or_default()),
+            clock: StoreClock::default(),
+            views: Mutex::new(Cache::new()),
+        }
+    }
+
+    /// How far the clocks of the store's servers may differ. Default: 2 s.
+    ///
+    /// **Warning:** if they differ by more, a lock can have two holders.
+    #[must_use]
+    pub const fn with_margin(mut self, margin: Duration) -> Self {
+        self.margin = Some(margin);
+        self
+    }
+
+    /// Ends an entry only after this client has watched it for its whole ttl, for a store with a
+    /// clock that may jump. A single attempt then never gets the lock of a holder that died, nor
+    /// one that was kept for a period.
+    #[must_use]
+    pub const fn without_stamps(mut self) -> Self {
+        self.margin = None;
+        self
+    }
+
+    /// Replaces the wall clock, for tests in virtual time. `now` returns the time since 1970.
+    #[must_use]
+    pub fn with_wall_clock(mut self, now: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+        self.wall_clock = Box::new(now);
+        self
+    }
+
+    /// The store.
+    pub const fn store(&self) -> &S {
+        &self.store
+    }
+
+    /// Checks that the store keeps the contract of [`RecordStore`]: it refuses three kinds of
+    /// writes, lets one of several simultaneous writers win, and stamps each write.
+    ///
+    /// This leaves the records of up to two free locks, with random names after `prefix`. On a
+    /// store with a clock, it takes a little more than the margin and twice the resolution. It
+    /// cannot prove that a swap is atomic.
+    ///
+    /// # Errors
+    ///
+    /// The first rule that the store breaks, or its error.
+    ///
+    /// # Cancel safety
+    ///
+    /// It touches no record but its own.
+    pub async fn check(&self, prefix: &str) -> Result<(), CheckError> {
+        check::run(&self.store, prefix, self.margin).await
+    }
+
+    fn state(&self, view: &View<S::Version>, moment: Moment) -> LockState<Notes> {
+        let store_time = self.clock.at(moment).zip(self.margin);
+        let earliest = store_time.map(|(time, margin)| time.earliest.saturating_sub(margin));
+        view.state(moment, earliest)
+    }
+
+    /// Tokens follow the store's clock. For a new record, the wall clock chooses a point between
+    /// the bounds of that clock, which are too coarse to follow a record that was just deleted.
+    fn now(&self, is_new_record: bool) -> Now {
+        let wall = (self.wall_clock)();
+        let token_floor = match self.clock.at(Moment::now()) {
+            Some(time) if is_new_record => wall.min(time.latest).max(time.earliest),
+            Some(time) => time.earliest,
+            None if is_new_record => wall,
+            None => Duration::ZERO,
+        };
+        Now { wall, token_floor }
+    }
+}
+
+impl<S: RecordStore> fmt::Debug for RecordBackend<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RecordBackend")
+            .field("store", &self.store)
+            .field("margin", &self.margin)
+            .finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<S: RecordStore> LockBackend for RecordBackend<S> {
+    async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
+        let purpose = request.from.map_or(Purpose::Attempt, Purpose::Entry);
+        let request = request.with_place(None);
+        let step = |state: &mut LockState<_>, now| state.attempt(&request, now, || None);
+        self.run(request.key, purpose, step).await
+    }
+
+    async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        let renew = |request: &'a RenewRequest<'a>| {
+            let step = move |state: &mut LockState<_>, _| Ok(state.renew(request));
+            self.run(request.key, Purpose::Entry(request.owner), step)
+        };
+        renew_each(renewals, renew).await
+    }
+
+    async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+        let step = |state: &mut LockState<_>, _| Ok(state.release(owner));
+        self.run(key, Purpose::Entry(owner), step).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        let step = |state: &mut LockState<_>, _| Ok(Step::unchanged(state.holder()));
+        self.run(key, Purpose::Inspection, step).await
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let of_store = self.store.capabilities();
+        Capabilities::new()
+            .with_fencing(true)
+            .with_hand_over(true)
+            .with_any_ttl(true)
+            .with_shared(true)
+            .with_counted(true)
+            .with_wakeups(self.store.wakeups().is_some())
+            .with_survives_restart(of_store.survives_restart)
+            .with_any_runtime(of_store.any_runtime)
+            .with_one_machine(of_store.one_machine)
+            .with_pause(of_store.pause)
+    }
+
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        self.store.wakeups()
+    }
+
+    fn address(&self) -> Option<String> {
+        self.store.address()
+    }
+}
+
+#[async_trait]
+impl<S: RecordStore> ForceRelease for RecordBackend<S> {
+    async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
+        self.run(key, Purpose::Force, LockState::force).await
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+        let asked = Moment::now();
+        let all = self.store.list(prefix).await?;
+        let span = Span::since(asked);
+        if self.margin.is_some() {
+            self.clock.refresh(&self.store).await?;
+        }
+        let held = all.iter().filter_map(|stored| {
+            let record = record_of(stored).ok()?;
+            let key = LockKey::new(record.key.as_str()).ok();
+            let key = key.filter(|key| key.as_str().starts_with(prefix))?;
+            let previous = lock(&self.views).get(&key).cloned();
+            let view = View::new(record, None, span, previous.as_deref(), &[]);
+            Some((key, self.state(&view, asked).holder()?))
+        });
+        let mut held: Vec<_> = held.collect();
+        held.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
+        held.truncate(at_most);
+        Ok(held)
+    }
+}

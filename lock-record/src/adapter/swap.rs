@@ -1,0 +1,235 @@
+//! One request: read the record, take a step, write the record, and repeat that if it is refused.
+
+use std::iter::once;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::{BackendError, BackendErrorKind, LockKey, Moment, Owner};
+use tokio::time::sleep;
+
+use super::RecordBackend;
+use super::clock::{SAMPLE_LASTS, Span};
+use super::view::{OwnWrite, View};
+use crate::format::{Notes, Record, StoredEntry, WRITES_KEPT, conflict, millis_rounded_up};
+use crate::rules::{LockState, Now, Step, stranger};
+use crate::store::{Draft, ForeignWrite, RecordStore, Stamp, Stored};
+use crate::{lock, random_id};
+
+/// After so many refused writes, a request fails.
+const MAX_ROUNDS: u32 = 100;
+
+/// The longest pause after a refused write, as a multiple of the time of a round.
+const MAX_PAUSE_ROUNDS: u32 = 8;
+
+/// What the loop must know of a request.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'a> {
+    Attempt,
+    /// A renewal, a release or a hand-over of this owner's entry.
+    Entry(&'a Owner),
+    Inspection,
+    Force,
+}
+
+/// The writes of one request, and the answer that each stands for. A refused write may have been
+/// applied as an earlier copy.
+struct Sent<T> {
+    writes: Vec<OwnWrite>,
+    answers: Vec<T>,
+}
+
+impl<S: RecordStore> RecordBackend<S> {
+    pub(super) async fn run<T>(
+        &self,
+        key: &LockKey,
+        purpose: Purpose<'_>,
+        step: impl Fn(&mut LockState<Notes>, Now) -> Result<Step<T>, BackendError>,
+    ) -> Result<T, BackendError> {
+        let (writes, answers) = (Vec::new(), Vec::new());
+        let mut refused = Sent { writes, answers };
+        let result = self.rounds(key, purpose, step, &mut refused).await;
+        result.map_err(|error| {
+            if refused.writes.is_empty() || error.kind() == BackendErrorKind::Conflict {
+                return error;
+            }
+            BackendError::unknown(error.to_string()).with_source(error)
+        })
+    }
+
+    async fn rounds<T>(
+        &self,
+        key: &LockKey,
+        purpose: Purpose<'_>,
+        step: impl Fn(&mut LockState<Notes>, Now) -> Result<Step<T>, BackendError>,
+        refused: &mut Sent<T>,
+    ) -> Result<T, BackendError> {
+        let mut guess = self.guess(key, purpose);
+        let (mut lost, mut last_base) = (0_u32, None);
+        while lost < MAX_ROUNDS {
+            let is_guess = guess.is_some();
+            let view = match guess.take() {
+                Some(view) => view,
+                None => self.read(key, &refused.writes).await?,
+            };
+            let ids = &view.record.writes;
+            if let Some(index) = refused.writes.iter().position(|own| ids.contains(&own.id)) {
+                return Ok(refused.answers.swap_remove(index));
+            }
+            // Later writes can push an id out of the record. Repeating a force would then hit the
+            // next holder. The other requests are idempotent.
+            let may_be_applied = last_base.as_ref().is_some_and(|id| !ids.contains(id));
+            if may_be_applied && matches!(purpose, Purpose::Force) {
+                break;
+            }
+            let is_new = view.version.is_none() && matches!(purpose, Purpose::Attempt);
+            let is_own = matches!(purpose, Purpose::Entry(owner) if view.has_written(owner));
+            if is_new || !is_own && self.margin.is_some_and(|margin| view.needs_clock(margin)) {
+                self.clock.refresh(&self.store).await?;
+            }
+            // An answer without a write is true for the time of the read.
+            let moment = if is_guess {
+                Moment::now()
+            } else {
+                view.span.asked
+            };
+            let mut state = self.state(&view, moment);
+            let step = step(&mut state, self.now(is_new))?;
+            if !step.is_changed {
+                // Only the store can tell whether a guess is right, and it checks only writes.
+                if is_guess {
+                    continue;
+                }
+                return Ok(step.answer);
+            }
+            let Some(write) = self.write(key, &view, state).await? else {
+                return Ok(step.answer);
+            };
+            refused.writes.push(write);
+            refused.answers.push(step.answer);
+            last_base = ids.first().cloned();
+            lost = lost.saturating_add(u32::from(!is_guess));
+            if lost > 1 {
+                // Without a pause, the holders of a shared lock would all collide again.
+                let round = view.span.asked.elapsed().max(Duration::from_millis(1));
+                let longest = round.saturating_mul(lost.min(MAX_PAUSE_ROUNDS));
+                sleep(longest.mul_f64(fastrand::f64())).await;
+            }
+        }
+        Err(BackendError::unknown(
+            "other clients change the lock's record too often: try again",
+        ))
+    }
+
+    /// The cached view, if a write against it is likely to succeed. That saves the read.
+    fn guess(&self, key: &LockKey, purpose: Purpose<'_>) -> Option<Arc<View<S::Version>>> {
+        let view = lock(&self.views).get(key).cloned()?;
+        let is_likely = match purpose {
+            Purpose::Attempt => view.span.answered.elapsed() < SAMPLE_LASTS,
+            Purpose::Entry(_) => true,
+            Purpose::Inspection | Purpose::Force => false,
+        };
+        (is_likely && view.is_good_guess()).then_some(view)
+    }
+
+    async fn read(
+        &self,
+        key: &LockKey,
+        own_writes: &[OwnWrite],
+    ) -> Result<Arc<View<S::Version>>, BackendError> {
+        let asked = Moment::now();
+        let stored = self.store.read(key).await?;
+        let span = Span::since(asked);
+        let record = stored.as_ref().map(record_of).transpose()?;
+        let record = record.unwrap_or_default();
+        let has_text = stored.as_ref().is_some_and(|stored| stored.text.is_some());
+        if has_text && record.key != key.as_str() {
+            return Err(conflict("the record of another lock"));
+        }
+        let version = stored.map(|stored| stored.version);
+        Ok(self.remember(key, record, version, span, own_writes))
+    }
+
+    /// Writes `state` if the record is still that of `view`. Returns the write if it is refused.
+    async fn write(
+        &self,
+        key: &LockKey,
+        view: &View<S::Version>,
+        state: LockState<Notes>,
+    ) -> Result<Option<OwnWrite>, BackendError> {
+        let (id, holder) = (random_id()?, state.holder());
+        let record = next_record(key, &view.record, state, &id);
+        let (text, asked) = (record.to_text(), Moment::now());
+        let (write, draft) = (OwnWrite { id, asked }, Draft::new(&text, holder.as_ref()));
+        let Some(version) = self.store.write(key, view.version.as_ref(), draft).await? else {
+            return Ok(Some(write));
+        };
+        self.remember(key, record, Some(version), Span::since(asked), &[write]);
+        Ok(None)
+    }
+
+    fn remember(
+        &self,
+        key: &LockKey,
+        record: Record,
+        version: Option<S::Version>,
+        span: Span,
+        own_writes: &[OwnWrite],
+    ) -> Arc<View<S::Version>> {
+        let mut views = lock(&self.views);
+        let previous = views.get(key).map(Arc::as_ref);
+        let view = Arc::new(View::new(record, version, span, previous, own_writes));
+        views.set(key, Arc::clone(&view));
+        view
+    }
+}
+
+/// The record in a version that the store has returned.
+pub(super) fn record_of<V>(stored: &Stored<V>) -> Result<Record, BackendError> {
+    let record = stored.text.as_deref().map(Record::parse).transpose()?;
+    let mut record = record.unwrap_or_default();
+    if let Some(ForeignWrite { holder, ttl, id }) = &stored.foreign {
+        let entry = holder.as_deref().map(|holder| StoredEntry {
+            owner: stranger(holder),
+            at_most: 1,
+            granted: Duration::ZERO,
+            notes: Notes {
+                ttl: *ttl,
+                write: id.clone(),
+                ..Notes::default()
+            },
+        });
+        record.entries = entry.into_iter().collect();
+    }
+    // The next write keeps this stamp in the entry. Otherwise the renewals of other readers would
+    // keep the entry of a dead one young for ever.
+    let written = stored.written.map(Stamp::rounded_up);
+    for entry in &mut record.entries {
+        entry.notes.since = entry.notes.since.or(written);
+    }
+    Ok(record)
+}
+
+/// The record that follows `old`, by the write `id`.
+fn next_record(key: &LockKey, old: &Record, state: LockState<Notes>, id: &str) -> Record {
+    let entries = state.entries.into_iter().map(|entry| {
+        let mut notes = entry.notes;
+        if entry.is_set {
+            notes.ttl = Duration::from_millis(millis_rounded_up(entry.remaining.most));
+            (notes.write, notes.since) = (id.to_owned(), None);
+        }
+        StoredEntry {
+            owner: entry.owner,
+            at_most: entry.at_most,
+            granted: entry.granted,
+            notes,
+        }
+    });
+    let writes = once(id.to_owned()).chain(old.writes.iter().cloned());
+    Record {
+        key: key.as_str().to_owned(),
+        tokens: state.tokens,
+        writes: writes.take(WRITES_KEPT).collect(),
+        entries: entries.collect(),
+        other: old.other.clone(),
+    }
+}

@@ -1,0 +1,131 @@
+//! What a client knows of a record, and the rule that decides when an entry has ended.
+//!
+//! An entry has ended when one of two lower bounds of its age reaches its ttl:
+//!
+//! - the time for which this client has seen the same write of the entry
+//! - the store's time minus the stamp of that write, less the margin
+//!
+//! The holder counts its deadline from before its request, so both bounds reach the ttl later. A
+//! takeover is a swap against the version that was judged, so it fails after a renewal.
+
+use std::time::Duration;
+
+use lock_core::{Moment, Owner};
+
+use super::clock::{Span, at_fastest};
+use crate::format::{Notes, Record, StoredEntry};
+use crate::rules::{Entry, LockState, Remaining};
+
+/// One version of a record, as this client has read or written it.
+pub(super) struct View<V> {
+    pub(super) record: Record,
+    /// `None` if there is no record.
+    pub(super) version: Option<V>,
+    pub(super) span: Span,
+    /// For each entry of the record.
+    writes: Vec<WriteTime>,
+}
+
+/// When the last write of an entry has happened, on the clock of this client.
+#[derive(Clone, Copy)]
+struct WriteTime {
+    after: Option<Moment>,
+    before: Moment,
+    is_own: bool,
+}
+
+/// A write that this client has sent.
+pub(super) struct OwnWrite {
+    pub(super) id: String,
+    pub(super) asked: Moment,
+}
+
+impl<V> View<V> {
+    /// Keeps what the `previous` view knows of the entries that were not written since.
+    pub(super) fn new(
+        record: Record,
+        version: Option<V>,
+        span: Span,
+        previous: Option<&Self>,
+        own_writes: &[OwnWrite],
+    ) -> Self {
+        // Of two requests at the same time, either may have seen the newer version.
+        let earlier = previous.filter(|view| span.asked.until(&view.span.answered).is_zero());
+        let time_of = |entry: &StoredEntry| {
+            let own = own_writes.iter().find(|own| own.id == entry.notes.write);
+            let known = previous.and_then(|view| view.time_of(entry));
+            let earlier = earlier.map(|view| view.span.asked);
+            known.filter(|_| own.is_none()).unwrap_or(WriteTime {
+                after: own.map(|own| own.asked).or(earlier),
+                before: span.answered,
+                is_own: own.is_some(),
+            })
+        };
+        Self {
+            writes: record.entries.iter().map(time_of).collect(),
+            record,
+            version,
+            span,
+        }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (&StoredEntry, &WriteTime)> {
+        self.record.entries.iter().zip(&self.writes)
+    }
+
+    fn time_of(&self, entry: &StoredEntry) -> Option<WriteTime> {
+        let is_same = |known: &StoredEntry| {
+            known.notes.write == entry.notes.write && known.owner == entry.owner
+        };
+        let found = self.entries().find(|(known, _)| is_same(known));
+        found.map(|(_, time)| *time)
+    }
+
+    /// Whether the record is likely to be unchanged, because no other client holds the lock.
+    pub(super) fn is_good_guess(&self) -> bool {
+        self.version.is_some() && matches!(self.writes[..], [] | [WriteTime { is_own: true, .. }])
+    }
+
+    /// Whether this client has made the last write of the entry of `owner`.
+    pub(super) fn has_written(&self, owner: &Owner) -> bool {
+        self.entries()
+            .any(|(entry, time)| time.is_own && entry.owner == *owner)
+    }
+
+    /// Whether the store's clock could show that an entry is older than this client knows. It cannot
+    /// if the client knows the time of the write within the `margin`.
+    pub(super) fn needs_clock(&self, margin: Duration) -> bool {
+        let mut of_others = self.entries().filter(|(_, time)| !time.is_own);
+        of_others.any(|(entry, time)| {
+            let uncertainty = time.after.map(|after| after.until(&time.before));
+            entry.notes.since.is_some() && uncertainty.is_none_or(|time| time > margin)
+        })
+    }
+
+    /// The state of the lock at `moment`. None of the store's clocks is before `store_time` then.
+    pub(super) fn state(&self, moment: Moment, store_time: Option<Duration>) -> LockState<Notes> {
+        let entries = self.entries().map(|(entry, time)| {
+            let remaining = time.remaining(&entry.notes, moment, store_time);
+            let (owner, notes) = (entry.owner.clone(), entry.notes.clone());
+            Entry::new(owner, entry.at_most, remaining, entry.granted, notes)
+        });
+        LockState::new(self.record.tokens, entries.collect(), Vec::new())
+    }
+}
+
+impl WriteTime {
+    fn remaining(&self, entry: &Notes, moment: Moment, store_time: Option<Duration>) -> Remaining {
+        let watched = self.before.until(&moment);
+        let greatest_age = self.after.map(|after| after.until(&moment));
+        let stamped = store_time.zip(entry.since);
+        let stamped = stamped.map(|(now, since)| now.saturating_sub(since));
+        // A client that has seen the write happen does not believe a clock that says otherwise.
+        let stamped = stamped.filter(|age| greatest_age.is_none_or(|greatest| *age <= greatest));
+        let least_age = watched.max(stamped.unwrap_or_default());
+        let greatest_age = greatest_age.filter(|_| self.is_own).map(at_fastest);
+        Remaining {
+            least: greatest_age.map_or(Duration::ZERO, |age| entry.ttl.saturating_sub(age)),
+            most: entry.ttl.saturating_sub(least_age),
+        }
+    }
+}

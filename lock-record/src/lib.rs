@@ -1,0 +1,57 @@
+#![doc = include_str!("guide.md")]
+//!
+//! # A complete store
+//!
+//! This is `examples/table_store.rs`. Its fixture for the conformance suite is
+//! `tests/it/example.rs`.
+//!
+//! ```
+#![doc = include_str!("../examples/table_store.rs")]
+//! ```
+//!
+//! # Finding your way in the code
+//!
+//! | File | Job |
+//! |---|---|
+//! | `rules/` | the rules of a lock, without I/O and without a clock. `lock-files` uses them too |
+//! | `store.rs` | the trait that a store implements |
+//! | `format.rs` | the text of a record |
+//! | `adapter/mod.rs` | the `LockBackend` |
+//! | `adapter/swap.rs` | reads, applies a rule, writes, and repeats that if the write is refused |
+//! | `adapter/view.rs` | decides when an entry has ended |
+//! | `adapter/clock.rs` | samples of the store's clock |
+//! | `adapter/cache.rs` | the last view of each key |
+//! | `renewals.rs` | a batch of renewals, as single requests |
+//! | `check.rs` | the check of a store |
+#![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
+
+mod adapter;
+mod check;
+mod format;
+mod renewals;
+pub mod rules;
+mod store;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use lock_core::BackendError;
+
+pub use adapter::RecordBackend;
+pub use check::CheckError;
+pub use lock_core;
+pub use renewals::renew_each;
+pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored};
+
+/// 64 random bits in hex. They come from the operating system, because a seeded generator or a
+/// forked process would repeat them.
+fn random_id() -> Result<String, BackendError> {
+    let number = getrandom::u64().map_err(|error| {
+        BackendError::transient(format!("the system gives no random numbers: {error}"))
+    })?;
+    Ok(format!("{number:016x}"))
+}
+
+/// No code that can panic runs under the mutexes of this crate.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

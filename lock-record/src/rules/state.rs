@@ -1,0 +1,147 @@
+//! The state of one lock at one instant.
+
+use std::time::Duration;
+
+use lock_core::{FencingRange, Holder, Owner, Place};
+
+/// The entries, the waiters and the fencing tokens of one lock, at one instant.
+///
+/// `N` is what a store notes for each entry. The rules keep it, and a new entry has the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockState<N> {
+    /// The newest block of tokens. It stays after a release.
+    pub tokens: Option<FencingRange>,
+    /// One entry for each holder.
+    pub entries: Vec<Entry<N>>,
+    /// The store's queue, sorted by the text of the places.
+    pub waiters: Vec<Waiter>,
+}
+
+/// The entry of one holder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry<N> {
+    /// The owner.
+    pub owner: Owner,
+    /// The number of holders that this one tolerates, itself included.
+    pub at_most: u32,
+    /// The time until the entry ends.
+    pub remaining: Remaining,
+    /// The time of the grant, since 1970. It is for people, and decides nothing.
+    pub granted: Duration,
+    /// Whether the step has set `remaining`. The store then counts it from its write.
+    pub is_set: bool,
+    /// The store's own data.
+    pub notes: N,
+}
+
+/// Bounds of the time until an entry ends. The entry has ended if `most` is zero.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Remaining {
+    /// The entry lasts at least this long.
+    pub least: Duration,
+    /// The holder relies on the entry for at most this long.
+    pub most: Duration,
+}
+
+/// A waiter in the store's queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Waiter {
+    /// Its place.
+    pub place: Place,
+    /// The number of holders that it tolerates, itself included.
+    pub at_most: u32,
+    /// The time after which it is skipped, unless it makes another attempt.
+    pub remaining: Duration,
+}
+
+impl Remaining {
+    /// The remaining time on a store with an exact clock.
+    #[must_use]
+    pub const fn exactly(time: Duration) -> Self {
+        Self {
+            least: time,
+            most: time,
+        }
+    }
+}
+
+impl<N> Entry<N> {
+    /// An entry that the store has read.
+    pub const fn new(
+        owner: Owner,
+        at_most: u32,
+        remaining: Remaining,
+        granted: Duration,
+        notes: N,
+    ) -> Self {
+        Self {
+            owner,
+            at_most,
+            remaining,
+            granted,
+            is_set: false,
+            notes,
+        }
+    }
+}
+
+/// The owner of an entry that no client of this library has taken. Others see `label`. No fresh
+/// owner equals it, because those have some bits set.
+#[must_use]
+pub fn stranger(label: &str) -> Owner {
+    Owner::from_exposed(format!("{:032}:{label}", 0))
+}
+
+impl<N> LockState<N> {
+    /// The state of a lock, without the entries and waiters that have ended.
+    #[must_use]
+    pub fn new(
+        tokens: Option<FencingRange>,
+        mut entries: Vec<Entry<N>>,
+        mut waiters: Vec<Waiter>,
+    ) -> Self {
+        entries.retain(|entry| !entry.remaining.most.is_zero());
+        waiters.retain(|waiter| !waiter.remaining.is_zero());
+        waiters.sort_by(|one, other| one.place.as_str().cmp(other.place.as_str()));
+        Self {
+            tokens,
+            entries,
+            waiters,
+        }
+    }
+
+    /// The holder with the entry that lasts longest, or `None` if the lock is free.
+    #[must_use]
+    pub fn holder(&self) -> Option<Holder> {
+        let entries = self.entries.iter();
+        let longest = entries.max_by_key(|entry| entry.remaining.most)?;
+        let others = self.entries.len().saturating_sub(1);
+        let holder = Holder::new()
+            .with_label(longest.owner.label().map(str::to_owned))
+            .with_id(Some(Owner::id_of(longest.owner.expose())))
+            .with_remaining(Some(longest.remaining.most))
+            .with_fencing(self.tokens.map(|tokens| tokens.last()))
+            .with_others(u32::try_from(others).unwrap_or(u32::MAX));
+        Some(holder)
+    }
+
+    /// How many of the callers with these `limits` the lock has room for, in their order.
+    pub(super) fn room_for(&self, limits: impl Iterator<Item = u32>) -> usize {
+        let of_holders = self.entries.iter().map(|entry| entry.at_most);
+        let mut limit = of_holders.min().unwrap_or(u32::MAX);
+        let fits = |(at_most, holders): &(u32, usize)| {
+            limit = limit.min(*at_most);
+            u32::try_from(*holders).is_ok_and(|holders| holders < limit)
+        };
+        limits.zip(self.entries.len()..).take_while(fits).count()
+    }
+
+    /// The places of the leading waiters that the lock has room for.
+    pub(super) fn places_due(&self) -> Vec<Place> {
+        let count = self.room_for(self.waiters.iter().map(|waiter| waiter.at_most));
+        let due = self.waiters.iter().take(count);
+        due.map(|waiter| waiter.place.clone()).collect()
+    }
+}

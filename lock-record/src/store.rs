@@ -1,0 +1,169 @@
+//! The trait that a store implements.
+
+use std::fmt::{self, Debug};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, Wakeups};
+
+/// A store that keeps one record for each key, and replaces it only if it is unchanged.
+/// [`RecordBackend`](crate::RecordBackend) makes a full store of locks of it.
+///
+/// # Contract
+///
+/// 1. A read returns the newest version, never one from a cache.
+/// 2. A write compares the version and replaces the record in one atomic step.
+/// 3. The store stamps each write with its own clock, no earlier than the call.
+/// 4. An error says whether a write may have been applied ([`BackendErrorKind`]). No error contains
+///    the text of a record, because an owner in it is enough to release its lock.
+/// 5. The future of a method may be dropped at any point.
+///
+/// [`RecordBackend::check`](crate::RecordBackend::check) tests the first three.
+#[async_trait]
+pub trait RecordStore: Debug + Send + Sync + 'static {
+    /// What the store compares, such as an ETag or a revision. It may be a hash of the text,
+    /// because no two writes have the same text.
+    type Version: Send + Sync + 'static;
+
+    /// Returns the record of `key`, or `None` if there is none.
+    async fn read(&self, key: &LockKey) -> Result<Option<Stored<Self::Version>>, BackendError>;
+
+    /// Writes the record of `key` if it has the version `expected`, and returns the new version.
+    /// With `None`, the record must not exist.
+    ///
+    /// Returns `Ok(None)` if the store refuses. A client that repeats requests may also answer so
+    /// after its first copy was applied.
+    async fn write(
+        &self,
+        key: &LockKey,
+        expected: Option<&Self::Version>,
+        draft: Draft<'_>,
+    ) -> Result<Option<Self::Version>, BackendError>;
+
+    /// Returns a stamp that the store makes during this call, by the clock of [`Stored::written`].
+    ///
+    /// The default is `None`, for a store without a clock. A client then has to watch an entry for
+    /// its whole ttl, so a single attempt never gets the lock of a holder that died.
+    async fn now(&self) -> Result<Option<Stamp>, BackendError> {
+        Ok(None)
+    }
+
+    /// Returns the records with a key that starts with `prefix`, for operators. Further records do
+    /// no harm. The default is an [`Unsupported`](BackendErrorKind::Unsupported) error.
+    async fn list(&self, prefix: &str) -> Result<Vec<Stored<Self::Version>>, BackendError> {
+        let _ = prefix;
+        let what = "listing locks";
+        Err(BackendError::new(BackendErrorKind::Unsupported, what))
+    }
+
+    /// Wakes the subscribers of a key after each write of its record. The default is `None`, and
+    /// waiters then poll.
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        None
+    }
+
+    /// The capabilities that depend on the store: `survives_restart`, `any_runtime`, `one_machine`
+    /// and `pause`. The backend decides the others. The default declares none.
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new()
+    }
+
+    /// See [`LockBackend::address`](lock_core::LockBackend::address).
+    fn address(&self) -> Option<String> {
+        None
+    }
+}
+
+/// A reading of the store's clock. The true time is at most `resolution` later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stamp {
+    /// The time since 1970, rounded down.
+    pub since_epoch: Duration,
+    /// The unit in which the store counts, such as a second.
+    pub resolution: Duration,
+}
+
+impl Stamp {
+    pub(crate) const fn rounded_up(self) -> Duration {
+        self.since_epoch.saturating_add(self.resolution)
+    }
+}
+
+/// One version of a record. `Debug` does not print the text.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Stored<V> {
+    /// The text of the last [`Draft`]. `None` if another library has created the record.
+    pub text: Option<String>,
+    /// The version, for the next write.
+    pub version: V,
+    /// When the store wrote this version.
+    pub written: Option<Stamp>,
+    /// Set if another lock library has written the record after `text`.
+    pub foreign: Option<ForeignWrite>,
+}
+
+impl<V> Stored<V> {
+    /// A version that no other library has written.
+    pub const fn new(text: Option<String>, version: V, written: Option<Stamp>) -> Self {
+        Self {
+            text,
+            version,
+            written,
+            foreign: None,
+        }
+    }
+
+    /// Sets what another lock library has written.
+    #[must_use]
+    pub fn with_foreign(mut self, foreign: Option<ForeignWrite>) -> Self {
+        self.foreign = foreign;
+        self
+    }
+}
+
+impl<V> Debug for Stored<V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut stored = f.debug_struct("Stored");
+        stored.field("written", &self.written);
+        stored.finish_non_exhaustive()
+    }
+}
+
+/// A write of another lock library, on a store with a layout that libraries share. Its holder
+/// replaces all entries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForeignWrite {
+    /// The name of the holder, which others see as its label. `None` after a release.
+    pub holder: Option<String>,
+    /// How long the holder has the lock, counted from this write.
+    pub ttl: Duration,
+    /// A text that changes with each renewal.
+    pub id: String,
+}
+
+/// A record to write. `Debug` does not print the text.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Draft<'a> {
+    /// One line of JSON, which the store keeps unchanged.
+    pub text: &'a str,
+    /// The holder that lasts longest, for a store that shows it to people or to other libraries.
+    pub holder: Option<&'a Holder>,
+}
+
+impl<'a> Draft<'a> {
+    /// A draft of these parts.
+    #[must_use]
+    pub const fn new(text: &'a str, holder: Option<&'a Holder>) -> Self {
+        Self { text, holder }
+    }
+}
+
+impl Debug for Draft<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut draft = f.debug_struct("Draft");
+        draft.field("holder", &self.holder).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,17 @@
+//! Tests of lock-record, on stores in memory and in virtual time.
+#![allow(
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "a test"
+)]
+
+mod check;
+mod clocks;
+mod conformance;
+mod example;
+mod format;
+mod requests;
+mod sim;
+mod takeover;

@@ -1,0 +1,135 @@
+//! The number of requests, and writes that are refused although they were applied.
+
+use futures_util::future::join_all;
+use lock_core::{
+    AcquireRequest, ForceRelease as _, LockBackend as _, LockKey, Owner, Ownership, Renew,
+    RenewRequest,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::sim::{Config, MS, SECOND, Sim, USUAL};
+
+/// Reads, writes and samples of the clock since the last call.
+fn counts(sim: &Sim) -> [u32; 3] {
+    std::mem::take(&mut sim.state().counts)
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_call_takes_the_requests_that_the_guide_names() {
+    let sim = Sim::new(USUAL, 1);
+    let (one, other) = (sim.process().lock("k"), sim.process().lock("k"));
+    let guard = one.try_acquire().await.unwrap();
+    assert_eq!(counts(&sim), [1, 1, 1], "without a record");
+    guard.renew_for(30 * SECOND).await.unwrap();
+    assert_eq!(counts(&sim), [0, 1, 0], "renew");
+    for samples in [1, 0] {
+        assert!(other.try_acquire().await.unwrap_err().is_busy());
+        assert_eq!(counts(&sim), [1, 0, samples], "busy");
+    }
+    guard.release().await.unwrap();
+    assert_eq!(counts(&sim), [0, 1, 0], "release");
+    one.try_acquire().await.unwrap().release().await.unwrap();
+    assert_eq!(counts(&sim), [0, 2, 0], "again");
+    let _guard = sim.process().lock("k").try_acquire().await.unwrap();
+    assert_eq!(counts(&sim), [1, 1, 0], "a free lock");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_thousand_first_attempts_share_one_sample_and_stay_held() {
+    let sim = Sim::new(USUAL, 1);
+    let locks = sim.process();
+    let take = async |number: u32| locks.lock(("k", number)).try_acquire().await.unwrap();
+    let guards = join_all((0..1000).map(take)).await;
+    assert_eq!(counts(&sim), [1000, 1000, 1]);
+    sleep(35 * SECOND).await;
+    assert!(guards.iter().all(|guard| guard.is_held()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn fifty_readers_that_start_together_keep_their_lock() {
+    let sim = Sim::new(USUAL, 1);
+    let take = async |_| sim.process().lock("k").shared().acquire().await.unwrap();
+    let guards = join_all((0..50).map(take)).await;
+    sleep(35 * SECOND).await;
+    assert!(guards.iter().all(|guard| guard.is_held()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_taken_and_kept_at_a_round_trip_of_400_ms() {
+    let sim = Sim::new(
+        Config {
+            latency: 400 * MS,
+            ..USUAL
+        },
+        1,
+    );
+    let guard = sim.process().lock("k").try_acquire().await.unwrap();
+    sleep(100 * SECOND).await;
+    assert!(guard.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_key_does_not_cost_the_others_their_answers() {
+    let (sim, owner) = (Sim::new(USUAL, 1), Owner::fresh(None).unwrap());
+    let keys = ["silent", "other"].map(|name| LockKey::new(name).unwrap());
+    sim.state().silent_key = Some("silent".to_owned());
+    let renewals = keys.each_ref().map(|key| {
+        RenewRequest::new(key, &owner, SECOND, Renew::AtLeast).with_patience(Some(SECOND))
+    });
+    let backend = sim.backend(0);
+    let answers = timeout(999 * MS, backend.renew(&renewals)).await.unwrap();
+    assert!(answers[0].as_ref().unwrap_err().may_have_been_applied());
+    assert!(matches!(answers[1], Ok(Ownership::Absent)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_after_a_refused_write_is_unknown() {
+    let sim = Sim::new(USUAL, 1);
+    let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
+    sim.state().slow_refusal = Some(2 * SECOND);
+    let stop = async {
+        sleep(SECOND).await;
+        sim.state().is_stopped = true;
+    };
+    let (backend, request) = (sim.backend(0), AcquireRequest::new(&key, &owner, SECOND));
+    let (answer, ()) = tokio::join!(backend.try_acquire(request), stop);
+    assert!(answer.unwrap_err().may_have_been_applied());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_force_that_is_refused_late_leaves_the_next_holder_alone() {
+    let (sim, key) = (Sim::new(USUAL, 1), LockKey::new("k").unwrap());
+    let lock = sim.process().lock("k");
+    lock.try_acquire().await.unwrap().leave_to_expire();
+    sim.state().slow_refusal = Some(5 * SECOND);
+    // These writes push the id of the force out of the record.
+    let others = async {
+        sleep(SECOND).await;
+        let lock = sim.process().lock("k");
+        for _ in 0..2 {
+            lock.try_acquire().await.unwrap().release().await.unwrap();
+        }
+        lock.try_acquire().await.unwrap()
+    };
+    let operator = sim.backend(0);
+    let (forced, _guard) = tokio::join!(operator.force_release(&key), others);
+    assert!(forced.unwrap_err().may_have_been_applied());
+    assert!(operator.inspect(&key).await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_has_the_held_locks_of_a_prefix_in_order() {
+    let sim = Sim::new(USUAL, 1);
+    let locks = sim.process();
+    let take = async |name| locks.lock(name).try_acquire().await.unwrap();
+    take("a:dead").await.leave_to_expire();
+    take("a:free").await.release().await.unwrap();
+    sim.put("a:data", "no lock");
+    sleep(40 * SECOND).await;
+    let _guards = join_all(["a:3", "b:1", "a:1", "a:2"].map(take)).await;
+    for (at_most, expected) in [(9, &["a:1", "a:2", "a:3"][..]), (1, &["a:1"])] {
+        let listed = sim.backend(0).list("a:", at_most).await.unwrap();
+        let keys: Vec<_> = listed.iter().map(|(key, _)| key.as_str()).collect();
+        assert_eq!(keys, expected);
+    }
+}
