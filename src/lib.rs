@@ -1,5 +1,5 @@
-//! Distributed locks for async Rust, on Redis, Valkey and PostgreSQL. A lock renews itself, cancels
-//! your work when it is lost, and has a fencing token.
+//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL and files. A lock renews itself,
+//! cancels your work when it is lost, and has a fencing token.
 //!
 //! ```
 //! use fencelock::LockError;
@@ -48,6 +48,7 @@
 //! | `redis`, `redis-cluster`, `redis-tls`, `redis-tls-ring` | `RedisBackend`, on redis-rs |
 //! | `fred`, `fred-cluster`, `fred-tls`, `fred-sentinel-auth` | `FredBackend`, for applications that use fred |
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
+//! | `files` | `FileBackend`, for the processes of one machine, without a server |
 //! | `memory` | `MemoryBackend`, for tests and for a single process |
 //! | `tls` | TLS for all stores that are enabled, with the crypto provider ring |
 //! | `macros` | the attribute `#[locked]` |
@@ -79,6 +80,7 @@ const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
     store!("postgres", &["postgres://", "postgresql://"], PostgresBackend, set_up: create_table),
+    store!("files", &["file://", "file:"], FileBackend),
     store!("memory", &["memory://"], client: connect::kind::MEMORY),
 ];
 
@@ -113,6 +115,10 @@ pub use lock_core::suspend;
 #[cfg(feature = "macros")]
 #[doc(inline)]
 pub use lock_macros::locked;
+
+#[cfg(feature = "files")]
+#[doc(inline)]
+pub use lock_files::{FileBackend, FileBackendBuilder};
 
 #[cfg(feature = "memory")]
 #[doc(inline)]
@@ -157,6 +163,9 @@ pub use lock_redis::prefix;
 #[cfg(any(doc, doctest))]
 macro_rules! chapters_of_stores {
     () => {
+        #[cfg(feature = "files")]
+        #[doc(inline)]
+        pub use lock_files::guide as files;
         #[cfg(all(feature = "fred", not(feature = "redis")))]
         #[doc(inline)]
         pub use lock_fred::guide as redis;
@@ -179,6 +188,8 @@ mod readme {
     mod fencelock {}
     #[doc = include_str!("../lock-core/README.md")]
     mod lock_core {}
+    #[doc = include_str!("../lock-files/README.md")]
+    mod lock_files {}
     #[doc = include_str!("../lock-macros/README.md")]
     mod lock_macros {}
     #[doc = include_str!("../lock-macros/src/locked.md")]

@@ -1,0 +1,199 @@
+//! The traits of lock-core.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use lock_core::{
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, ForceRelease, Forced,
+    Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeups,
+};
+use lock_record::renew_each;
+use lock_record::rules::{Now, Step};
+
+use crate::client::{Client, IfMissing};
+use crate::clock::Reading;
+use crate::file::{self, LockedFile};
+use crate::format::Content;
+
+/// How often a list tries a file that another process has locked, and the pause between the tries.
+const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
+
+/// Locks in the files of one directory, for the processes of one machine. Clones share their pipe.
+///
+/// ```no_run
+/// use lock_core::Locks;
+/// use lock_files::FileBackend;
+///
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let locks = Locks::new(FileBackend::open("/var/lib/shop/locks").await?);
+/// let guard = locks.lock("invoice:7").acquire().await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
+///
+/// The [guide](crate::guide) has the details.
+#[derive(Clone)]
+pub struct FileBackend {
+    pub(crate) client: Arc<Client>,
+    has_wakeups: bool,
+}
+
+impl FileBackend {
+    pub(crate) fn new(client: Client) -> Self {
+        Self {
+            client: Arc::new(client),
+            has_wakeups: cfg!(unix),
+        }
+    }
+
+    /// Waiters of this client are not woken, but try again from time to time. They have no place in
+    /// the queue, and come after those that have one.
+    #[must_use]
+    pub const fn without_wakeups(mut self) -> Self {
+        self.has_wakeups = false;
+        self
+    }
+
+    /// The directory of the locks.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.client.directory.path
+    }
+
+    #[cfg_attr(not(unix), allow(unused_variables, reason = "a queue needs pipes"))]
+    fn new_place(&self, now: &Reading) -> Option<Place> {
+        #[cfg(unix)]
+        if self.has_wakeups {
+            return Some(self.client.inbox.new_place(now));
+        }
+        None
+    }
+}
+
+impl fmt::Debug for FileBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut backend = f.debug_tuple("FileBackend");
+        backend.field(&self.directory()).finish()
+    }
+}
+
+#[async_trait]
+impl LockBackend for FileBackend {
+    async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
+        let if_missing = request.from.map_or(IfMissing::Create, |_| IfMissing::Leave);
+        let step = |content: &mut Content, now: &Reading| {
+            let new_place = || self.new_place(now);
+            (content.state).attempt(&request, Now::at(now.wall()), new_place)
+        };
+        self.client.change(request.key, if_missing, step).await
+    }
+
+    async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        let renew = |request: &'a RenewRequest<'a>| {
+            let step = move |content: &mut Content, _: &Reading| Ok(content.state.renew(request));
+            self.client.change(request.key, IfMissing::Leave, step)
+        };
+        renew_each(renewals, renew).await
+    }
+
+    async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+        let step = |content: &mut Content, _: &Reading| Ok(content.state.release(owner));
+        self.client.change(key, IfMissing::Leave, step).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        let step = |content: &mut Content, _: &Reading| Ok(Step::unchanged(content.state.holder()));
+        self.client.change(key, IfMissing::Leave, step).await
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new()
+            .with_fencing(true)
+            .with_wakeups(self.has_wakeups)
+            .with_order(self.has_wakeups)
+            .with_hand_over(true)
+            .with_any_ttl(true)
+            .with_survives_restart(true)
+            .with_any_runtime(true)
+            .with_shared(true)
+            .with_counted(true)
+            .with_one_machine(true)
+    }
+
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        #[cfg(unix)]
+        if self.has_wakeups {
+            let client = Arc::clone(&self.client);
+            return Some(Arc::new(crate::wakeups::FileWakeups(client)));
+        }
+        None
+    }
+
+    fn address(&self) -> Option<String> {
+        Some(self.directory().display().to_string())
+    }
+}
+
+#[async_trait]
+impl ForceRelease for FileBackend {
+    async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
+        let step = |content: &mut Content, now: &Reading| content.state.force(Now::at(now.wall()));
+        self.client.change(key, IfMissing::Leave, step).await
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+        let prefix = prefix.to_owned();
+        let list = (self.client).in_background(move |client| list(client, &prefix, at_most));
+        let failed = || BackendError::transient("no thread has read the directory");
+        list.ok_or_else(failed)?.await.map_err(|_| failed())?
+    }
+}
+
+fn list(
+    client: &Client,
+    prefix: &str,
+    at_most: usize,
+) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+    client.directory.prepare_once()?;
+    let mut held = Vec::new();
+    for path in client.directory.lock_files()? {
+        if held.len() == at_most {
+            break;
+        }
+        let bytes = match read(&path) {
+            Err(error) if error.kind() == BackendErrorKind::Conflict => continue,
+            read => read?,
+        };
+        let content = Content::parse(&bytes, &Reading::now()).unwrap_or_default();
+        let key = content.key.filter(|key| key.starts_with(prefix));
+        let key = key.and_then(|key| LockKey::new(key).ok());
+        held.extend(key.zip(content.state.holder()));
+    }
+    held.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
+    Ok(held)
+}
+
+/// The bytes of a file. They are empty if it is missing, or if a stopped process keeps it locked.
+fn read(path: &Path) -> Result<Vec<u8>, BackendError> {
+    for _ in 0..LIST_TRIES.0 {
+        let Some(file) = file::open(path)? else {
+            break;
+        };
+        if let Some(mut file) = LockedFile::lock(file, path)? {
+            return file.read();
+        }
+        thread::sleep(LIST_TRIES.1);
+    }
+    Ok(Vec::new())
+}

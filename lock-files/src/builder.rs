@@ -1,0 +1,89 @@
+//! Opening a directory, by its path or by a URL.
+
+use std::path::{Path, PathBuf};
+
+use lock_core::{BackendError, BackendErrorKind};
+
+use crate::backend::FileBackend;
+use crate::client::Client;
+use crate::directory::Directory;
+use crate::url;
+
+/// The settings of a [`FileBackend`].
+#[derive(Debug, Clone)]
+#[must_use = "call connect"]
+pub struct FileBackendBuilder {
+    /// The directory, and whether it may be on a network file system.
+    target: Result<(PathBuf, bool), BackendError>,
+}
+
+impl FileBackend {
+    /// Opens the locks in `directory`. A missing directory is created, for this user only.
+    ///
+    /// # Errors
+    ///
+    /// [`Invalid`](BackendErrorKind::Invalid) for an empty path, and otherwise as
+    /// [`FileBackendBuilder::connect`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The directory may or may not have been created.
+    pub async fn open(directory: impl AsRef<Path>) -> Result<Self, BackendError> {
+        // The locks must not move when the process changes its working directory.
+        let path = std::path::absolute(directory).map_err(|error| {
+            let message = format!("invalid directory for locks: {error}");
+            BackendError::new(BackendErrorKind::Invalid, message)
+        })?;
+        let target = Ok((path, false));
+        FileBackendBuilder { target }.connect().await
+    }
+
+    /// Settings for the directory of a URL: `file:///directory[?allow_network=true]`.
+    pub fn builder(url: impl AsRef<str>) -> FileBackendBuilder {
+        let target = url::parse(url.as_ref());
+        FileBackendBuilder { target }
+    }
+}
+
+impl FileBackendBuilder {
+    /// For `fencelock::Connector`, which gives credentials to all stores. Files need none.
+    #[doc(hidden)]
+    pub fn with_credentials(self, _ask: impl Sized) -> Self {
+        self
+    }
+
+    /// Creates the directory if it is missing, checks it, and deletes the files of old locks if
+    /// that is due.
+    ///
+    /// # Errors
+    ///
+    /// | Kind | Cause |
+    /// |---|---|
+    /// | [`Invalid`](BackendErrorKind::Invalid) | the URL is invalid |
+    /// | [`Permanent`](BackendErrorKind::Permanent) | the directory cannot be created, all users can write to it, or it is on a network file system |
+    /// | [`Transient`](BackendErrorKind::Transient) | the disk is full or fails |
+    ///
+    /// # Cancel safety
+    ///
+    /// The directory may or may not have been created.
+    pub async fn connect(self) -> Result<FileBackend, BackendError> {
+        let backend = self.connect_lazy()?;
+        backend.client.directory.prepare()?;
+        // A short program would end before a sweep in the background does.
+        #[cfg(unix)]
+        if let Some(sweep) = backend.client.sweep_if_due() {
+            let _ = sweep.await;
+        }
+        Ok(backend)
+    }
+
+    /// Returns a backend that creates and checks its directory at its first call.
+    ///
+    /// # Errors
+    ///
+    /// [`Invalid`](BackendErrorKind::Invalid) if the URL is invalid.
+    pub fn connect_lazy(self) -> Result<FileBackend, BackendError> {
+        let (path, allows_network) = self.target?;
+        Client::new(Directory::new(path, allows_network)).map(FileBackend::new)
+    }
+}

@@ -1,0 +1,60 @@
+//! The clock of the store, which all processes of one boot share, and the wall clock.
+
+use std::sync::LazyLock;
+use std::time::{Duration, UNIX_EPOCH};
+
+use crate::os;
+
+/// The id of the clock on a system that does not name its boots. The wall clock stands in for it.
+pub(crate) const WALL_CLOCK: u64 = 0;
+
+/// The id of the boot's clock, and how far this process sees that clock ahead.
+static BOOT: LazyLock<Option<(u64, i128)>> = LazyLock::new(|| {
+    let (id, offset) = os::boot()?;
+    Some((hash(id.trim().as_bytes()), offset))
+});
+
+/// One reading of the clocks, in nanoseconds.
+///
+/// The process may pause between two system calls. So the wall clock is read twice, and each use
+/// takes the reading that makes entries last longer.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Reading {
+    pub(crate) clock_id: u64,
+    pub(crate) clock: u64,
+    pub(crate) wall_before: u64,
+    pub(crate) wall_after: u64,
+}
+
+impl Reading {
+    pub(crate) fn now() -> Self {
+        let wall = || nanos(UNIX_EPOCH.elapsed().unwrap_or_default());
+        let (boot, wall_before) = (*BOOT, wall());
+        let of_boot = boot.and_then(|(id, offset)| {
+            let clock = i128::from(nanos(os::since_boot()?)).checked_sub(offset)?;
+            Some((id, u64::try_from(clock).ok()?))
+        });
+        let (clock_id, clock) = of_boot.unwrap_or((WALL_CLOCK, wall_before));
+        Self {
+            clock_id,
+            clock,
+            wall_before,
+            wall_after: wall(),
+        }
+    }
+
+    /// The time since 1970.
+    pub(crate) const fn wall(&self) -> Duration {
+        Duration::from_nanos(self.wall_before)
+    }
+}
+
+pub(crate) fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// FNV-1a with 64 bits, for clock ids and checksums. It is a part of the stored format.
+pub(crate) fn hash(bytes: &[u8]) -> u64 {
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
+}

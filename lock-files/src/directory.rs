@@ -1,0 +1,112 @@
+//! The directory of the locks: its checks, and the names in it.
+
+use std::fs::{self, File, Metadata};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use lock_core::{BackendError, BackendErrorKind, LockKey};
+
+use crate::error::{failed, of_kind};
+use crate::os;
+
+#[derive(Debug)]
+pub(crate) struct Directory {
+    /// An absolute path.
+    pub(crate) path: PathBuf,
+    allows_network: bool,
+    is_checked: AtomicBool,
+}
+
+impl Directory {
+    pub(crate) const fn new(path: PathBuf, allows_network: bool) -> Self {
+        Self {
+            path,
+            allows_network,
+            is_checked: AtomicBool::new(false),
+        }
+    }
+
+    /// Calls [`prepare`](Self::prepare), unless that has succeeded before.
+    pub(crate) fn prepare_once(&self) -> Result<(), BackendError> {
+        if !self.is_checked.load(Ordering::Relaxed) {
+            self.prepare()?;
+        }
+        Ok(())
+    }
+
+    /// Creates the directory if it is missing, and checks that it can hold locks.
+    pub(crate) fn prepare(&self) -> Result<Metadata, BackendError> {
+        let (path, name) = (&self.path, self.path.display());
+        let created = os::create_private_directory(path);
+        created.map_err(|error| failed("create the directory", path, error))?;
+        let unreadable = |error| failed("read the directory", path, error);
+        let network = os::network_file_system(path).map_err(unreadable)?;
+        if let Some(kind) = network.filter(|_| !self.allows_network) {
+            return Err(BackendError::permanent(format!(
+                "{name} is on a network file system ({kind}), where two machines can get the same \
+                 file lock and have different clocks: use a local directory or a server. If only \
+                 this machine uses it, add ?allow_network=true to the URL"
+            )));
+        }
+        let found = fs::metadata(path).map_err(unreadable)?;
+        if os::is_writable_by_all(&found) {
+            return Err(BackendError::permanent(format!(
+                "all users can write to {name}, and could delete its locks: use a directory of one \
+                 user, or one of a group with the mode 2770"
+            )));
+        }
+        self.is_checked.store(true, Ordering::Relaxed);
+        Ok(found)
+    }
+
+    /// The file of `key`. The name is a hash, so no key can choose a path.
+    pub(crate) fn file_of(&self, key: &LockKey) -> PathBuf {
+        let hash = sha1_smol::Sha1::from(key.as_str()).digest();
+        self.path.join(format!("{hash}.lock"))
+    }
+
+    /// The paths of all files that are named like locks.
+    pub(crate) fn lock_files(&self) -> Result<impl Iterator<Item = PathBuf>, BackendError> {
+        self.files(40, ".lock")
+    }
+
+    /// The paths with a name of so many hex digits and this ending.
+    pub(crate) fn files(
+        &self,
+        digits: usize,
+        ending: &'static str,
+    ) -> Result<impl Iterator<Item = PathBuf>, BackendError> {
+        let entries = fs::read_dir(&self.path);
+        let entries = entries.map_err(|error| failed("read the directory", &self.path, error))?;
+        Ok(entries.flatten().filter_map(move |entry| {
+            let name = entry.file_name();
+            is_hex(name.to_str()?.strip_suffix(ending)?, digits).then(|| entry.path())
+        }))
+    }
+
+    /// Creates the file at `path`. Returns `None` if it exists.
+    pub(crate) fn create(&self, path: &Path) -> Result<Option<File>, BackendError> {
+        // The directory may have been deleted, or replaced.
+        let directory = self.prepare()?;
+        let mut options = os::open_options();
+        let file = match options.read(true).write(true).create_new(true).open(path) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(None),
+            created => created.map_err(|error| failed("create", path, error))?,
+        };
+        os::share_with_group(&file, &directory).map_err(|error| failed("share", path, error))?;
+        Ok(Some(file))
+    }
+
+    /// Waits until the file at `path` and its name are on the disk.
+    pub(crate) fn sync(&self, path: &Path) -> Result<(), BackendError> {
+        let file = os::open_options().write(true).open(path);
+        let synced = file.and_then(|file| file.sync_data());
+        let synced = synced.and_then(|()| os::sync_directory(&self.path));
+        synced.map_err(|error| of_kind(BackendErrorKind::Unknown, "sync", path, error))
+    }
+}
+
+pub(crate) fn is_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}

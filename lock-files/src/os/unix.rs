@@ -1,0 +1,145 @@
+//! The calls that differ between systems, on Unix.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
+
+/// Options that follow no symbolic link, and do not wait for the other end of a pipe.
+pub(crate) fn open_options() -> OpenOptions {
+    let mut options = File::options();
+    options.custom_flags(O_NOFOLLOW | O_NONBLOCK).mode(0o600);
+    options
+}
+
+/// The number of names that a file has.
+pub(crate) fn names(metadata: &Metadata) -> u64 {
+    metadata.nlink()
+}
+
+pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+pub(crate) fn is_writable_by_all(directory: &Metadata) -> bool {
+    directory.mode() & 0o002 != 0
+}
+
+/// Lets the directory's group use a new `file` if it may write to the directory, whatever the
+/// umask is. No other user may read the file, because an owner is enough to release its lock.
+pub(crate) fn share_with_group(file: &File, directory: &Metadata) -> io::Result<()> {
+    if directory.mode() & 0o020 == 0 {
+        return Ok(());
+    }
+    file.set_permissions(Permissions::from_mode(0o660))
+}
+
+/// Waits until the names in the directory are on the disk.
+pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// The path for the decoded path of a URL.
+pub(crate) fn path_of(bytes: Vec<u8>) -> Option<PathBuf> {
+    Some(OsString::from_vec(bytes).into())
+}
+
+/// The kind of the file system at `path`, if other machines may use it too.
+#[cfg(target_os = "linux")]
+pub(crate) fn network_file_system(path: &Path) -> io::Result<Option<String>> {
+    // The type of this number differs between processors. Its lower 32 bits count.
+    let magic = nix::sys::statfs::statfs(path)?.filesystem_type().0 as u32;
+    Ok(network_kind(magic).map(str::to_owned))
+}
+
+/// The numbers are those of statfs(2).
+#[cfg(target_os = "linux")]
+const fn network_kind(magic: u32) -> Option<&'static str> {
+    Some(match magic {
+        0x6969 => "NFS",
+        0x517b | 0xff53_4d42 | 0xfe53_4d42 => "SMB",
+        0x6573_5546 | 0x6a65_6a63 => "FUSE or virtiofs",
+        0x0102_1997 => "9p",
+        0x00c3_6400 => "Ceph",
+        0x5346_414f | 0x6b41_4653 => "AFS",
+        0x0116_1970 | 0x7461_636f => "GFS2 or OCFS2",
+        0x0bd0_0bd0 | 0x4750_4653 => "Lustre or GPFS",
+        0x786f_4256 => "a folder that VirtualBox shares",
+        _ => return None,
+    })
+}
+
+/// The kind of the file system at `path`, if other machines may use it too.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn network_file_system(path: &Path) -> io::Result<Option<String>> {
+    const KINDS: [&str; 6] = ["nfs", "smb", "afp", "webdav", "fuse", "virtiofs"];
+    let found = nix::sys::statfs::statfs(path)?;
+    let name = found.filesystem_type_name().to_ascii_lowercase();
+    Ok(KINDS.iter().any(|kind| name.contains(kind)).then_some(name))
+}
+
+/// A text that names this boot, and the nanoseconds that [`since_boot`] is ahead of the machine's
+/// clock in this process. `None` if the system does not tell.
+#[cfg(target_os = "linux")]
+pub(crate) fn boot() -> Option<(String, i128)> {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    // The offsets are those of the children, which can be in another time namespace.
+    let namespace = |name| fs::read_link(Path::new("/proc/self/ns").join(name)).ok();
+    if namespace("time") != namespace("time_for_children") {
+        return None;
+    }
+    let offsets = match fs::read_to_string("/proc/self/timens_offsets") {
+        Ok(offsets) => offsets,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Some((id, 0)),
+        Err(_) => return None,
+    };
+    let mut words = offsets.split_whitespace();
+    words.find(|word| *word == "boottime")?;
+    let mut number = || words.next()?.parse::<i128>().ok();
+    let offset = number()?.checked_mul(1_000_000_000)?;
+    Some((id, offset.checked_add(number()?)?))
+}
+
+/// A text that names this boot, and an offset of zero. `None` if the system does not tell.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn boot() -> Option<(String, i128)> {
+    // The call sysctl(3) needs unsafe code.
+    let mut sysctl = std::process::Command::new(fs::canonicalize("/usr/sbin/sysctl").ok()?);
+    let output = sysctl.args(["-n", "kern.bootsessionuuid"]).output().ok()?;
+    let id = String::from_utf8(output.stdout).ok()?;
+    (output.status.success() && !id.trim().is_empty()).then_some((id, 0))
+}
+
+/// The clock that cannot be set, and that counts the time in which the system is suspended.
+pub(crate) fn since_boot() -> Option<Duration> {
+    #[cfg(target_os = "linux")]
+    let clock = nix::time::ClockId::CLOCK_BOOTTIME;
+    #[cfg(not(target_os = "linux"))]
+    let clock = nix::time::ClockId::CLOCK_MONOTONIC;
+    clock.now().ok().map(Duration::from)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use nix::sys::statfs::*;
+
+    use super::network_kind;
+
+    #[test]
+    fn network_file_systems_are_told_from_local_ones() {
+        let kind = |kind: FsType| network_kind(kind.0 as u32);
+        assert_eq!(kind(NFS_SUPER_MAGIC), Some("NFS"));
+        for shared in [SMB_SUPER_MAGIC, FUSE_SUPER_MAGIC, AFS_SUPER_MAGIC] {
+            assert!(kind(shared).is_some(), "{shared:?}");
+        }
+        for local in [EXT4_SUPER_MAGIC, TMPFS_MAGIC, OVERLAYFS_SUPER_MAGIC] {
+            assert_eq!(kind(local), None, "{local:?}");
+        }
+    }
+}
