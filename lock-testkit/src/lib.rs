@@ -78,9 +78,12 @@
 //!
 //! # Write a backend
 //!
-//! Five steps lead from an empty file to passing tests, and a sixth tests the network.
-//! `examples/file_backend.rs` is a complete backend on files, in about 250 lines.
-//! `tests/it/file_backend.rs` is its fixture.
+//! Begin with `RecordStore` in the crate `lock-record`. A store that can read a record, replace it
+//! if it is unchanged, and stamp the write needs only these three methods. The documentation of
+//! that crate has a complete store and its fixture. Then go on with step 5.
+//!
+//! A store with atomic operations of its own implements the rules of a lock itself. Five steps lead
+//! from an empty file to passing tests, and a sixth tests the network.
 //!
 //! **Step 1: check the store.** It needs an atomic step that reads and writes: a script, a
 //! transaction, a compare-and-swap or a file lock. It also needs a clock that all clients share:

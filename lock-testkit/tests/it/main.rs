@@ -14,8 +14,6 @@ mod conformance;
 #[cfg(unix)]
 mod deployments;
 mod faulty;
-#[cfg(unix)]
-mod file_backend;
 mod gaps;
 #[cfg(target_os = "linux")]
 mod nemesis;
@@ -31,10 +29,5 @@ mod scripted;
 mod server;
 #[cfg(unix)]
 mod summary;
-
-/// The example backend.
-#[cfg(unix)]
-#[allow(dead_code, reason = "its main function")]
-#[path = "../../examples/file_backend.rs"]
-mod example;
 mod tcp_proxy;
+mod threaded;

@@ -11,14 +11,13 @@ use std::{env, fs, process, thread};
 
 use async_trait::async_trait;
 use lock_core::{
-    AcquireRequest, Attempt, BackendError, Capabilities, Holder, LockBackend, LockKey, Owner,
-    Ownership, RenewRequest, Threaded, Wakeups,
+    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease as _, Holder, LockBackend,
+    LockKey, Owner, Ownership, RenewRequest, Wakeups,
 };
+use lock_files::FileBackend;
 use lock_testkit::{__run_test, CASES, Case, Fixture, Gap};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
-
-use crate::example::FileBackend;
 
 /// Each process has its own store, although the fixture claims that they share one.
 const PRIVATE: u8 = 0;
@@ -51,7 +50,7 @@ impl<const FLAW: u8> Fixture for Files<FLAW> {
     }
 
     async fn client(&self) -> Broken<FLAW> {
-        Broken(Client::new(&self.directory))
+        Broken(Client::new(&self.directory).await)
     }
 
     fn address(&self) -> Option<String> {
@@ -82,9 +81,7 @@ struct Broken<const FLAW: u8>(Arc<Client>);
 
 #[derive(Debug)]
 struct Client {
-    files: Threaded<FileBackend>,
-    /// Where the entries are.
-    paths: FileBackend,
+    files: FileBackend,
     /// The clock of this client.
     ticks: AtomicU64,
     /// For each key, the tick until which the client believes that it holds the entry.
@@ -92,10 +89,9 @@ struct Client {
 }
 
 impl Client {
-    fn new(directory: &Path) -> Arc<Self> {
+    async fn new(directory: &Path) -> Arc<Self> {
         let client = Arc::new(Self {
-            files: Threaded::new(FileBackend::new(directory), 4).unwrap(),
-            paths: FileBackend::new(directory),
+            files: FileBackend::open(directory).await.unwrap(),
             ticks: AtomicU64::new(0),
             held: Mutex::default(),
         });
@@ -158,7 +154,7 @@ impl<const FLAW: u8> LockBackend for Broken<FLAW> {
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
         if FLAW == CLOCK_STANDS_STILL && self.0.believes(key) {
-            let _ = self.0.paths.open(key).and_then(|file| file.set_len(0));
+            self.0.files.force_release(key).await?;
             return Ok(Ownership::Held);
         }
         self.0.files.release(key, owner).await
