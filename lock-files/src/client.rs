@@ -52,6 +52,7 @@ pub(crate) enum IfMissing {
 struct Applied<T> {
     step: Step<T>,
     /// The subscribers without a place, if they must be woken.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "wake-ups need pipes"))]
     watchers: Vec<Place>,
     must_be_durable: bool,
 }
@@ -204,6 +205,32 @@ impl<T> Applied<T> {
             step,
             watchers: content.watchers,
             must_be_durable: entries.any(|it| it.is_set && it.remaining.most > DURABLE_FROM),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lock_core::{AcquireRequest, Owner};
+    use lock_record::rules::Now;
+
+    use super::*;
+
+    #[test]
+    fn only_the_request_that_sets_a_long_entry_waits_for_the_disk() {
+        let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
+        for (ttl, is_long) in [(DURABLE_FROM, false), (2 * DURABLE_FROM, true)] {
+            let (mut content, now) = (Content::default(), Reading::now());
+            let request = AcquireRequest::new(&key, &owner, ttl);
+            let step = content
+                .state
+                .attempt(&request, Now::at(now.wall()), || None);
+            let read = Content::parse(content.to_text("k", &now).as_bytes(), &now).unwrap();
+            assert_eq!(
+                Applied::new(step.unwrap(), content).must_be_durable,
+                is_long
+            );
+            assert!(!Applied::new(Step::changed(()), read).must_be_durable);
         }
     }
 }

@@ -41,14 +41,7 @@ impl Directory {
         let created = os::create_private_directory(path);
         created.map_err(|error| failed("create the directory", path, error))?;
         let unreadable = |error| failed("read the directory", path, error);
-        let network = os::network_file_system(path).map_err(unreadable)?;
-        if let Some(kind) = network.filter(|_| !self.allows_network) {
-            return Err(BackendError::permanent(format!(
-                "{name} is on a network file system ({kind}), where two machines can get the same \
-                 file lock and have different clocks: use a local directory or a server. If only \
-                 this machine uses it, add ?allow_network=true to the URL"
-            )));
-        }
+        self.refuse_network(os::network_file_system(path).map_err(unreadable)?)?;
         let found = fs::metadata(path).map_err(unreadable)?;
         if os::is_writable_by_all(&found) {
             return Err(BackendError::permanent(format!(
@@ -58,6 +51,19 @@ impl Directory {
         }
         self.is_checked.store(true, Ordering::Relaxed);
         Ok(found)
+    }
+
+    /// `kind` is that of the file system, if other machines may use it too.
+    fn refuse_network(&self, kind: Option<String>) -> Result<(), BackendError> {
+        let Some(kind) = kind.filter(|_| !self.allows_network) else {
+            return Ok(());
+        };
+        Err(BackendError::permanent(format!(
+            "{} is on a network file system ({kind}), where two machines can get the same file \
+             lock and have different clocks: use a local directory or a server. If only this \
+             machine uses it, add ?allow_network=true to the URL",
+            self.path.display()
+        )))
     }
 
     /// The file of `key`. The name is a hash, so no key can choose a path.
@@ -109,4 +115,18 @@ impl Directory {
 
 pub(crate) fn is_hex(text: &str, digits: usize) -> bool {
     text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_file_system_is_refused_with_the_reason_unless_it_is_allowed() {
+        let nfs = |allows| Directory::new("/nas".into(), allows).refuse_network(Some("NFS".into()));
+        let error = nfs(false).unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::Permanent);
+        assert!(error.to_string().contains("(NFS), where two machines"));
+        nfs(true).unwrap();
+    }
 }

@@ -1,7 +1,7 @@
 //! Deletes the files of locks that were free for a while, and the pipes of clients that died.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub(crate) fn sweep(directory: &Directory) {
     };
     // On a full disk this fails, and the sweep makes room.
     let _ = marker.write("fencelock deletes old files here\n".to_owned());
-    let is_old = |path: &std::path::PathBuf| age(path).is_some_and(|age| age >= KEPT_FOR);
+    let is_old = |path: &PathBuf| age(path).is_some_and(|age| age >= KEPT_FOR);
     for path in directory.lock_files().into_iter().flatten().filter(is_old) {
         delete_if_unused(directory, &path);
     }
@@ -70,7 +70,8 @@ fn delete_if_unused(directory: &Directory, path: &Path) -> Option<()> {
     let now = Reading::now();
     let content = Content::parse(&file.read().ok()?, &now).ok()?;
     let last_token = content.state.tokens.map_or(0, |tokens| tokens.last().get());
-    let mut pipes = (content.watchers.iter()).filter_map(|it| pipes::pipe_of(directory, it));
+    let watchers = content.watchers.iter();
+    let mut pipes = watchers.filter_map(|place| pipes::pipe_of(directory, place));
     let is_used = !content.state.entries.is_empty()
         || !content.state.waiters.is_empty()
         || !content.other_lines.is_empty()

@@ -40,7 +40,8 @@ fn invalid(why: &str) -> BackendError {
     BackendError::new(BackendErrorKind::Invalid, message)
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use super::*;
 

@@ -125,7 +125,8 @@ pub(crate) fn since_boot() -> Option<Duration> {
     clock.now().ok().map(Duration::from)
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use nix::sys::statfs::*;
 

@@ -92,8 +92,8 @@ impl<V> View<V> {
             .any(|(entry, time)| time.is_own && entry.owner == *owner)
     }
 
-    /// Whether the store's clock could show that an entry is older than this client knows. It cannot
-    /// if the client knows the time of the write within the `margin`.
+    /// Whether the store's clock could show that an entry is older than this client knows. It
+    /// cannot if the client knows the time of the write within the `margin`.
     pub(super) fn needs_clock(&self, margin: Duration) -> bool {
         let mut of_others = self.entries().filter(|(_, time)| !time.is_own);
         of_others.any(|(entry, time)| {
