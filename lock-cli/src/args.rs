@@ -72,7 +72,7 @@ pub(crate) struct StoreArgs {
         value_name = "URL",
         env = "LOCK_URL",
         hide_env_values = true,
-        help = "The server: redis://[user:password@]host[:port][/db], rediss://.. with TLS, redis+unix:///path, postgres://[user[:password]@]host[:port][/database]",
+        help = "The server: redis://[user:password@]host[:port][/db], rediss://.. with TLS, redis+unix:///path, postgres://[user[:password]@]host[:port][/database], file:///directory",
         long_help = "The Redis or Valkey server:
   redis://[user:password@]host[:port][/db]
   rediss://..                                   with TLS
@@ -90,6 +90,9 @@ feature `fred` also accepts fred+redis:// and so on, and then connects with the 
 PostgreSQL, with the table `fencelock`; with TLS if the URL ends in ?sslmode=require:
   postgres://[user[:password]@]host[:port][/database]
 
+Files in a directory, for the processes of this machine only:
+  file:///directory
+
 If the scheme is unknown, the error lists the schemes of all stores in this build.
 
 Three or five times --url makes a lock over so many independent servers, which works while most of
@@ -100,6 +103,15 @@ In a password, write %2F for /, %3F for ?, %23 for #, %40 for @ and %25 for %.
 Other users of this machine can read arguments. Set a URL with a password as LOCK_URL instead."
     )]
     pub(crate) url: Vec<String>,
+
+    /// Use locks of this user on this machine, which need no server. Not with --url, and LOCK_URL
+    /// is ignored
+    ///
+    /// They are files in .local/state/fencelock, in the home directory of the password database. No
+    /// variable changes that, so cron and a shell agree. Root and each other user have different
+    /// locks. Several users share a directory of their group with --url file:///directory.
+    #[arg(long)]
+    pub(crate) local: bool,
 
     /// A file with the password, which is read again for each connection. Its user is in the URL,
     /// or on a line before the password

@@ -2,7 +2,11 @@
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  export LOCK_URL=redis://127.0.0.1:6379
+  Run one backup at a time on this machine, without a server:
+    fencelock run --local --key backup -- ./backup.sh
+
+  For several machines, name a server:
+    export LOCK_URL=redis://127.0.0.1:6379
 
   Deploy one at a time, and wait up to 10 minutes for the lock:
     fencelock run --key deploy --wait 10m -- make deploy
@@ -44,8 +48,8 @@ If the lock is lost:
   another one ends its own command, within its own grace.
 
 Waiting for the lock:
-  Redis gives commands the lock in the order in which they came. So a command with --shared also
-  waits while an earlier command without it is waiting. On PostgreSQL and on several servers, the
+  On Redis and on files, commands get the lock in the order in which they came. So one with --shared
+  also waits while an earlier one without it is waiting. On PostgreSQL and on several servers, the
   first command that finds the lock free gets it. Inside a command that has the same lock, fencelock
   makes a single attempt, because it could wait for the command around it.
 

@@ -9,8 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::args::{List, Status, Watch};
 use crate::failure::Failure;
-use crate::print_error;
 use crate::store::{Store, connect_to_one};
+use crate::{local, print_error};
 
 /// How often `watch` reads the lock if no wake-up comes.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -22,6 +22,7 @@ const MAX_LISTED: usize = 10_000;
 pub(crate) async fn status(status: &Status) -> Result<u8, Failure> {
     let lock = &status.lock;
     let store = Store::connect(&lock.store).await?;
+    local::name_directory(&lock.store)?;
     let lock = store.locks.lock(&lock.key);
     let holder = lock.status().await?;
     print_line(&if status.json {
@@ -101,6 +102,7 @@ pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
 /// Prints the locks that are held, one on each line.
 pub(crate) async fn list(list: &List) -> Result<u8, Failure> {
     let store = connect_to_one(&list.store).await?;
+    local::name_directory(&list.store)?;
     let prefix = &list.store.prefix;
     let locks = store.list(prefix, MAX_LISTED.saturating_add(1)).await?;
     let lines = locks.iter().take(MAX_LISTED).map(|(key, holder)| {

@@ -11,6 +11,7 @@
 //! | `inspect` | `fencelock status`, `watch` and `list` |
 //! | `release` | `fencelock release --force` |
 //! | `store`, `password` | connects to the store |
+//! | `local` | the directory of `--local` |
 //! | `renewals` | remembers why a renewal failed |
 //! | `exit`, `failure` | exit codes and errors |
 #![cfg_attr(
@@ -31,6 +32,7 @@ mod help;
 mod inspect;
 #[cfg(unix)]
 mod label;
+mod local;
 mod password;
 mod release;
 mod renewals;
@@ -49,11 +51,11 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use args::{Arguments, Task};
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use failure::Failure;
 
 fn main() -> ExitCode {
-    let arguments = match Arguments::try_parse() {
+    let arguments = match parse() {
         Ok(arguments) => arguments,
         Err(error) => {
             // For clap, `--help` and `--version` are errors that print to standard output.
@@ -72,6 +74,12 @@ fn main() -> ExitCode {
             ExitCode::from(failure.code)
         }
     }
+}
+
+fn parse() -> Result<Arguments, clap::Error> {
+    let matches = Arguments::command().try_get_matches()?;
+    local::refuse_url(&matches)?;
+    Arguments::from_arg_matches(&matches)
 }
 
 /// Prints an error message. If standard error is closed, the message is lost: `eprintln!` would

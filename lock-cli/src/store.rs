@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::args::StoreArgs;
 use crate::exit;
 use crate::failure::Failure;
+use crate::local;
 use crate::password::PasswordFile;
 use crate::renewals::Renewals;
 
@@ -58,7 +59,7 @@ pub(crate) async fn members(args: &StoreArgs) -> Result<Vec<Arc<dyn ForceRelease
 pub(crate) async fn connect_to_one(args: &StoreArgs) -> Result<Arc<dyn ForceRelease>, Failure> {
     let several =
         || Failure::usage("this command asks one server: repeat it with --url for each of them");
-    if Connector::from_urls(&args.url).url_count() > 1 {
+    if !args.local && Connector::from_urls(&args.url).url_count() > 1 {
         return Err(several());
     }
     let [member] = members(args).await?.try_into().map_err(|_| several())?;
@@ -88,13 +89,18 @@ async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Fa
 }
 
 async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
-    if args.url.iter().all(|url| url.trim().is_empty()) {
+    let urls = if args.local {
+        vec![local::url()?]
+    } else {
+        args.url.clone()
+    };
+    if urls.iter().all(|url| url.trim().is_empty()) {
         return Err(Failure::usage(
             "the store's URL is missing: set LOCK_URL, or use --url redis://host[:port] \
-             or postgres://..",
+             or postgres://.., or use --local for this machine only",
         ));
     }
-    let mut connector = Connector::from_urls(&args.url).for_several_processes();
+    let mut connector = Connector::from_urls(urls).for_several_processes();
     if let Some(path) = &args.password_file {
         let file = PasswordFile::open(path.clone()).await?;
         connector = connector.with_credentials(move || file.clone().read());

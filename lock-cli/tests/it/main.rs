@@ -9,6 +9,8 @@
 )]
 
 mod common;
+#[cfg(all(feature = "files", target_os = "linux"))]
+mod files;
 #[cfg(all(feature = "fred", feature = "redis"))]
 mod fred;
 mod inspect;
