@@ -3,8 +3,9 @@
 //! ```sh
 //! # One process, with locks in memory:
 //! cargo run --example shop
-//! # Several processes, with redis-rs, fred or PostgreSQL. They must also share a directory:
+//! # Several processes, on files, redis-rs, fred or PostgreSQL. They must also share a directory:
 //! export LOCK_SHOP_DIR=/tmp/shop
+//! LOCK_URL=file:///tmp/shop/locks PORT=3000 cargo run --features files --example shop
 //! LOCK_URL=redis://127.0.0.1:6379 PORT=3001 cargo run --features redis --example shop
 //! LOCK_URL=fred+redis://127.0.0.1:6379 PORT=3002 cargo run --features fred --example shop
 //! LOCK_URL=postgres://app@127.0.0.1/shop PORT=3003 cargo run --features postgres --example shop
@@ -62,8 +63,9 @@ Usage: shop [--without-lock]
 Environment:
   PORT             the port on 127.0.0.1; 0 for any. Default: 3000
   LOCK_URL         redis://.., valkey://.. or postgres://.. for locks on a server, and
-                   fred+redis://.. to use fred. Three or five URLs, with spaces between
-                   them, for a quorum. Default: locks in memory, for one process
+                   fred+redis://.. to use fred. file:///directory for the processes of
+                   this machine. Three or five URLs, with spaces between them, for a
+                   quorum. Default: locks in memory, for one process
   LOCK_SHOP_DIR    the directory for payments, stock and sales. Default: a new
                    directory, removed at the end
   LOCK_SHOP_STOCK  the initial stock of each product. Default: 100

@@ -1,76 +1,97 @@
-//! The life of a lock in five steps. `cargo run --example quickstart` needs no server.
+//! Three processes share a lock on files, and its holder is killed.
+//! `cargo run --example quickstart` needs no server.
 
 use std::error::Error;
+use std::io::{self, BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{self, Child, Command, Stdio};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
+use std::{env, fs, thread};
 
-use fencelock::{LockError, LockGuard, Locks, LossReason, MemoryBackend};
-use tokio::time::sleep;
+use fencelock::{FileBackend, Locks};
 
-const MS: Duration = Duration::from_millis(1);
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
-    // On Redis: `let locks = fencelock::connect("redis://127.0.0.1:6379").await?;`
-    let store = MemoryBackend::new();
-    let locks = Locks::new(store.clone()).with_prefix("shop:");
-    let web1 = locks.lock("order:7").with_label("web-1");
-    let web2 = locks.lock("order:7").with_label("web-2");
+/// The lock of a holder that died is free after this time.
+const TTL: Duration = Duration::from_secs(2);
 
-    println!("1. web-1 takes the lock.");
-    let guard = web1.acquire().await?;
-    let first_token = guard.fencing_token();
-    print(&guard);
-
-    println!("2. web-2 tries once. The error names the holder.");
-    match web2.try_acquire().await {
-        Err(LockError::Busy { key, holder, .. }) => println!("   {key} is {holder}."),
-        other => return Err(format!("expected a busy lock, got {other:?}").into()),
+fn main() -> Result<()> {
+    if let Some(directory) = env::var_os("QUICKSTART_LOCKS") {
+        return work(Path::new(&directory));
     }
+    let directory = env::temp_dir().join(format!("fencelock-quickstart-{}", process::id()));
+    let result = direct(&directory);
+    let _ = fs::remove_dir_all(directory);
+    result
+}
 
-    println!(
-        "3. web-2 waits. It gets the lock when web-1 releases it, with a greater fencing token."
-    );
-    let release = async {
-        sleep(MS.saturating_mul(200)).await;
-        guard.release().await
-    };
-    let (released, guard) = tokio::join!(release, web2.acquire());
-    released?;
-    let guard = guard?;
-    assert!(guard.fencing_token() > first_token);
-    print(&guard);
+/// One of the three processes. It takes the lock, and works until its input is closed.
+#[tokio::main(flavor = "current_thread")]
+async fn work(directory: &Path) -> Result<()> {
+    // For several machines: `let locks = fencelock::connect("redis://127.0.0.1:6379").await?;`
+    let locks = Locks::new(FileBackend::open(directory).await?);
+
+    let guard = locks.lock("order:7").with_ttl(TTL).acquire().await?;
+    println!("{}", guard.fencing_token().map_or(0, u64::from));
+    // The lock is renewed meanwhile. If it is lost, `run` stops waiting for the work.
+    let job = tokio::task::spawn_blocking(|| io::stdin().lines().count());
+    guard.run(job).await??;
     guard.release().await?;
 
-    println!(
-        "4. web-1 works for 3.5 s under a lock that lasts 3 s. It is renewed in the background."
-    );
-    let lock = web1.clone().with_ttl(MS.saturating_mul(3000));
-    let guard = lock.acquire().await?;
-    sleep(MS.saturating_mul(3500)).await;
-    assert!(guard.is_held());
-    print(&guard);
-
-    println!("5. An operator gives the lock to another process. The work of web-1 is cancelled.");
-    let steal = async {
-        sleep(MS.saturating_mul(100)).await;
-        store.steal("shop:order:7", "web-3", MS.saturating_mul(30_000))
-    };
-    let work = guard.run(sleep(MS.saturating_mul(60_000)));
-    let (stolen, result) = tokio::join!(steal, work);
-    stolen?;
-    match result {
-        Err(LockError::Lost { reason, .. }) => {
-            assert_eq!(reason, LossReason::Taken);
-            println!("   The lock is lost: {reason}.");
-        }
-        other => return Err(format!("expected a lost lock, got {other:?}").into()),
-    }
     // Releases every lock that is still held. Otherwise it would stay busy until its ttl is over.
     locks.shutdown().await;
     Ok(())
 }
 
-fn print(guard: &LockGuard) {
-    let token = guard.fencing_token().map_or(0, u64::from);
-    println!("   {} is held, with fencing token {token}.", guard.key());
+/// Starts the processes, and ends each holder in turn.
+fn direct(directory: &Path) -> Result<()> {
+    println!("1. Three processes want the lock \"order:7\". One gets it, and two wait.");
+    let (sender, holders) = mpsc::channel();
+    for _ in 0..3 {
+        start(directory, sender.clone())?;
+    }
+    drop(sender);
+    let (mut first, token) = next_holder(&holders, 0)?;
+
+    println!("2. It works for longer than the ttl of {TTL:?}. Its lock is renewed meanwhile.");
+    thread::sleep(TTL.mul_f32(1.25));
+
+    println!("3. It is killed. After the ttl, the next one takes over with a greater token.");
+    first.kill()?;
+    first.wait()?;
+    let (mut second, token) = next_holder(&holders, token)?;
+
+    println!("4. That one finishes and releases the lock. The last one is woken at once.");
+    // `wait` closes the input of the process.
+    second.wait()?;
+    let (mut third, _) = next_holder(&holders, token)?;
+    third.wait()?;
+    Ok(())
+}
+
+/// Starts this program again. Sends the process and its fencing token when it has the lock.
+fn start(directory: &Path, holders: Sender<(Child, String)>) -> Result<()> {
+    let mut child = Command::new(env::current_exe()?)
+        .env("QUICKSTART_LOCKS", directory)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let output = BufReader::new(child.stdout.take().ok_or("the process has no output")?);
+    thread::spawn(move || {
+        if let Some(Ok(token)) = output.lines().next() {
+            let _ = holders.send((child, token));
+        }
+    });
+    Ok(())
+}
+
+fn next_holder(holders: &Receiver<(Child, String)>, last_token: u64) -> Result<(Child, u64)> {
+    let (child, token) = holders.recv().map_err(|_| "no process has got the lock")?;
+    let (pid, token) = (child.id(), token.parse()?);
+    println!("   Process {pid} holds the lock, with fencing token {token}.");
+    if token <= last_token {
+        return Err("the fencing token has not grown".into());
+    }
+    Ok((child, token))
 }

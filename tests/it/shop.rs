@@ -75,6 +75,17 @@ async fn every_route_is_served_free_and_busy_on_postgresql_by_two_processes() {
     every_route_by_two_processes(server.url(), server).await;
 }
 
+#[cfg(feature = "files")]
+#[tokio::test]
+async fn every_route_is_served_free_and_busy_on_files_by_two_processes() {
+    let shop = Shop::new();
+    let url = format!("file://{}/locks", shop.directory.display());
+    let [one, other] = [(); 2].map(|()| shop.start(Some(url.clone()), LONG, WITH_LOCK));
+    every_route(&one, &other).await;
+    shop.assert_payments(&["7"]);
+    assert_eq!((shop.stock("mug"), shop.sold("mug")), (97, 3));
+}
+
 /// `url` is the value of `LOCK_URL`. At the end, `server` is dropped, which stops it.
 async fn every_route_by_two_processes(url: String, server: impl Sized) {
     let shop = Shop::new();
