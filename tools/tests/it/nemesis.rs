@@ -27,7 +27,12 @@ fn run_soundly(arguments: &str, urls: &[String], kinds: &[&str]) -> Output {
     let served = output.after("\nserved: ").split(", ");
     let served: Vec<_> = served.map(|it| it.rsplit_once(' ').unwrap().0).collect();
     assert_eq!(served, kinds, "{output}");
-    for fault in ["process silenced", "late copy"] {
+    let faults: &[&str] = if urls.iter().any(|url| url.starts_with("file:")) {
+        &["process"]
+    } else {
+        &["process silenced", "late copy"]
+    };
+    for fault in faults {
         assert!(output.after("\nfaults: ").contains(fault), "{output}");
     }
     output
@@ -55,6 +60,14 @@ mod stores {
         let server = PostgresServer::start();
         let kinds = [&ALL_KINDS[..1], &ALL_KINDS[3..]].concat();
         run_soundly("", &[server.url()], &kinds);
+    }
+
+    #[test]
+    fn files_keep_their_promises() {
+        let name = format!("fencelock-nemesis-locks-{}", std::process::id());
+        let directory = std::env::temp_dir().join(name);
+        run_soundly("", &[format!("file://{}", directory.display())], &ALL_KINDS);
+        std::fs::remove_dir_all(directory).unwrap();
     }
 
     #[test]
