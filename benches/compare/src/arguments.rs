@@ -13,7 +13,8 @@ fencelock-compare [--quick] [--workload NAME]... [--contestant P]... [--repetiti
                    w3-processes, w3-clients, w3-readers, w4, w5, w7, quorum-3, quorum-3-crowd-2,
                    quorum-3-crowd-32, quorum-5, quorum-5-crowd-2, quorum-5-crowd-32, postgres-one,
                    postgres-many, memory-one, memory-own, memory-same, allocations,
-                   flow-readers, flow-semaphore, growth-waiters, growth-held, growth-keys
+                   flow-readers, flow-semaphore, growth-waiters, growth-held, growth-keys,
+                   files-one, files-command
   --contestant P   run only contestants that contain P; the first of them is the baseline
   --repetitions N  the number of turns of each contestant
   --plots FOLDER   write plots (SVG) to this folder";

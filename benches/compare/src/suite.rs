@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::arguments::Arguments;
 use crate::client::{Target, Workload as _};
 use crate::contestants;
-use crate::contestants::ours::OnQuorum;
+use crate::contestants::ours::{OnQuorum, OnRedis};
 use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
 use crate::network::Network;
@@ -13,6 +13,7 @@ use crate::rotation::{Environment, Outcome, rotate, rotate_cold, runtime};
 use crate::server::{PostgresServer, RedisServer};
 use crate::waiters::Crowd;
 use crate::workloads::contended::Contended;
+use crate::workloads::files::{self, COMMAND_TIME, FileLock, OnFiles};
 use crate::workloads::flow::{self, IN_USE, ONE_CLIENT, OWN_CLIENTS, RECOVERY};
 use crate::workloads::held::Held;
 use crate::workloads::memory::{Allocations, BytesHeld};
@@ -351,6 +352,32 @@ pub(crate) const SUITE: &[Entry] = &[
         },
         // Releases do not wait in line for the disk.
         goals: &[Goal::of(ON_POSTGRES, PAIRS, AtLeast(2.0)).over(SLOW_RELEASES)],
+    },
+    Entry {
+        name: "files-one",
+        figure: TIME,
+        note: "The files are in the folder for temporary files. A bare file lock has no ttl, \
+               fencing token, holder or order.",
+        run: |environment, arguments| {
+            let mut pairs = pairs(environment, arguments, 1, Keys::OneEach, 400, TIME);
+            pairs.add::<OnRedis>();
+            pairs.add::<OnFiles>();
+            pairs.add::<FileLock>();
+            let repetitions = arguments.repetitions(32);
+            rotate("Files: one task, one key", pairs.runs, repetitions)
+        },
+        goals: &[Goal::of("fencelock (files)", TIME, AtMost(0.5)).over(OURS)],
+    },
+    Entry {
+        name: "files-command",
+        figure: COMMAND_TIME,
+        note: "`FENCELOCK` is the path of the command, built for release. Default: the one in \
+               `PATH`. It also starts the process that ends the job if the lock is lost.",
+        run: |environment, arguments| {
+            let runs = files::commands(environment, arguments.size(20));
+            rotate("Files: a command", runs, arguments.repetitions(16))
+        },
+        goals: &[],
     },
     Entry {
         name: "memory-one",

@@ -1,6 +1,7 @@
 //! The workloads.
 
 pub(crate) mod contended;
+pub(crate) mod files;
 pub(crate) mod flow;
 pub(crate) mod held;
 pub(crate) mod memory;
