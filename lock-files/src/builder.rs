@@ -81,7 +81,9 @@ impl FileBackendBuilder {
     ///
     /// # Errors
     ///
-    /// [`Invalid`](BackendErrorKind::Invalid) if the URL is invalid.
+    /// [`Invalid`](BackendErrorKind::Invalid) if the URL is invalid, and
+    /// [`Transient`](BackendErrorKind::Transient) if the system does not tell the id of its boot
+    /// now.
     pub fn connect_lazy(self) -> Result<FileBackend, BackendError> {
         let (path, allows_network) = self.target?;
         Client::new(Directory::new(path, allows_network)).map(FileBackend::new)

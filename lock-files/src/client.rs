@@ -13,7 +13,7 @@ use lock_record::rules::Step;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::clock::Reading;
+use crate::clock::{self, Reading};
 use crate::directory::Directory;
 use crate::error::conflict;
 use crate::file::{self, LockedFile};
@@ -59,6 +59,7 @@ struct Applied<T> {
 
 impl Client {
     pub(crate) fn new(directory: Directory) -> Result<Self, BackendError> {
+        clock::find_boot()?;
         Ok(Self {
             directory,
             #[cfg(unix)]

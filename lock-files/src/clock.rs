@@ -1,7 +1,10 @@
 //! The clock of the store, which all processes of one boot share, and the wall clock.
 
-use std::sync::LazyLock;
+use std::io::ErrorKind::{NotFound, PermissionDenied};
+use std::sync::OnceLock;
 use std::time::{Duration, UNIX_EPOCH};
+
+use lock_core::BackendError;
 
 use crate::os;
 
@@ -9,10 +12,25 @@ use crate::os;
 pub(crate) const WALL_CLOCK: u64 = 0;
 
 /// The id of the boot's clock, and how far this process sees that clock ahead.
-static BOOT: LazyLock<Option<(u64, i128)>> = LazyLock::new(|| {
-    let (id, offset) = os::boot()?;
-    Some((hash(id.trim().as_bytes()), offset))
-});
+static BOOT: OnceLock<Option<(u64, i128)>> = OnceLock::new();
+
+/// Finds the clock of this boot, before the first reading. A passing failure, such as too many open
+/// files, is an error: otherwise the process would rely on the wall clock for ever.
+pub(crate) fn find_boot() -> Result<(), BackendError> {
+    if BOOT.get().is_some() {
+        return Ok(());
+    }
+    let boot = match os::boot() {
+        Ok(boot) => boot,
+        Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => None,
+        Err(error) => {
+            let message = format!("cannot read the id of this boot: {error}");
+            return Err(BackendError::transient(message).with_source(error));
+        }
+    };
+    let _ = BOOT.set(boot.map(|(id, offset)| (hash(id.trim().as_bytes()), offset)));
+    Ok(())
+}
 
 /// One reading of the clocks, in nanoseconds.
 ///
@@ -29,8 +47,8 @@ pub(crate) struct Reading {
 impl Reading {
     pub(crate) fn now() -> Self {
         let wall = || nanos(UNIX_EPOCH.elapsed().unwrap_or_default());
-        let (boot, wall_before) = (*BOOT, wall());
-        let of_boot = boot.and_then(|(id, offset)| {
+        let wall_before = wall();
+        let of_boot = BOOT.get().copied().flatten().and_then(|(id, offset)| {
             let clock = i128::from(nanos(os::since_boot()?)).checked_sub(offset)?;
             Some((id, u64::try_from(clock).ok()?))
         });

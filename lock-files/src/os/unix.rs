@@ -1,7 +1,9 @@
 //! The calls that differ between systems, on Unix.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
+#[cfg(target_os = "linux")]
+use std::fs;
+use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -87,33 +89,37 @@ pub(crate) fn network_file_system(path: &Path) -> io::Result<Option<String>> {
 /// A text that names this boot, and the nanoseconds that [`since_boot`] is ahead of the machine's
 /// clock in this process. `None` if the system does not tell.
 #[cfg(target_os = "linux")]
-pub(crate) fn boot() -> Option<(String, i128)> {
-    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+pub(crate) fn boot() -> io::Result<Option<(String, i128)>> {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
     // The offsets are those of the children, which can be in another time namespace.
     let namespace = |name| fs::read_link(Path::new("/proc/self/ns").join(name)).ok();
     if namespace("time") != namespace("time_for_children") {
-        return None;
+        return Ok(None);
     }
-    let offsets = match fs::read_to_string("/proc/self/timens_offsets") {
-        Ok(offsets) => offsets,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Some((id, 0)),
-        Err(_) => return None,
+    let offset = match fs::read_to_string("/proc/self/timens_offsets") {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Some(0),
+        offsets => boot_offset(&offsets?),
     };
+    Ok(offset.map(|offset| (id, offset)))
+}
+
+/// Reads the line `boottime SECONDS NANOSECONDS`.
+#[cfg(target_os = "linux")]
+fn boot_offset(offsets: &str) -> Option<i128> {
     let mut words = offsets.split_whitespace();
     words.find(|word| *word == "boottime")?;
     let mut number = || words.next()?.parse::<i128>().ok();
-    let offset = number()?.checked_mul(1_000_000_000)?;
-    Some((id, offset.checked_add(number()?)?))
+    number()?.checked_mul(1_000_000_000)?.checked_add(number()?)
 }
 
 /// A text that names this boot, and an offset of zero. `None` if the system does not tell.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn boot() -> Option<(String, i128)> {
+pub(crate) fn boot() -> io::Result<Option<(String, i128)>> {
     // The call sysctl(3) needs unsafe code.
-    let mut sysctl = std::process::Command::new(fs::canonicalize("/usr/sbin/sysctl").ok()?);
-    let output = sysctl.args(["-n", "kern.bootsessionuuid"]).output().ok()?;
-    let id = String::from_utf8(output.stdout).ok()?;
-    (output.status.success() && !id.trim().is_empty()).then_some((id, 0))
+    let mut sysctl = std::process::Command::new("/usr/sbin/sysctl");
+    let output = sysctl.args(["-n", "kern.bootsessionuuid"]).output()?;
+    let id = String::from_utf8_lossy(&output.stdout).into_owned();
+    Ok((output.status.success() && !id.trim().is_empty()).then_some((id, 0)))
 }
 
 /// The clock that cannot be set, and that counts the time in which the system is suspended.

@@ -53,8 +53,8 @@ pub(crate) fn network_file_system(path: &Path) -> io::Result<Option<String>> {
 }
 
 /// Without unsafe code, processes share no clock here but the wall clock.
-pub(crate) fn boot() -> Option<(String, i128)> {
-    None
+pub(crate) fn boot() -> io::Result<Option<(String, i128)>> {
+    Ok(None)
 }
 
 pub(crate) fn since_boot() -> Option<Duration> {
