@@ -7,31 +7,37 @@
 //! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
 //! | [`CredentialsSource`] | asks the application for user and password for each new connection |
+//! | [`Batches`] | lets requests that are ready at the same time go out together |
 //! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
 //! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
 //! | [`Silence`] | decides when a connection that the application owns counts as lost |
+//! | [`warn`] | tells the operator of a dangerous setting |
 //!
-//! In `lock-postgres`, `connections.rs` and `listener.rs` show how they fit together.
+//! In `lock-postgres`, the folder `connections` shows how they fit together.
 
 mod addresses;
 mod backoff;
+mod batches;
 mod credentials;
 mod per_runtime;
 mod reconnecting;
 mod resolver;
 mod silence;
 mod subscribers;
+mod warnings;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
+pub use self::batches::{Batches, PendingRequest};
 pub use self::credentials::CredentialsSource;
 pub use self::per_runtime::{PerRuntime, current_runtime};
 pub use self::reconnecting::{Connect, Open, PendingReply, Reconnecting};
 pub use self::resolver::Resolver;
 pub use self::silence::Silence;
 pub use self::subscribers::{Subscribers, Subscription};
+pub use self::warnings::warn;
 
 /// No code that can panic runs under the mutexes of the kit.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -8,7 +8,6 @@ use lock_core::{
 };
 
 use super::Backend;
-use super::batches::answer_of;
 use super::queue::{QueuedWaiter, limit_of};
 use crate::driver::Client;
 use crate::errors::{after_unsettled_attempt, unexpected_reply};
@@ -33,7 +32,7 @@ impl<C: Client> Backend<C> {
         let pending = self.begin_request();
         let mut is_unsettled = false;
         if let Some(answer) = self.join_attempts(pending.as_ref(), &request)?
-            && let Some(reply) = answer_of(answer).await?
+            && let Some(reply) = answer.await?
         {
             match reply {
                 ScriptReply::Granted(fencing) => return self.granted(&request, fencing).await,
@@ -127,7 +126,7 @@ impl<C: Client> Backend<C> {
     pub async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
         let pending = self.begin_request();
         if let Some(answer) = self.join_releases(pending.as_ref(), key, owner)?
-            && let Some(reply) = answer_of(answer).await?
+            && let Some(reply) = answer.await?
         {
             return reply.ownership();
         }

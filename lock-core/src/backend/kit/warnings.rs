@@ -1,0 +1,31 @@
+//! Warnings about a deployment.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::sync::Mutex;
+
+use super::lock;
+
+/// How many warnings are remembered. Further ones may be repeated.
+const MAX_REMEMBERED: usize = 100;
+
+static GIVEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Tells the operator of a setting with which processes may not exclude each other, or that the
+/// store cannot honour. A process gives each warning once. It must not contain a secret.
+///
+/// The warning is an event of the feature `tracing`. Without that feature or without a subscriber,
+/// it goes to standard error, because it must not get lost.
+pub fn warn(message: &str) {
+    {
+        let mut given = lock(&GIVEN);
+        if given.len() < MAX_REMEMBERED && !given.insert(message.to_owned()) {
+            return;
+        }
+    }
+    #[cfg(feature = "tracing")]
+    if !tracing::dispatcher::get_default(|it| it.is::<tracing::subscriber::NoSubscriber>()) {
+        return tracing::warn!(target: "fencelock", "{message}");
+    }
+    let _ = writeln!(io::stderr(), "fencelock: warning: {message}");
+}
