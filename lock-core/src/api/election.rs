@@ -11,6 +11,7 @@ use crate::runtime::timer;
 use crate::types::error::{LockError, LossReason};
 use crate::types::fencing::FencingToken;
 use crate::types::holder::Holder;
+use crate::types::key::LockKey;
 
 /// Elects a leader among the processes that use the same name. Created by
 /// [`Locks::election`](crate::Locks::election), and cheap to clone.
@@ -185,6 +186,18 @@ impl Term {
     #[must_use]
     pub fn token(&self) -> FencingToken {
         self.token
+    }
+
+    /// The key of the election's lock.
+    #[must_use]
+    pub fn key(&self) -> &LockKey {
+        self.loss.key()
+    }
+
+    /// The handle of the term's lock, for code that also works with the lock of a guard.
+    #[must_use]
+    pub fn loss(&self) -> LossHandle {
+        self.loss.clone()
     }
 
     /// Whether the term goes on. It compares the deadline with the clock, without I/O. Once false,

@@ -122,13 +122,7 @@ impl LockGuard {
     ///
     /// [`LockError::Lost`] with the reason.
     pub fn check(&self) -> Result<(), LockError> {
-        match self.lease.check() {
-            Ok(_) => Ok(()),
-            Err(reason) => Err(LockError::Lost {
-                key: self.key().clone(),
-                reason,
-            }),
-        }
+        self.lease.check_held().map(drop)
     }
 
     /// How long the lock is held if it is not renewed; zero if it is lost.

@@ -2,9 +2,12 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::engine::lease::Lease;
-use crate::types::error::LossReason;
+use crate::types::error::{LockError, LossReason};
+use crate::types::fencing::FencingToken;
+use crate::types::key::LockKey;
 
 /// Waits for the loss of a lock, in any task. It neither holds nor renews the lock.
 #[derive(Clone)]
@@ -30,6 +33,33 @@ impl LossHandle {
     #[must_use]
     pub fn is_held(&self) -> bool {
         !self.lease.remaining().is_zero()
+    }
+
+    /// Like [`is_held`](Self::is_held), for use with `?`.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] with the reason.
+    pub fn check(&self) -> Result<(), LockError> {
+        self.lease.check_held().map(drop)
+    }
+
+    /// The key of the lock.
+    #[must_use]
+    pub fn key(&self) -> &LockKey {
+        self.lease.key()
+    }
+
+    /// See [`LockGuard::fencing_token`](crate::LockGuard::fencing_token).
+    #[must_use]
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.lease.fencing().map(|range| range.first())
+    }
+
+    /// The ttl with which the lock was acquired.
+    #[must_use]
+    pub fn ttl(&self) -> Duration {
+        self.lease.options().ttl()
     }
 
     /// See [`LockGuard::checkpoint`](crate::LockGuard::checkpoint).

@@ -57,6 +57,22 @@ pub trait ForceRelease: LockBackend {
         self.force_release(key).await
     }
 
+    /// Ends the [blocker](Holder::blocker) of `key`, such as a transaction, which is rolled back.
+    /// Returns the former holder; `None` if nothing blocks the lock, which is the default.
+    ///
+    /// # Errors
+    ///
+    /// [`Permanent`](crate::BackendErrorKind::Permanent) if the blocker is not known, or the user
+    /// has no right to end it; otherwise those of [`LockBackend::release`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the blocker may or may not have been ended.
+    async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        let _ = key;
+        Ok(None)
+    }
+
     /// Returns the locks that are held and have a key that starts with `prefix`, sorted by key. If
     /// there are more than `at_most`, returns any `at_most` of them.
     ///

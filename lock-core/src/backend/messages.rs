@@ -126,13 +126,26 @@ pub enum Attempt {
 pub struct Grant {
     /// The reserved fencing tokens; `None` if the store has none.
     pub fencing: Option<FencingRange>,
+    /// The store declares [`Capabilities::order`], but may keep no queue at present. lock-core then
+    /// looks after the waiters of other processes itself, until a busy answer has a place.
+    pub is_unordered: bool,
 }
 
 impl Grant {
     /// A grant with these fencing tokens.
     #[must_use]
     pub const fn new(fencing: Option<FencingRange>) -> Self {
-        Self { fencing }
+        Self {
+            fencing,
+            is_unordered: false,
+        }
+    }
+
+    /// Sets whether the store may keep no queue at present.
+    #[must_use]
+    pub const fn with_unordered(mut self, is_unordered: bool) -> Self {
+        self.is_unordered = is_unordered;
+        self
     }
 }
 

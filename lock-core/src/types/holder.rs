@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::types::fencing::FencingToken;
@@ -27,6 +28,9 @@ pub struct Holder {
     /// each process. `None` if the store does not report it: see
     /// [`Owner::id_of`](crate::Owner::id_of).
     pub id: Option<NonZeroU32>,
+    /// Describes what keeps the lock from its next holder although it has no entry, such as a
+    /// transaction that has checked the lock and is still open.
+    pub blocker: Option<Arc<str>>,
 }
 
 impl Holder {
@@ -39,6 +43,7 @@ impl Holder {
             fencing: None,
             others: 0,
             id: None,
+            blocker: None,
         }
     }
 
@@ -77,6 +82,13 @@ impl Holder {
         self
     }
 
+    /// Describes what blocks a lock without an entry, as in "a transaction".
+    #[must_use]
+    pub fn with_blocker(mut self, blocker: impl Into<Arc<str>>) -> Self {
+        self.blocker = Some(blocker.into());
+        self
+    }
+
     /// Whether two stores name the same holder, as far as they tell. An empty answer names none.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self.id, other.id) {
@@ -98,6 +110,9 @@ pub(crate) struct HeldBy<'a>(pub(crate) &'a Holder, pub(crate) bool);
 impl fmt::Display for HeldBy<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(holder, in_this_process) = self;
+        if let Some(blocker) = &holder.blocker {
+            return write!(f, "held by {blocker}");
+        }
         match (&holder.label, in_this_process) {
             (Some(label), false) => write!(f, "held by {label:?}")?,
             (None, false) => f.write_str("held by somebody without a label")?,

@@ -96,6 +96,9 @@ fn run_attempt(
         let answer = attempt.send(&mut head).await;
         match answer {
             Ok(Attempt::Granted(grant)) => {
+                if grant.is_unordered {
+                    attempt.context.queues.set_order(false);
+                }
                 if attempt.waits
                     && let Some(session) = head.as_mut().and_then(|head| head.session.as_mut())
                 {

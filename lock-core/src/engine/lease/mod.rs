@@ -209,15 +209,12 @@ impl Lease {
         }
     }
 
-    fn check_held(&self) -> Result<Duration, LockError> {
+    pub(crate) fn check_held(&self) -> Result<Duration, LockError> {
         self.check().map_err(|reason| self.lost(reason))
     }
 
     fn lost(&self, reason: LossReason) -> LockError {
-        LockError::Lost {
-            key: self.key.clone(),
-            reason,
-        }
+        LockError::lost(&self.key, reason)
     }
 
     /// Waits until the lease has ended, and returns the reason.

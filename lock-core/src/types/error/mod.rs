@@ -158,8 +158,16 @@ impl LockError {
         }
     }
 
+    /// The error for a lock that a store has found to be lost.
+    #[must_use]
+    pub fn lost(key: &LockKey, reason: LossReason) -> Self {
+        let key = key.clone();
+        Self::Lost { key, reason }
+    }
+
     /// Converts a backend's error for a call about `key`.
-    pub(crate) fn from_backend(key: &LockKey, error: BackendError) -> Self {
+    #[must_use]
+    pub fn from_backend(key: &LockKey, error: BackendError) -> Self {
         let key = key.clone();
         match error.kind {
             BackendErrorKind::Transient => Self::Backend {
