@@ -135,8 +135,9 @@ impl TcpProxy {
     /// Keeps the next data of the client that contains `needle`, and closes that connection for the
     /// client. The server's side stays open until the copy is delivered or dropped.
     ///
-    /// An empty `needle` matches any data. The proxy searches each read from the socket alone, and
-    /// keeps all of it. Several calls wait for their data in the order of the calls.
+    /// `needle` also matches its own hex digits in lower case, and an empty one matches any data.
+    /// The proxy searches each read from the socket alone, and keeps all of it. Several calls wait
+    /// for their data in the order of the calls.
     #[must_use = "dropping the late copy cancels the fault"]
     pub fn keep_next(&self, needle: impl AsRef<[u8]>) -> LateCopy {
         let (trap, copy) = late_copy::new(needle.as_ref());

@@ -42,7 +42,7 @@
 //! | Topic | The deployment needs |
 //! |---|---|
 //! | [`connections`], [`distance`] | a client that sends all requests to the ports that it is given |
-//! | [`late_copies`] | the same, and requests in which keys and owners are plain text: no TLS |
+//! | [`late_copies`] | the same, and requests in which keys and owners are plain text or hex: no TLS |
 //! | [`addresses`] | a client that takes more ports than the deployment has |
 //! | [`failover`] | [`Deployment::demote`] |
 //! | [`passwords`] | [`Deployment::set_password`] and [`Deployment::client_with_password`] |

@@ -27,12 +27,23 @@ impl PgBouncer {
     /// If the program is missing or does not start.
     #[must_use]
     pub fn start(server: &PostgresServer) -> Self {
+        Self::start_with_password(server, "")
+    }
+
+    /// Starts a pooler that wants this password of both users, unless it is empty.
+    ///
+    /// # Panics
+    ///
+    /// As [`start`](Self::start).
+    #[must_use]
+    pub fn start_with_password(server: &PostgresServer, password: &str) -> Self {
+        let method = if password.is_empty() { "trust" } else { "md5" };
         let (directory, port) = (Directory::new(), Port::free());
         let mut settings = format!("[databases]\n* = host=127.0.0.1 port={}\n", server.port());
         let _ = write!(
             settings,
             "[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\n\
-             auth_type = trust\nauth_file = users\npool_mode = transaction\n\
+             auth_type = {method}\nauth_file = users\npool_mode = transaction\n\
              max_client_conn = 1000\ndefault_pool_size = 20\nserver_login_retry = 1\n",
             port.number()
         );
@@ -40,7 +51,10 @@ impl PgBouncer {
             fs::write(directory.path().join(name), text).expect("a file can be written");
         };
         write("settings", &settings);
-        write("users", "\"postgres\" \"\"\n\"app\" \"\"\n");
+        write(
+            "users",
+            &format!("\"postgres\" \"{password}\"\n\"app\" \"{password}\"\n"),
+        );
         // Debian has it in a folder that only root searches.
         let installed = Path::new("/usr/sbin/pgbouncer");
         let program = if installed.exists() {

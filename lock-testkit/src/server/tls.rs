@@ -57,6 +57,25 @@ impl Authority {
         self.issue(&["localhost"], 2000..2001)
     }
 
+    /// The certificate of a server that is its own authority, as `openssl req -x509` makes it.
+    ///
+    /// # Panics
+    ///
+    /// If a name is invalid.
+    #[must_use]
+    pub fn self_signed(names: &[&str]) -> Identity {
+        let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
+        let mut params = CertificateParams::new(names).expect("host names");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().expect("a key can be made");
+        let certificate = params.self_signed(&key).expect("a key can sign").pem();
+        Identity {
+            authority: certificate.clone(),
+            certificate,
+            key: key.serialize_pem(),
+        }
+    }
+
     fn issue(&self, names: &[&str], years: std::ops::Range<i32>) -> Identity {
         let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut params = CertificateParams::new(names).expect("host names");

@@ -86,7 +86,9 @@ impl Trap {
 
     pub(super) fn matches(&self, data: &[u8]) -> bool {
         let needle = self.needle.as_slice();
-        needle.is_empty() || data.windows(needle.len()).any(|part| part == needle)
+        let hex: String = needle.iter().map(|byte| format!("{byte:02x}")).collect();
+        let contains = |needle: &[u8]| data.windows(needle.len()).any(|part| part == needle);
+        needle.is_empty() || contains(needle) || contains(hex.as_bytes())
     }
 
     /// Cuts the client off, and keeps `data` until the test delivers it to `server`.

@@ -52,10 +52,19 @@ impl PostgresServer {
             self.sql(&format!("CREATE ROLE {user} LOGIN SUPERUSER"));
         }
         self.sql(&format!("ALTER ROLE {user} PASSWORD '{password}'"));
-        // The first rule that matches counts. `md5` means SCRAM if the password is stored for that.
+        // `md5` means SCRAM if the password is stored for that.
+        self.add_login_rule(&format!("host all {user} 127.0.0.1/32 md5"));
+    }
+
+    /// Adds a line to `pg_hba.conf`, before all others, and loads the configuration again.
+    ///
+    /// # Panics
+    ///
+    /// If the server does not answer.
+    pub fn add_login_rule(&self, rule: &str) {
         let file = self.directory.path().join("data/pg_hba.conf");
         let others = fs::read_to_string(&file).expect("the server has rules for logins");
-        let rules = format!("host all {user} 127.0.0.1/32 md5\n{others}");
+        let rules = format!("{rule}\n{others}");
         fs::write(file, rules).expect("the rules can be written");
         self.reload();
     }
