@@ -1,6 +1,6 @@
 //! The TLS settings that the stores of fencelock share. This API can change in any version.
 //!
-//! A connection trusts the authorities of the system, and always checks the server's certificate.
+//! By default, a connection checks the server's certificate against the authorities of the system.
 //! Its crypto provider is the first of these:
 //!
 //! 1. the one that the program has installed as the default of rustls,
@@ -9,10 +9,16 @@
 //!
 //! This crate never installs a provider, because that would change other libraries' connections.
 
+mod verifier;
+
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
+
+use crate::verifier::Verifier;
 
 /// Why TLS cannot be used, and what the user can do.
 pub type Advice = &'static str;
@@ -31,16 +37,95 @@ const SEVERAL_PROVIDERS: Advice = "this program has several crypto providers for
 ///
 /// If there is no usable crypto provider.
 pub fn client_config() -> Result<ClientConfig, Advice> {
-    let provider = CryptoProvider::get_default().cloned();
-    let provider = provider.or_else(|| built_in().next().map(Arc::new));
-    let mut authorities = RootCertStore::empty();
-    authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let config = ClientConfig::builder_with_provider(provider.ok_or(NO_PROVIDER)?)
-        .with_safe_default_protocol_versions()
-        .map_err(|_| "the crypto provider has no usable version of TLS")?
-        .with_root_certificates(authorities)
-        .with_no_client_auth();
-    Ok(config)
+    Settings::default().client_config()
+}
+
+/// What is checked of a server's certificate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Verification {
+    /// Its authority and its name.
+    #[default]
+    Full,
+    /// Only its authority.
+    Authority,
+    /// Nothing. Only for a connection that would otherwise not be encrypted.
+    None,
+}
+
+/// The settings of a connection with certificates of the user.
+#[derive(Default)]
+pub struct Settings {
+    /// What is checked of the server's certificate.
+    pub verification: Verification,
+    /// The authorities as PEM, in place of those of the system.
+    pub authorities: Option<Vec<u8>>,
+    /// The client's certificate as PEM, and its key as PEM or DER.
+    pub identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Settings {
+    /// The same for rustls.
+    ///
+    /// # Errors
+    ///
+    /// If there is no usable crypto provider, or a certificate or the key cannot be read.
+    pub fn client_config(&self) -> Result<ClientConfig, Advice> {
+        let provider = CryptoProvider::get_default().cloned();
+        let provider = provider.or_else(|| built_in().next().map(Arc::new));
+        let provider = provider.ok_or(NO_PROVIDER)?;
+        let mut authorities = RootCertStore::empty();
+        let named = self.authorities.as_deref().map(certificates);
+        let named =
+            named.map(|it| it.ok_or("the file of the authorities has no certificate as PEM"));
+        let named = named.transpose()?.unwrap_or_default();
+        authorities.add_parsable_certificates(named.iter().cloned());
+        if named.is_empty() && self.verification != Verification::None {
+            authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()
+            .map_err(|_| "the crypto provider has no usable version of TLS")?;
+        let builder = if named.is_empty() && self.verification == Verification::Full {
+            builder.with_root_certificates(authorities)
+        } else {
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(Verifier {
+                    verification: self.verification,
+                    authorities,
+                    named,
+                    provider,
+                }))
+        };
+        let Some((certificate, key)) = &self.identity else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let chain = certificates(certificate).ok_or("the client's certificate is not PEM")?;
+        let pem = PrivateKeyDer::from_pem_slice(without_bom(key));
+        let key = pem.or_else(|_| PrivateKeyDer::try_from(key.clone()));
+        let key = key.map_err(|_| "the client's key is neither PEM nor DER, or it is encrypted")?;
+        let config = builder.with_client_auth_cert(chain, key);
+        config.map_err(|_| "the client's key and its X.509 v3 certificate must belong together")
+    }
+}
+
+/// Without the key.
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Settings")
+            .field("verification", &self.verification)
+            .finish_non_exhaustive()
+    }
+}
+
+/// `None` if there are none, or one is damaged.
+fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
+    let all = CertificateDer::pem_slice_iter(without_bom(pem)).collect::<Result<Vec<_>, _>>();
+    all.ok().filter(|all| !all.is_empty())
+}
+
+fn without_bom(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
 /// For a client library that accepts no settings, and lets rustls choose the provider.
