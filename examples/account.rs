@@ -1,5 +1,5 @@
-//! Two processes that change one account under a lock. The database itself refuses the write of the
-//! process that has lost the lock.
+//! Two processes that change one account under a lock. The process that has lost the lock cannot
+//! write.
 //!
 //! The first process takes the lock and reads the balance. Then it is paused for longer than its
 //! ttl, while the second one takes the lock and deposits 10. The first one continues, and does not
@@ -17,7 +17,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use fencelock::tokio_postgres::{self, Client, NoTls};
-use fencelock::{Connector, LockGuard, PostgresBackend, RenewalPolicy};
+use fencelock::{LockGuard, Locks, PostgresBackend, RenewalPolicy};
 
 type Result<T, E = Box<dyn Error + Send + Sync>> = std::result::Result<T, E>;
 
@@ -27,14 +27,13 @@ const TABLE: &str = "DROP TABLE IF EXISTS account_example;
 
 /// Sets the balance in a transaction that begins with a check of the lock. If the lock is lost, the
 /// check fails, and the transaction changes nothing.
-async fn set_balance(client: &mut Client, lock: &LockGuard, balance: i64) -> Result<()> {
-    let key = lock.key().as_str().as_bytes();
-    let token = lock.fencing_token().ok_or("a lock without a token")?;
-    let token = i64::try_from(token.get())?;
-    let transaction = client.transaction().await?;
-    transaction
-        .execute(PostgresBackend::CHECK, &[&key, &token])
-        .await?;
+async fn set_balance(
+    store: &PostgresBackend,
+    client: &mut Client,
+    lock: &LockGuard,
+    balance: i64,
+) -> Result<()> {
+    let transaction = store.begin_checked(client, lock).await?;
     let update = "UPDATE account_example SET balance = $1";
     transaction.execute(update, &[&balance]).await?;
     transaction.commit().await?;
@@ -48,21 +47,21 @@ async fn balance(client: &Client) -> Result<i64> {
 
 /// What the first process does. `pause` runs between reading and writing. Returns the last balance.
 pub(crate) async fn first(url: &str, pause: impl AsyncFnOnce() -> Result<()>) -> Result<i64> {
-    let store = Connector::new(url).connect().await?;
-    store.set_up().await?;
+    let store = PostgresBackend::connect(url).await?;
+    store.migrate().await?;
     let mut client = connect(url).await?;
     client.batch_execute(TABLE).await?;
 
     // Nothing renews the lock of a process that is paused.
-    let lock = store.locks().lock("account");
+    let lock = Locks::new(store.clone()).lock("account");
     let lock = lock.with_ttl(Duration::from_secs(2));
     let guard = lock.with_renewal(RenewalPolicy::never()).acquire().await?;
     let old = balance(&client).await?;
     println!("first process: the balance is {old}");
     pause().await?;
-    match set_balance(&mut client, &guard, old.saturating_add(100)).await {
+    match set_balance(&store, &mut client, &guard, old.saturating_add(100)).await {
         Ok(()) => println!("first process: 100 deposited"),
-        Err(error) => println!("first process: refused, {}", cause(&*error)),
+        Err(error) => println!("first process: refused, {error}"),
     }
     let _ = guard.release().await;
 
@@ -73,11 +72,11 @@ pub(crate) async fn first(url: &str, pause: impl AsyncFnOnce() -> Result<()>) ->
 
 /// What the second process does. It waits until the lock of the first one has ended.
 pub(crate) async fn second(url: &str) -> Result<()> {
-    let locks = fencelock::connect(url).await?;
-    let guard = locks.lock("account").acquire().await?;
+    let store = PostgresBackend::connect(url).await?;
+    let guard = Locks::new(store.clone()).lock("account").acquire().await?;
     let mut client = connect(url).await?;
     let old = balance(&client).await?;
-    set_balance(&mut client, &guard, old.saturating_add(10)).await?;
+    set_balance(&store, &mut client, &guard, old.saturating_add(10)).await?;
     println!("second process: 10 deposited");
     guard.release().await?;
     Ok(())
@@ -88,11 +87,6 @@ async fn connect(url: &str) -> Result<Client> {
     // Ends with the client.
     tokio::runtime::Handle::current().spawn(connection);
     Ok(client)
-}
-
-/// What the server says.
-fn cause(error: &(dyn Error + 'static)) -> String {
-    error.source().unwrap_or(error).to_string()
 }
 
 #[tokio::main(flavor = "current_thread")]

@@ -48,6 +48,7 @@
 //! | `redis`, `redis-cluster`, `redis-tls`, `redis-tls-ring` | `RedisBackend`, on redis-rs |
 //! | `fred`, `fred-cluster`, `fred-tls`, `fred-sentinel-auth` | `FredBackend`, for applications that use fred |
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
+//! | `postgres-sqlx-0_8`, `postgres-sqlx-0_9` | `PostgresBackend::from_sqlx`, for that version of sqlx. 0.9 needs Rust 1.94 |
 //! | `files` | `FileBackend`, for the processes of one machine, without a server |
 //! | `memory` | `MemoryBackend`, for tests and for a single process |
 //! | `tls` | TLS for all stores that are enabled, with the crypto provider ring |
@@ -79,7 +80,7 @@ pub use connect::{Connector, Store, connect};
 const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
-    store!("postgres", &["postgres://", "postgresql://"], PostgresBackend, set_up: create_table),
+    store!("postgres", POSTGRES_URLS, PostgresBackend, set_up: migrate, listener: with_listener),
     store!("files", &["file://", "file:"], FileBackend),
     store!("memory", &["memory://"], client: connect::kind::MEMORY),
 ];
@@ -96,6 +97,22 @@ const REDIS_URLS: &[&str] = &[
     "unix:",
     "socket:",
     "sentinel:",
+];
+
+/// Also the URLs of SQLAlchemy and JDBC, and the settings of libpq.
+const POSTGRES_URLS: &[&str] = &[
+    "postgres://",
+    "postgresql://",
+    "postgresql+",
+    "jdbc:postgresql:",
+    "host=",
+    "hostaddr=",
+    "port=",
+    "dbname=",
+    "user=",
+    "password=",
+    "service=",
+    "sslmode=",
 ];
 
 // The names that need a feature are exported one by one, so that the compiler can say which feature
@@ -126,7 +143,11 @@ pub use lock_memory::MemoryBackend;
 
 #[cfg(feature = "postgres")]
 #[doc(inline)]
-pub use lock_postgres::{PostgresBackend, PostgresBackendBuilder};
+pub use lock_postgres::{LockCheck, PostgresBackend, PostgresBackendBuilder, TransactionSource};
+
+#[cfg(any(feature = "postgres-sqlx-0_8", feature = "postgres-sqlx-0_9"))]
+#[doc(inline)]
+pub use lock_postgres::SqlxPool;
 
 #[cfg(feature = "redis")]
 #[doc(inline)]

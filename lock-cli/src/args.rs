@@ -38,6 +38,9 @@ pub(crate) enum Task {
     /// Take a lock from its holder, for operators: needs --force
     #[command(after_long_help = help::RELEASE)]
     Release(Release),
+    /// Create what the store needs: on PostgreSQL the table, or its migration
+    #[command(after_long_help = help::INIT)]
+    Init(StoreArgs),
     /// Internal, started by `run`: ends the command in time
     #[cfg(unix)]
     #[command(name = "enforce", hide = true)]
@@ -87,8 +90,10 @@ Unknown parameters have no effect, and cause no warning.
 `rediss-cluster` and `rediss-sentinel` use TLS, and `valkey` can replace `redis`. A build with the
 feature `fred` also accepts fred+redis:// and so on, and then connects with the client library fred.
 
-PostgreSQL, with the table `fencelock`; with TLS if the URL ends in ?sslmode=require:
-  postgres://[user[:password]@]host[:port][/database]
+PostgreSQL, after `fencelock init`. The URLs of psql, sqlx and JDBC work, and so do PGPASSWORD,
+PGSSLMODE and ~/.pgpass. With sslmode=require, the server's certificate is checked:
+  postgres://[user[:password]@]host[:port][/database][?schema=..&sslmode=require&sslrootcert=FILE]
+  host=.. port=.. dbname=.. user=..
 
 Files in a directory, for the processes of this machine only:
   file:///directory
@@ -128,6 +133,16 @@ Other users of this machine can read arguments. Set a URL with a password as LOC
     /// or SUBSCRIBE. Waiting commands then try again from time to time, and are served in no order
     #[arg(long)]
     pub(crate) without_wakeups: bool,
+
+    /// The URL of the PostgreSQL server itself, if --url leads to a pooler. Without it, waiting
+    /// commands behind a pooler try again from time to time, and are served in no order
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "LOCK_WAKEUP_URL",
+        hide_env_values = true
+    )]
+    pub(crate) wakeup_url: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -302,6 +317,10 @@ pub(crate) struct Release {
     /// Also delete a string that looks like data: a JSON object or array, or more than 512 bytes
     #[arg(long)]
     pub(crate) delete_data: bool,
+
+    /// Also end a transaction that has checked the lock and blocks it, and roll it back
+    #[arg(long)]
+    pub(crate) end_transaction: bool,
 }
 
 #[cfg(unix)]

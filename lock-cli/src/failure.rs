@@ -50,8 +50,15 @@ pub(crate) fn message(error: &impl fmt::Display) -> String {
         .replace("`without_wakeups`", "`--without-wakeups`")
         .replace(
             "`PostgresBackend::TABLE` or `create_table`",
-            &format!("this statement:\n{TABLE}"),
+            &format!("`fencelock init`, or with this statement:\n{TABLE}"),
         )
+        .replace(
+            "`PostgresBackend::MIGRATION` or `migrate`",
+            "`fencelock init`",
+        )
+        .replace("`PostgresBackend::MIGRATION`", "`fencelock init`")
+        .replace("`PostgresBackend::TABLE`", "`fencelock init`")
+        .replace(" or with `with_schema`", "")
 }
 
 impl From<LockError> for Failure {

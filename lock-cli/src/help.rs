@@ -48,10 +48,10 @@ If the lock is lost:
   another one ends its own command, within its own grace.
 
 Waiting for the lock:
-  On Redis and on files, commands get the lock in the order in which they came. So one with --shared
-  also waits while an earlier one without it is waiting. On PostgreSQL and on several servers, the
-  first command that finds the lock free gets it. Inside a command that has the same lock, fencelock
-  makes a single attempt, because it could wait for the command around it.
+  Commands get the lock in the order in which they came. So a command with --shared also waits while
+  an earlier command without it is waiting. On several servers, and on PostgreSQL before its table
+  is migrated, the first command that finds the lock free gets it. Inside a command that has the
+  same lock, fencelock makes a single attempt, because it could wait for the command around it.
 
 Several servers:
   With three or five times --url, a command has the lock while most of these servers say so. So one
@@ -108,6 +108,11 @@ How it works:
 
 `fencelock run --help` describes signals, the environment and the exit codes, which are the same.";
 
+pub(crate) const INIT: &str = "\
+On PostgreSQL, creates the table `fencelock`. If the table exists, adds the columns that --shared,
+--at-most and the order of waiters need. Locks stay held meanwhile, and the command can be repeated.
+The user needs the right to create the table, or must own it. Other stores need nothing.";
+
 pub(crate) const RELEASE: &str = "\
 Deletes the lock's entry, whichever client owns it. Also reserves a fencing token above the holder's
 and prints it. A resource that has seen this token refuses later writes of the old holder.
@@ -115,6 +120,10 @@ and prints it. A resource that has seen this token refuses later writes of the o
 On Redis, a key can also hold your application's data, for example if --prefix is missing. A string
 with a JSON object or array, or with more than 512 bytes, is only deleted with --delete-data. Values
 of other types are never deleted. The exit code is 64 then.
+
+On PostgreSQL, a transaction that has checked the lock keeps it from the next holder until it ends.
+The exit code is 75 then. --end-transaction ends its session. That needs the same database user, or
+a member of pg_signal_backend.
 
 For a lock over several servers, name all of them, because the holder sets a single missing entry
 again. Most of them must answer. There is no fencing token.

@@ -132,6 +132,7 @@ pub(crate) fn describe(holder: Option<&Holder>) -> String {
     };
     let end = match holder.remaining {
         Some(_) => "",
+        None if holder.blocker.is_some() => "",
         None => ", without an end",
     };
     let token = match holder.fencing {
@@ -142,7 +143,7 @@ pub(crate) fn describe(holder: Option<&Holder>) -> String {
 }
 
 /// The state of a lock as a JSON object. A free lock has no label, remaining time and token. The
-/// number of further holders is there only if there are any.
+/// number of further holders, and a blocker, are there only if there are any.
 fn as_json(key: &LockKey, holder: Option<&Holder>) -> serde_json::Value {
     let remaining = holder.and_then(|holder| holder.remaining);
     let mut json = json!({
@@ -156,6 +157,10 @@ fn as_json(key: &LockKey, holder: Option<&Holder>) -> serde_json::Value {
     let others = holder.map_or(0, |holder| holder.others);
     if let Some(fields) = json.as_object_mut().filter(|_| others > 0) {
         fields.insert("others".to_owned(), others.into());
+    }
+    let blocker = holder.and_then(|holder| holder.blocker.as_deref());
+    if let (Some(fields), Some(blocker)) = (json.as_object_mut(), blocker) {
+        fields.insert("blocker".to_owned(), blocker.into());
     }
     json
 }

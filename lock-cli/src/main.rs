@@ -9,6 +9,7 @@
 //! | `starter` | the child process that becomes the command |
 //! | `enforcer` | the child process that ends the command in time |
 //! | `inspect` | `fencelock status`, `watch` and `list` |
+//! | `init` | `fencelock init` |
 //! | `release` | `fencelock release --force` |
 //! | `store`, `password` | connects to the store |
 //! | `local` | the directory of `--local` |
@@ -29,6 +30,7 @@ mod environment;
 mod exit;
 mod failure;
 mod help;
+mod init;
 mod inspect;
 #[cfg(unix)]
 mod label;
@@ -114,6 +116,7 @@ fn start(task: Task) -> Result<u8, Failure> {
             Task::Status(status) => inspect::status(&status).await,
             Task::Watch(watch) => inspect::watch(&watch).await,
             Task::List(list) => inspect::list(&list).await,
+            Task::Init(store) => init::init(&store).await,
             Task::Release(release) => release::release(&release).await,
             #[cfg(unix)]
             Task::Enforce(_) | Task::Start(_) => Ok(exit::USAGE),

@@ -22,8 +22,23 @@ pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
         Ok(one) => one,
         Err(several) => return release_at_quorum(several, &key, release.delete_data).await,
     };
-    let forced = force(server, key.clone(), release.delete_data).await;
-    print_result(forced.map_err(|error| failure(&key, error))?.as_ref())
+    let forced = force(Arc::clone(&server), key.clone(), release.delete_data).await;
+    let forced = forced.map_err(|error| failure(&key, error))?;
+    // The lock is released, so a failure of this request must not hide that.
+    let holder = server.inspect(&key).await.ok().flatten();
+    let blocked = holder.and_then(|holder| holder.blocker);
+    if forced.is_some() || blocked.is_none() {
+        print_result(forced.as_ref())?;
+    }
+    let Some(blocker) = blocked else {
+        return Ok(0);
+    };
+    if !release.end_transaction {
+        let message = format!("the lock is blocked by {blocker}: add --end-transaction to end it");
+        return Err(Failure::new(exit::BUSY, message));
+    }
+    server.end_blocker(&key).await?;
+    print_line(&format!("ended {blocker}")).map(|()| 0)
 }
 
 /// A holder sets a missing entry again while a majority confirms its lock. So the entries are

@@ -66,7 +66,7 @@ pub(crate) async fn connect_to_one(args: &StoreArgs) -> Result<Arc<dyn ForceRele
     Ok(member)
 }
 
-async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
+pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
     let connector = connector(args).await?;
     if connector.url_count() > 1 {
         // Without a majority, the command's own request reports what each store has answered.
@@ -110,6 +110,13 @@ async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
     }
     if args.without_wakeups {
         connector = connector.without_wakeups();
+    }
+    if let Some(url) = args
+        .wakeup_url
+        .as_ref()
+        .filter(|url| !url.trim().is_empty())
+    {
+        connector = connector.with_wakeup_url(url);
     }
     Ok(connector)
 }

@@ -1,88 +1,78 @@
-//! The public type: what it is connected to, and how a statement gets there.
+//! The public type: what it is connected to, and the set-up of its table.
 
 use std::fmt;
 use std::sync::Arc;
 
 use lock_core::BackendError;
 use lock_core::backend::SharedRuntime;
-use tokio_postgres::error::SqlState;
+use lock_core::backend::kit::CredentialsSource;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
-use tokio_postgres::{Client, Config, Row, Socket};
+use tokio_postgres::{Client, Config, Socket};
 
-use crate::argument::Argument;
-use crate::connections::{CLEANING_INTERVAL, Connections, Subject};
-#[cfg(feature = "deadpool")]
-use crate::error::connect_failed;
-use crate::error::{Failure, request_failed};
-use crate::listener::Listener;
-use crate::server::Server;
-use crate::statement::Statement;
+use crate::client::{Borrowed, Connector};
+use crate::connections::listener::Listener;
+use crate::connections::{Connections, Server};
+use crate::database::Transport;
+use crate::driver::Driver;
+use crate::locks::Store;
+use crate::statement::TableName;
+use crate::{table, url};
 
 /// A lock backend on PostgreSQL. Clones share their connections.
 ///
-/// Create its table first: run [`TABLE`](Self::TABLE) in a migration, or call
-/// [`create_table`](Self::create_table). The [`guide`](crate::guide) describes the rights of the
-/// user, poolers and failover.
+/// Create its table first: run [`TABLE`](Self::TABLE) and [`MIGRATION`](Self::MIGRATION) in your
+/// migrations, or call [`migrate`](Self::migrate). The [`guide`](crate::guide) describes the
+/// rights of the user, poolers and failover.
 #[derive(Clone)]
 pub struct PostgresBackend {
-    pub(crate) transport: Transport,
+    pub(crate) store: Arc<Store>,
     /// `None` if waiters are not woken.
     pub(crate) listener: Option<Listener>,
     pub(crate) survives_restart: bool,
-}
-
-#[derive(Clone)]
-pub(crate) enum Transport {
-    Own(Arc<Connections>),
-    Client(Arc<Client>),
-    #[cfg(feature = "deadpool")]
-    Pool(deadpool_postgres::Pool),
+    /// For the URL of a listener.
+    pub(crate) credentials: Option<CredentialsSource>,
 }
 
 impl PostgresBackend {
-    /// The statement that creates the table of the locks, for migrations.
-    pub const TABLE: &'static str = include_str!("sql/table.sql");
+    /// The statement that creates the table of the locks, for migrations. It is enough for
+    /// exclusive locks.
+    pub const TABLE: &'static str = table::TABLE;
 
-    /// The statement that checks a lock in a transaction of the application. Its parameters are the
-    /// key as bytes and the fencing token as a 64-bit integer.
+    /// The statement that adds shared locks, semaphores and the queue of waiters to the
+    /// [table](Self::TABLE). It can be repeated, and can run while processes use the table.
     ///
-    /// It raises an error if the lock is not held with this token any more. Otherwise the next
-    /// holder waits for the end of the transaction, so all that it writes is written under the
-    /// lock. Renewals and releases go on meanwhile.
+    /// Lock requests wait from this statement until the end of its transaction. So give it a
+    /// migration of its own.
+    pub const MIGRATION: &'static str = table::MIGRATION;
+
+    /// The statement that checks a lock in a transaction, for clients that
+    /// [`begin_checked`](Self::begin_checked) does not take. Its parameters are the key as bytes
+    /// and the fencing token as a 64-bit integer. It uses the table that `search_path` finds.
+    ///
+    /// It raises an error (SQLSTATE 22P02) if the lock is not held with this token. Otherwise the
+    /// next holder waits for the end of the transaction. Above `READ COMMITTED` it reads the
+    /// transaction's snapshot, so it can pass after a release. It never passes after the next
+    /// grant.
+    ///
+    /// **Warning:** it protects nothing outside a transaction, in a savepoint that is rolled back,
+    /// or in a `WITH` that is not used. It sets no time limit: a holder that freezes in the
+    /// transaction blocks the lock until its session ends.
     ///
     /// ```no_run
-    /// use lock_core::LockGuard;
-    /// use lock_postgres::PostgresBackend;
-    /// use lock_postgres::tokio_postgres::Client;
-    ///
-    /// /// Changes nothing if the lock is lost.
-    /// async fn deposit(
-    ///     client: &mut Client,
-    ///     lock: &LockGuard,
-    ///     amount: i64,
-    /// ) -> Result<(), Box<dyn std::error::Error>> {
-    ///     let key = lock.key().as_str().as_bytes();
-    ///     let token = lock.fencing_token().ok_or("this store has no fencing tokens")?;
-    ///     let token = i64::try_from(token.get())?;
-    ///
-    ///     let transaction = client.transaction().await?;
-    ///     transaction.execute(PostgresBackend::CHECK, &[&key, &token]).await?;
-    ///     transaction.execute("UPDATE account SET balance = balance + $1", &[&amount]).await?;
-    ///     transaction.commit().await?;
-    ///     Ok(())
-    /// }
+    /// # use lock_postgres::{PostgresBackend, lock_core::LockGuard, tokio_postgres::Transaction};
+    /// # type Error = Box<dyn std::error::Error>;
+    /// # async fn check(transaction: &Transaction<'_>, guard: &LockGuard) -> Result<(), Error> {
+    /// let key = guard.key().as_str().as_bytes();
+    /// let token = i64::try_from(guard.fencing_token().ok_or("no fencing token")?.get())?;
+    /// transaction.execute(PostgresBackend::CHECK, &[&key, &token]).await?;
+    /// # Ok(()) }
     /// ```
-    ///
-    /// Keep such a transaction short. Above the isolation level `READ COMMITTED`, make the check
-    /// the first statement, and repeat the transaction after a serialization failure.
     pub const CHECK: &'static str = include_str!("sql/check.sql");
 
-    /// Connects to the database at `url`, as in `postgres://user:password@host/database`. With
-    /// `?sslmode=require` and the feature `tls`, connections are encrypted, and the server's
-    /// certificate is checked.
+    /// Connects to the database at `url`, as in `postgres://user:password@host/database`. The
+    /// [guide](crate::guide#urls) lists the parameters and the variables that count.
     ///
-    /// Each runtime of the application has up to four connections for its locks. Renewals and
-    /// wake-ups have one each.
+    /// One connection is enough. Up to four more are opened under load, and one while tasks wait.
     ///
     /// # Errors
     ///
@@ -106,7 +96,7 @@ impl PostgresBackend {
     }
 
     /// Like [`connect_lazy`](Self::connect_lazy), with settings and a TLS library of the
-    /// application's. For a server with a certificate that the system does not trust.
+    /// application's. No variable or file adds to the settings.
     ///
     /// With a TLS library, a password goes over a network only encrypted, unless the settings
     /// disable that.
@@ -121,20 +111,32 @@ impl PostgresBackend {
         T::TlsConnect: Send + Sync,
         <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
     {
-        Self::own(Server::new(config, tls, None))
+        Self::own(Connector::from_config(config, tls), TableName::default())
     }
 
-    pub(crate) fn own(server: Arc<Server>) -> Result<Self, BackendError> {
-        let runtime = runtime()?;
-        let connections = Connections::new(Arc::clone(&server), &runtime, CLEANING_INTERVAL);
+    pub(crate) fn own(driver: impl Driver, table: TableName) -> Result<Self, BackendError> {
+        let (server, runtime) = (Server::new(driver), runtime()?);
+        let connections = Connections::new(server.clone(), runtime.clone());
         Ok(Self {
-            transport: Transport::Own(Arc::new(connections)),
             listener: Some(Listener::new(server, runtime)),
-            survives_restart: true,
+            ..Self::new(Transport::Own(connections), table)
         })
     }
 
+    fn new(transport: Transport, table: TableName) -> Self {
+        Self {
+            store: Store::new(transport, table),
+            listener: None,
+            survives_restart: true,
+            credentials: None,
+        }
+    }
+
     /// Uses a client of the application's, which also replaces it when its connection has ended.
+    /// Prefer [`connect`](Self::connect): connections that the store owns are safer and faster.
+    ///
+    /// The client is of tokio-postgres 0.7, which this crate [exports](crate::tokio_postgres).
+    /// While it is in a transaction, requests change nothing and fail with a transient error.
     ///
     /// Waiters are not woken but try again from time to time: see
     /// [`with_listener`](Self::with_listener). Locks are renewed only while the application does
@@ -142,26 +144,35 @@ impl PostgresBackend {
     /// this client until it is read or dropped.
     #[must_use]
     pub fn from_client(client: Arc<Client>) -> Self {
-        Self {
-            transport: Transport::Client(client),
-            listener: None,
-            survives_restart: true,
-        }
+        let transport = Transport::Borrowed(Borrowed::Client(client));
+        Self::new(transport, TableName::default())
     }
 
-    /// Uses a pool of the application's. What [`from_client`](Self::from_client) says about waiters
-    /// and renewals applies too.
+    /// Uses a pool of the application's. What [`from_client`](Self::from_client) says applies too.
+    ///
+    /// The pool is of deadpool-postgres 0.14 or 0.15, and cargo may choose another of them for this
+    /// crate than the application has. Then use the [exported one](crate::deadpool_postgres), or
+    /// run `cargo update deadpool-postgres@0.15 --precise 0.14.1`.
     ///
     /// **Warning:** renewals wait for a connection of the pool. If the application keeps all of
     /// them for a ttl, its locks are lost.
     #[cfg(feature = "deadpool")]
     #[must_use]
     pub fn from_pool(pool: deadpool_postgres::Pool) -> Self {
-        Self {
-            transport: Transport::Pool(pool),
-            listener: None,
-            survives_restart: true,
-        }
+        let transport = Transport::Borrowed(Borrowed::Pool(pool));
+        Self::new(transport, TableName::default())
+    }
+
+    /// Uses the table in this schema, whatever the `search_path` is. `?schema=` in a URL does the
+    /// same. The name is taken as it is, with capitals and without quotes.
+    ///
+    /// # Errors
+    ///
+    /// If the name is empty or too long.
+    pub fn with_schema(mut self, schema: impl AsRef<str>) -> Result<Self, BackendError> {
+        let transport = self.store.database.transport.clone();
+        self.store = Store::new(transport, TableName::in_schema(schema.as_ref())?);
+        Ok(self)
     }
 
     /// Wakes waiters over a connection to `url`. For a client or a pool of the application's, and
@@ -172,17 +183,13 @@ impl PostgresBackend {
     ///
     /// If the URL is invalid.
     pub fn with_listener(mut self, url: impl AsRef<str>) -> Result<Self, BackendError> {
-        let credentials = match &self.transport {
-            Transport::Own(connections) => connections.server.credentials(),
-            _ => None,
-        };
-        let server = Server::from_url(url.as_ref(), credentials)?;
-        self.listener = Some(Listener::new(server, runtime()?));
+        let connector = Connector::from_url(url::parse(url.as_ref())?, self.credentials.clone())?;
+        self.listener = Some(Listener::new(Server::new(connector), runtime()?));
         Ok(self)
     }
 
-    /// Waiters are not woken but try again from time to time. For a pooler in front of a server
-    /// that cannot be reached directly.
+    /// Waiters are not woken but try again from time to time, and are served in no order. This
+    /// saves a connection.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         self.listener = None;
@@ -197,77 +204,40 @@ impl PostgresBackend {
         self
     }
 
-    /// Creates the table of the locks if there is none. For development: in production, run
-    /// [`TABLE`](Self::TABLE) in a migration, so that this user needs no right to create tables.
+    /// Creates the table of the locks if there is none, with all columns. A table that exists is
+    /// not changed.
     ///
     /// # Errors
     ///
-    /// If the server refuses it or does not answer.
+    /// If the server refuses it or does not answer. Also if no schema is named, and the table is in
+    /// one that the `search_path` does not find: a second table would not exclude its locks.
     ///
     /// # Cancel safety
     ///
     /// The table may or may not have been created.
     pub async fn create_table(&self) -> Result<(), BackendError> {
-        // `IF NOT EXISTS` alone needs the right to create tables, also if there is one.
-        let create = format!(
-            "DO $$ BEGIN SET LOCAL lock_timeout TO DEFAULT; \
-             IF to_regclass('fencelock') IS NULL THEN {}; END IF; END $$",
-            Self::TABLE
-        );
-        let created = match &self.transport {
-            Transport::Own(connections) => {
-                let session = connections.for_renewals().await?;
-                session.client.batch_execute(&create).await
-            }
-            Transport::Client(client) => client.batch_execute(&create).await,
-            #[cfg(feature = "deadpool")]
-            Transport::Pool(pool) => pooled(pool).await?.batch_execute(&create).await,
-        };
-        created.or_else(|error| match error.code() {
-            // Another client has created it at the same time.
-            Some(
-                &SqlState::UNIQUE_VIOLATION
-                | &SqlState::DUPLICATE_TABLE
-                | &SqlState::DUPLICATE_OBJECT,
-            ) => Ok(()),
-            _ => Err(request_failed(error).into()),
-        })
+        self.store.database.create_table().await.map(drop)
     }
 
-    pub(crate) async fn run(
-        &self,
-        subject: Subject<'_>,
-        statement: &Statement,
-        arguments: &[Argument<'_>],
-    ) -> Result<Vec<Row>, Failure> {
-        let rows = match &self.transport {
-            Transport::Own(connections) => {
-                return connections.run(subject, statement, arguments).await;
-            }
-            Transport::Client(client) => statement.run(client, arguments).await,
-            #[cfg(feature = "deadpool")]
-            Transport::Pool(pool) => {
-                let client = pooled(pool).await.map_err(Failure::Other)?;
-                statement.run(&client, arguments).await
-            }
-        };
-        rows.map_err(request_failed)
+    /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
+    /// table lacks it. The user needs the right to that only if there is something to do.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`create_table`](Self::create_table). Also if another transaction uses the table
+    /// for half a minute.
+    ///
+    /// # Cancel safety
+    ///
+    /// The table may or may not have been changed. You may call it again.
+    pub async fn migrate(&self) -> Result<(), BackendError> {
+        self.store.database.migrate().await
     }
 }
 
 /// The runtime for our own connections.
 fn runtime() -> Result<SharedRuntime, BackendError> {
     SharedRuntime::get().ok_or_else(|| BackendError::transient("the system has no thread left"))
-}
-
-#[cfg(feature = "deadpool")]
-async fn pooled(pool: &deadpool_postgres::Pool) -> Result<deadpool_postgres::Client, BackendError> {
-    pool.get().await.map_err(|error| match error {
-        deadpool_postgres::PoolError::Backend(error) => {
-            connect_failed("the pool's server", error, false)
-        }
-        error => BackendError::transient("the pool has no connection").with_source(error),
-    })
 }
 
 impl fmt::Debug for PostgresBackend {

@@ -6,8 +6,9 @@ use std::fmt;
 use lock_core::BackendError;
 use lock_core::backend::kit::CredentialsSource;
 
-use crate::backend::{PostgresBackend, Transport};
-use crate::server::Server;
+use crate::backend::PostgresBackend;
+use crate::client::Connector;
+use crate::url;
 
 /// Connects a [`PostgresBackend`]. [`PostgresBackend::builder`] creates it.
 #[derive(Clone)]
@@ -69,9 +70,7 @@ impl PostgresBackendBuilder {
     /// Nothing is lost but the connection.
     pub async fn connect(self) -> Result<PostgresBackend, BackendError> {
         let backend = self.connect_lazy()?;
-        if let Transport::Own(connections) = &backend.transport {
-            connections.for_renewals().await?;
-        }
+        backend.store.database.connect().await?;
         Ok(backend)
     }
 
@@ -81,7 +80,13 @@ impl PostgresBackendBuilder {
     ///
     /// If the URL is invalid.
     pub fn connect_lazy(self) -> Result<PostgresBackend, BackendError> {
-        PostgresBackend::own(Server::from_url(&self.url, self.credentials)?)
+        let settings = url::parse(&self.url)?;
+        let table = settings.table.clone();
+        let connector = Connector::from_url(settings, self.credentials.clone())?;
+        Ok(PostgresBackend {
+            credentials: self.credentials,
+            ..PostgresBackend::own(connector, table)?
+        })
     }
 }
 

@@ -1,23 +1,72 @@
-//! What an error of the client means for a request.
-
-use std::error::Error as _;
-use std::io;
+//! What an error of the server means for a request.
 
 use lock_core::{BackendError, BackendErrorKind};
-use tokio_postgres::Error;
-use tokio_postgres::error::{DbError, SqlState};
+
+/// The SQLSTATE codes that this crate reacts to.
+pub(crate) mod code {
+    pub(crate) const READ_ONLY: &str = "25006";
+    pub(crate) const UNKNOWN_STATEMENT: &str = "26000";
+    pub(crate) const INVALID_AUTHORIZATION: &str = "28000";
+    pub(crate) const INVALID_PASSWORD: &str = "28P01";
+    pub(crate) const INVALID_SCHEMA: &str = "3F000";
+    pub(crate) const INSUFFICIENT_PRIVILEGE: &str = "42501";
+    pub(crate) const UNDEFINED_COLUMN: &str = "42703";
+    pub(crate) const UNDEFINED_TABLE: &str = "42P01";
+    /// Among others: the queue of `NOTIFY` is full.
+    pub(crate) const LIMIT_EXCEEDED: &str = "54000";
+    /// A lock timeout, a serialization failure and a deadlock.
+    pub(super) const CONFLICTS: [&str; 3] = ["55P03", "40001", "40P01"];
+}
+
+/// The command replaces the end of this text.
+pub(crate) const CREATE_IT: &str = "create it with `PostgresBackend::TABLE` or `create_table`";
+
+/// How PgBouncer's refusals of a login begin or end. It has one code for all its errors.
+const REFUSALS_OF_POOLER: [&str; 5] = [
+    "authentication failed",
+    "login rejected",
+    "no such ",
+    "SSL required",
+    "unsupported startup parameter",
+];
 
 /// Why a request failed.
+#[derive(Clone)]
 pub(crate) enum Failure {
-    /// Another transaction has locked the row or the table. Nothing was changed.
-    Locked,
+    Refused(Refusal),
     Other(BackendError),
+}
+
+/// An error of the server. Its details may contain an owner, so only the message is kept.
+#[derive(Clone)]
+pub(crate) struct Refusal {
+    pub(crate) code: String,
+    pub(crate) message: String,
+    /// The server ends the session.
+    pub(crate) is_fatal: bool,
+}
+
+impl Failure {
+    pub(crate) fn has_code(&self, code: &str) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.code == code)
+    }
+
+    /// Whether another transaction has locked or changed the row or the table. Nothing was changed.
+    pub(crate) fn is_conflict(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.is_conflict())
+    }
+}
+
+impl From<BackendError> for Failure {
+    fn from(error: BackendError) -> Self {
+        Self::Other(error)
+    }
 }
 
 impl From<Failure> for BackendError {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Locked => row_is_locked(),
+            Failure::Refused(refusal) => refusal.into_error(),
             Failure::Other(error) => error,
         }
     }
@@ -27,87 +76,79 @@ pub(crate) fn row_is_locked() -> BackendError {
     BackendError::transient("another transaction has locked the row of this lock, or its table")
 }
 
-/// The failure of a request that was sent.
-pub(crate) fn request_failed(error: Error) -> Failure {
-    match error.as_db_error() {
-        Some(answer) if *answer.code() == SqlState::LOCK_NOT_AVAILABLE => Failure::Locked,
-        Some(answer) => Failure::Other(refused(answer)),
-        None => Failure::Other(BackendError::unknown(error.to_string()).with_source(error)),
+pub(crate) fn unexpected_answer() -> BackendError {
+    BackendError::unknown("the server's answer does not fit the statement")
+}
+
+impl Refusal {
+    fn is_conflict(&self) -> bool {
+        !self.is_fatal && code::CONFLICTS.contains(&self.code.as_str())
+    }
+
+    fn into_error(self) -> BackendError {
+        if self.is_conflict() {
+            return row_is_locked();
+        }
+        let message = &self.message;
+        let text = match self.code.as_str() {
+            code::UNDEFINED_TABLE => format!("{message}: {CREATE_IT}"),
+            code::INSUFFICIENT_PRIVILEGE if message.ends_with(" fencelock") => {
+                format!(
+                    "{message}: the user needs SELECT, INSERT and UPDATE on the table fencelock"
+                )
+            }
+            _ => message.clone(),
+        };
+        // A session can end after its commit, and a pooler can lose its own connection.
+        if self.is_fatal || self.code == "40003" || self.code.starts_with("08") {
+            return BackendError::unknown(text);
+        }
+        BackendError::new(self.remedy(), text)
+    }
+
+    /// Whether waiting may help.
+    fn remedy(&self) -> BackendErrorKind {
+        match self.code.get(..2).unwrap_or_default() {
+            // Connections, conflicts with other transactions, missing resources, shutdowns, a full
+            // or broken disk, a server that was a primary, and internal errors.
+            "08" | "25" | "40" | "53" | "55" | "57" | "58" | "XX" => BackendErrorKind::Transient,
+            _ => BackendErrorKind::Permanent,
+        }
+    }
+
+    /// The kind of a refused login. With `has_new_credentials`, the next attempt may have others.
+    pub(crate) fn kind_at_login(&self, has_new_credentials: bool) -> BackendErrorKind {
+        let is_of_pooler = |text: &&str| self.code == "08P01" && self.message.contains(text);
+        let is_refused = self.code.starts_with("28") || REFUSALS_OF_POOLER.iter().any(is_of_pooler);
+        match (is_refused, has_new_credentials) {
+            (true, true) => BackendErrorKind::Transient,
+            (true, false) => BackendErrorKind::Permanent,
+            (false, _) => self.remedy(),
+        }
     }
 }
 
-/// The error of a connection that was not opened. `servers` are hosts and ports. With
-/// `has_new_credentials`, the next attempt asks the application for them again.
-pub(crate) fn connect_failed(
-    servers: &str,
-    error: Error,
-    has_new_credentials: bool,
-) -> BackendError {
-    let (kind, cause) = match (error.as_db_error(), error.source()) {
-        // The class "invalid authorization".
-        (Some(answer), _) if has_new_credentials && answer.code().code().starts_with("28") => {
-            (BackendErrorKind::Transient, answer.message().to_owned())
-        }
-        (Some(answer), _) => (kind(answer), answer.message().to_owned()),
-        (None, Some(cause)) => {
-            let text = cause.to_string();
-            // The network may recover. A setting does not, such as a missing password.
-            let is_network =
-                cause.is::<io::Error>() && !text.starts_with("invalid peer certificate");
-            let kind = if is_network {
-                BackendErrorKind::Transient
-            } else {
-                BackendErrorKind::Permanent
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_error_that_has_undone_the_statement_is_not_applied() {
+        for (code, is_fatal, kind) in [
+            ("40003", false, BackendErrorKind::Unknown),
+            ("08P01", false, BackendErrorKind::Unknown),
+            ("XX000", true, BackendErrorKind::Unknown),
+            ("57P01", true, BackendErrorKind::Unknown),
+            ("XX000", false, BackendErrorKind::Transient),
+            ("40001", false, BackendErrorKind::Transient),
+            ("42501", false, BackendErrorKind::Permanent),
+        ] {
+            let refusal = Refusal {
+                code: code.to_owned(),
+                message: String::new(),
+                is_fatal,
             };
-            (kind, text)
+            assert_eq!(refusal.into_error().kind(), kind, "{code}");
         }
-        (None, None) => (BackendErrorKind::Transient, error.to_string()),
-    };
-    let text = format!("cannot connect to {servers}: {cause}");
-    match kind {
-        // No request was sent.
-        BackendErrorKind::Unknown => BackendError::transient(text),
-        kind => BackendError::new(kind, text),
-    }
-    .with_source(error)
-}
-
-/// Whether an error of [`connect_failed`] is about the password. No other host is sent it then.
-pub(crate) fn is_wrong_password(error: &BackendError) -> bool {
-    let cause = error.source().and_then(|it| it.downcast_ref::<Error>());
-    cause.and_then(Error::code) == Some(&SqlState::INVALID_PASSWORD)
-}
-
-/// An answer of the server. Its details may contain an owner, so only the message is kept.
-fn refused(answer: &DbError) -> BackendError {
-    let (message, code) = (answer.message(), answer.code());
-    let text = match *code {
-        // The command replaces the end of this text.
-        SqlState::UNDEFINED_TABLE => {
-            format!("{message}: create it with `PostgresBackend::TABLE` or `create_table`")
-        }
-        SqlState::INSUFFICIENT_PRIVILEGE if message.contains("fencelock") => {
-            format!("{message}: the user needs SELECT, INSERT and UPDATE on the table fencelock")
-        }
-        // Only creating the table needs another right.
-        SqlState::INSUFFICIENT_PRIVILEGE => {
-            format!("{message}: run `PostgresBackend::TABLE` as a user with this right")
-        }
-        _ => message.to_owned(),
-    };
-    BackendError::new(kind(answer), text)
-}
-
-/// What may help. The server has undone the transaction, except where a pooler has lost it.
-fn kind(answer: &DbError) -> BackendErrorKind {
-    let code = answer.code();
-    let class = code.code().get(..2).unwrap_or_default();
-    match class {
-        // The answer of a pooler that has lost its own connection.
-        "08" => BackendErrorKind::Unknown,
-        // Conflicts with other transactions, missing resources, shutdowns, a full or broken disk, a
-        // server that was a primary, and internal errors.
-        "25" | "40" | "53" | "55" | "57" | "58" | "XX" => BackendErrorKind::Transient,
-        _ => BackendErrorKind::Permanent,
     }
 }

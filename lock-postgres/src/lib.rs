@@ -5,7 +5,7 @@
 //!
 //! # async fn example() -> Result<(), lock_postgres::lock_core::BackendError> {
 //! let backend = PostgresBackend::connect("postgres://app@127.0.0.1/shop").await?;
-//! backend.create_table().await?; // for development
+//! backend.migrate().await?; // creates the table
 //! # Ok(())
 //! # }
 //! ```
@@ -18,46 +18,49 @@
 //! | Feature | Effect |
 //! |---|---|
 //! | `deadpool` | `PostgresBackend::from_pool` |
-//! | `tls` | `sslmode=require` in URLs, with rustls and the crypto provider that the program installs |
+//! | `sqlx-0_8`, `sqlx-0_9` | `PostgresBackend::from_sqlx`, and `begin_checked` on a pool of sqlx. 0.9 needs Rust 1.94 |
+//! | `tls` | TLS for URLs, with rustls and the crypto provider that the program installs |
 //! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
-//! | `tracing` | a warning if a password is sent without encryption |
+//! | `tracing` | warnings as events, also if a password is sent without encryption |
 //!
 //! # Finding your way in the code
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `backend`, `builder` | the public types, and what a backend is connected to |
-//! | `operations` | the lock operations |
-//! | `statement`, `sql/`, `argument` | the statements, and how they are sent through a pooler |
-//! | `session`, `pooler` | how they are sent without a pooler, and how one is recognized |
-//! | `found` | rows of answers |
+//! | `backend`, `builder`, `contract`, `check` | the public types, the traits of lock-core, and the check in a transaction |
+//! | `locks/` | the lock operations, and their batches |
+//! | `table` | finding, creating, migrating and cleaning the table |
+//! | `database` | over which connection and in which text a statement is sent |
+//! | `connections/` | the connections that the store owns, and the listener that wakes waiters |
+//! | `client/`, `sqlx/` | the client libraries, behind the traits in `driver` |
+//! | `url/` | URLs, variables and the password file |
+//! | `statement/`, `sql/` | the statements and their arguments |
 //! | `error` | what an error means for a request |
-//! | `url`, `hosts`, `server`, `tls` | URLs, and opening a connection to one of their hosts |
-//! | `connections` | the connections for requests, and the deletion of old rows |
-//! | `listener` | waking waiters |
 
-mod argument;
 mod backend;
 mod builder;
+mod check;
+mod client;
 mod connections;
+mod contract;
+mod database;
+mod driver;
 mod error;
-mod found;
 #[doc = include_str!("guide.md")]
 pub mod guide {}
-mod hosts;
-mod listener;
-mod operations;
-mod pooler;
-mod server;
-mod session;
+mod locks;
+#[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
+mod sqlx;
 mod statement;
-#[cfg(feature = "tls")]
-mod tls;
+mod table;
 mod url;
 
 pub use backend::PostgresBackend;
 pub use builder::PostgresBackendBuilder;
+pub use check::{LockCheck, TransactionSource};
 #[cfg(feature = "deadpool")]
 pub use deadpool_postgres;
 pub use lock_core;
+#[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
+pub use sqlx::SqlxPool;
 pub use tokio_postgres;

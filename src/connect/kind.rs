@@ -27,6 +27,7 @@ pub(crate) type SetUp = dyn Fn() -> BoxFuture<'static, Result<(), BackendError>>
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
     pub(crate) credentials: Option<Arc<dyn Fn() -> BoxFuture<'static, Credentials> + Send + Sync>>,
+    pub(crate) wakeup_url: Option<String>,
     pub(crate) without_wakeups: bool,
     pub(crate) without_server_clock: bool,
     pub(crate) for_several_processes: bool,
@@ -59,8 +60,9 @@ pub(crate) struct Client {
 ///
 /// The backend implements [`ForceRelease`], and has the methods `builder(url)` and
 /// `without_wakeups()`. Its builder has `with_credentials(..)`, `connect()` and `connect_lazy()`.
-/// Two more methods can be named: `clock` turns the server's clock off, and `set_up` creates what
-/// the store needs on its server. A store of another shape names its own [`Client`].
+/// More methods can be named: `clock` turns the server's clock off, `set_up` creates what the store
+/// needs on its server, and `listener` takes a URL for wake-ups. A store of another shape names its
+/// own [`Client`].
 macro_rules! store {
     ($feature:literal, $beginnings:expr, client: $client:expr) => {
         $crate::connect::kind::Kind {
@@ -72,7 +74,8 @@ macro_rules! store {
             client: None,
         }
     };
-    ($feature:literal, $beginnings:expr, $Backend:ty $(, clock: $clock:ident)? $(, set_up: $set_up:ident)?) => {
+    ($feature:literal, $beginnings:expr, $Backend:ty $(, clock: $clock:ident)? $(, set_up: $set_up:ident)?
+        $(, listener: $listener:ident)?) => {
         store!($feature, $beginnings, client: {
             use std::sync::Arc;
             use $crate::connect::kind::{Client, Member, SetUp, Settings, Target};
@@ -87,7 +90,10 @@ macro_rules! store {
                 }};
             }
 
-            fn member(mut backend: $Backend, settings: &Settings) -> Member {
+            fn member(mut backend: $Backend, settings: &Settings) -> Result<Member, $crate::BackendError> {
+                $(if let Some(url) = &settings.wakeup_url {
+                    backend = backend.$listener(url)?;
+                })?
                 if settings.without_wakeups {
                     backend = backend.without_wakeups();
                 }
@@ -102,16 +108,14 @@ macro_rules! store {
                         Box::pin(async move { backend.$set_up().await })
                     }))
                 }))?;
-                Member { backend, set_up }
+                Ok(Member { backend, set_up })
             }
 
             Client {
                 connect: |target: &Target<'_>| Box::pin(async move {
-                    Ok(member(builder!(target).connect().await?, target.settings))
+                    member(builder!(target).connect().await?, target.settings)
                 }),
-                connect_lazy: |target| {
-                    Ok(member(builder!(target).connect_lazy()?, target.settings))
-                },
+                connect_lazy: |target| member(builder!(target).connect_lazy()?, target.settings),
             }
         })
     };
@@ -136,7 +140,10 @@ impl<'a> Target<'a> {
         if url.is_empty() {
             return Err(settings.no_url());
         }
-        if urls::scheme(url).is_none() {
+        let begins = |beginning: &&str| url.starts_with(beginning);
+        let kind = kinds.iter().find(|kind| kind.beginnings.iter().any(begins));
+        let is_settings = kind.is_some() && urls::is_settings(url);
+        if urls::scheme(url).is_none() && !is_settings {
             // The address of a Redis server is often written as `host:6379`.
             return Err(settings.refuse(if cfg!(feature = "redis") {
                 "invalid URL: the scheme is missing: write redis://host:6379, or"
@@ -144,15 +151,18 @@ impl<'a> Target<'a> {
                 "invalid URL: the scheme is missing:"
             }));
         }
-        let begins = |beginning: &&str| url.starts_with(beginning);
-        let mut kinds = kinds.iter();
-        let Some(kind) = kinds.find(|kind| kind.beginnings.iter().any(begins)) else {
+        let Some(kind) = kind else {
             return Err(settings.refuse("invalid URL: the scheme is unknown:"));
         };
         if !settings.allows(kind) {
             return Err(settings.refuse("locks in memory do not exclude other processes:"));
         }
         let feature = kind.feature;
+        if settings.wakeup_url.is_some() && feature != "postgres" {
+            return Err(invalid(
+                "a URL for wake-ups is only for a pooler of PostgreSQL",
+            ));
+        }
         let Some(client) = &kind.client else {
             return Err(invalid(format!(
                 "this build has no client for such a URL: \

@@ -127,6 +127,13 @@ impl Connector {
         self
     }
 
+    /// Wakes waiters over a connection to `url`. For a pooler of PostgreSQL, which passes no
+    /// messages on: `url` leads to the server itself. Other stores and quorums refuse it.
+    pub fn with_wakeup_url(mut self, url: impl AsRef<str>) -> Self {
+        self.settings.wakeup_url = Some(urls::split(url.as_ref()).join(" "));
+        self
+    }
+
     /// Counts fencing tokens without the server's clock, on stores whose server may refuse to tell
     /// the time. Other stores ignore it.
     ///
@@ -179,6 +186,11 @@ impl Connector {
             return Err(self.settings.no_url());
         }
         let is_one_of_several = self.urls.len() > 1;
+        if is_one_of_several && self.settings.wakeup_url.is_some() {
+            return Err(invalid(
+                "a URL for wake-ups is for one store, not for a quorum",
+            ));
+        }
         for_each_url(&self.urls, |url| {
             if urls::is_list(url) || is_one_of_several && urls::ends_with_separator(url) {
                 return Err(invalid(

@@ -57,9 +57,9 @@ impl Store {
         members.map(|member| Arc::clone(&member.backend)).collect()
     }
 
-    /// Creates what the store needs and does not have yet, such as the table on PostgreSQL. For
-    /// development and tests. In production a migration does this, so that the application needs no
-    /// right to it.
+    /// Creates what the store needs and does not have yet, such as the table on PostgreSQL and its
+    /// migration. Locks stay held meanwhile. In production a migration of the application can do
+    /// this, so that its user needs no right to it.
     ///
     /// # Errors
     ///

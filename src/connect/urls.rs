@@ -28,20 +28,30 @@ pub(super) fn split(text: &str) -> Vec<String> {
     urls.iter().map(|url| clean(url)).collect()
 }
 
-/// The scheme of `url`, if it has one. `unix:/path` is a URL.
+/// The scheme of `url`, if it has one. `unix:/path` is a URL, and JDBC has a scheme of two words.
 pub(super) fn scheme(url: &str) -> Option<&str> {
     let (scheme, _) = url.split_once(":/")?;
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.');
-    (!scheme.is_empty() && scheme.chars().all(is_allowed)).then_some(scheme)
+    let last = scheme.strip_prefix("jdbc:").unwrap_or(scheme);
+    (!last.is_empty() && last.chars().all(is_allowed)).then_some(scheme)
 }
 
-/// Whether another URL follows a comma or a semicolon. A store would take it for the name of a
-/// database, and print it with its password.
+/// Whether `text` begins with a setting, as `host=db user=app` does.
+pub(super) fn is_settings(text: &str) -> bool {
+    let name = text.split_once('=').map(|(name, _)| name);
+    name.is_some_and(|name| name.chars().all(|c| c.is_ascii_lowercase()))
+}
+
+/// Whether another URL follows a comma, a semicolon or a bar. A store would take it for the name of
+/// a database or of a socket, and print it with its password.
 pub(super) fn is_list(url: &str) -> bool {
     // Celery writes `sentinel://a;sentinel://b` for one deployment.
-    let is_sentinel = scheme(url).is_some_and(|scheme| scheme.ends_with("sentinel"));
-    let is_separator = |c| c == ',' || c == ';' && !is_sentinel;
-    url.split(is_separator).skip(1).any(begins_url)
+    let is_sentinel = |url| scheme(url).is_some_and(|scheme| scheme.ends_with("sentinel"));
+    url.match_indices([',', ';', '|'])
+        .any(|(index, separator)| {
+            let rest = url.split_at(index).1.trim_start_matches(separator);
+            begins_url(rest) && !(separator == ";" && is_sentinel(url) && is_sentinel(rest))
+        })
 }
 
 /// Whether `url` ends like an item of a list.
@@ -133,6 +143,8 @@ mod tests {
     fn hosts_with_commas_are_no_list_of_urls() {
         assert!(is_list("postgres://a/db,postgres://app:secret@b/db"));
         assert!(is_list("redis://a;redis://b"));
+        assert!(is_list("redis+unix:///socket|redis://:secret@b"));
+        assert!(is_list("sentinel://a?name=m;redis://b?password=secret"));
         assert!(!is_list("redis-cluster://a:1,b:2/0"));
         assert!(!is_list("sentinel://a;sentinel://b"));
     }

@@ -181,6 +181,15 @@
 //!
 //! If the locks are in the same PostgreSQL database, the transaction can also check the lock, and
 //! fails if it is lost. The example `account` shows it with two processes.
+//!
+//! # A service on sqlx, with a checked transaction
+//!
+//! It needs the feature `postgres-sqlx-0_9`, and `memory` for its test.
+//!
+#![cfg_attr(feature = "postgres-sqlx-0_9", doc = "```no_run")]
+#![cfg_attr(not(feature = "postgres-sqlx-0_9"), doc = "```ignore")]
+#![doc = include_str!("../../examples/bank.rs")]
+#![doc = "```"]
 
 // For the links above.
 use crate::*;

@@ -12,6 +12,8 @@
 
 #[cfg(all(feature = "postgres", unix))]
 mod account;
+#[cfg(all(feature = "postgres-sqlx-0_9", unix))]
+mod bank;
 #[cfg(all(feature = "blocking", feature = "redis", unix))]
 mod blocking;
 #[cfg(all(feature = "redis", unix))]

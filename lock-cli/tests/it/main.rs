@@ -17,6 +17,7 @@ mod inspect;
 mod lead;
 mod loss;
 mod periods;
+mod postgres;
 mod quorum;
 mod run;
 mod shared;

@@ -1,19 +1,32 @@
--- Grants a free lock. $1: key, $2: owner, $3: ttl in microseconds.
--- Returns its token, or nothing if the lock is held.
-INSERT INTO fencelock AS l (key, owner, ends, token)
-SELECT $1, $2, clock_timestamp() + $3 * interval '1 us',
-  (date_part('epoch', clock_timestamp()) * 1000000)::bigint
-WHERE set_config('lock_timeout', '50ms', true) IS NOT NULL AND NOT EXISTS (
-  -- Otherwise each attempt would write to the row.
-  SELECT FROM fencelock WHERE key = $1 AND owner IS NOT NULL AND ends > clock_timestamp()
+-- Grants exclusive locks that are free and have no waiters. Waits for no row.
+-- Arrays of $1: keys, $2: owners, $3: ttls in microseconds.
+-- Returns the holder of each key that has an exclusive one now. Other keys need attempt.sql.
+WITH asked AS MATERIALIZED (
+  SELECT asked.*, l.* FROM unnest((SELECT $1), (SELECT $2), (SELECT $3)) AS asked(key, id, ttl)
+  LEFT JOIN LATERAL (SELECT owner, ends, token FROM :table WHERE key = asked.key OFFSET 0) AS l
+    ON true
+  WHERE :is_ready
+), granted AS (
+  INSERT INTO :table AS l (key, owner, ends, token)
+  SELECT DISTINCT ON (key) key, id, clock_timestamp() + ttl * interval '1 us', :microseconds
+  FROM asked WHERE token IS NULL OR (
+    -- A transaction that has checked the lock keeps this from locking the row.
+    SELECT true FROM :table AS l WHERE l.key = asked.key AND :is_free FOR UPDATE SKIP LOCKED
+  )
+  ORDER BY key
+  ON CONFLICT (key) DO UPDATE SET
+    key = excluded.key, -- waits for such a transaction if the row is newer than this statement
+    holders = NULL, -- if migrated
+    owner = excluded.owner,
+    ends = excluded.ends,
+    token = greatest(l.token + 1, excluded.token)
+  WHERE :is_free
+  RETURNING token, owner, ends, key
 )
-ON CONFLICT (key) DO UPDATE SET
-  key = excluded.key, -- waits for transactions that check the lock
-  owner = excluded.owner,
-  ends = clock_timestamp() + $3 * interval '1 us', -- read again after waiting for the row
-  token = greatest(l.token + 1, excluded.token)
-WHERE CASE WHEN l.owner IS NULL OR l.ends <= clock_timestamp() THEN true
-  -- Another client was faster. The row stays locked until the commit, which must not wait for the
-  -- disk.
-  ELSE set_config('synchronous_commit', 'off', true) IS NULL END
-RETURNING token
+SELECT token, owner, (date_part('epoch', ends - clock_timestamp()) * 1e6)::bigint, 0, key,
+  :microseconds, :was_migrated
+FROM (
+  SELECT * FROM granted
+  UNION ALL
+  SELECT token, owner, ends, key FROM asked WHERE owner <> :shared AND ends > clock_timestamp()
+) AS held

@@ -1,5 +1,5 @@
--- Deletes some of the locks that have been free for a day.
-DELETE FROM fencelock WHERE key IN (
-  SELECT key FROM fencelock WHERE ends < clock_timestamp() - interval '1 day'
+-- Deletes some of the locks that have been free for a day. Returns a row for each.
+DELETE FROM :table WHERE key IN (
+  SELECT key FROM :table WHERE ends < clock_timestamp() - interval '1 day'
   LIMIT 1000 FOR UPDATE SKIP LOCKED
-)
+) RETURNING 1

@@ -1,17 +1,10 @@
--- Takes a lock from its holder. $1: key, $2: payload of the message for its waiters.
--- Returns the former holder with a new token, or nothing for a free lock. Commits as in release.sql.
-WITH quick AS MATERIALIZED (
-  SELECT set_config('lock_timeout', '50ms', true), set_config('synchronous_commit', 'off', true)
+-- Ends all entries of a lock. $1: key, $2: payload of the message, or empty to wake no waiter.
+-- Returns the former holder with a new token, or nothing for a free lock.
+WITH asked AS MATERIALIZED (
+  SELECT $1 AS key WHERE :is_ready
 ), held AS MATERIALIZED (
-  SELECT owner, (extract(epoch FROM ends - clock_timestamp()) * 1000000)::bigint AS remaining
-  FROM quick, fencelock WHERE key = $1 AND owner IS NOT NULL AND ends > clock_timestamp()
-  FOR NO KEY UPDATE OF fencelock
-), done AS (
-  UPDATE fencelock AS l SET
-    owner = NULL,
-    ends = clock_timestamp(),
-    token = greatest(l.token + 1, (date_part('epoch', clock_timestamp()) * 1000000)::bigint)
-  FROM held WHERE l.key = $1
-  RETURNING l.token, pg_notify('fencelock', $2)
+  SELECT l.t, holder.* FROM asked, LATERAL (:locked_row) AS l, LATERAL (:last_entry) AS holder
 )
-SELECT done.token, held.owner, held.remaining FROM done, held
+UPDATE :table SET owner = NULL, ends = t, token = greatest(token + 1, :microseconds)
+FROM held WHERE key = $1
+RETURNING token, id, remaining, others, CASE WHEN $2 <> '' THEN pg_notify('fencelock', $2) END

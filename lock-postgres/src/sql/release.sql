@@ -1,8 +1,59 @@
--- Ends a lock and wakes its waiters. $1: key, $2: owner, $3: payload of the message.
--- Returns a row if the owner had the lock.
--- `NOTIFY` takes a lock of the whole server until the commit, which must not wait for the disk. A
--- crash may undo the release, and then the lock ends with its ttl.
-UPDATE fencelock SET owner = NULL, ends = clock_timestamp()
-WHERE key = $1 AND CASE WHEN owner = $2 AND ends > clock_timestamp()
-  THEN set_config('lock_timeout', '50ms', true) IS NOT NULL END
-RETURNING pg_notify('fencelock', $3), set_config('synchronous_commit', 'off', true)
+-- Removes holders and waiters, and wakes the waiters for which the lock then has room.
+-- Arrays of $1: keys, $2: owners or empty, $3: places or 0, $4: payloads, or empty to wake none.
+-- Returns an answer for each, in this order.
+WITH asked AS MATERIALIZED (
+  SELECT key, array_agg(id) AS ids, array_agg(place) AS places, array_agg(number) AS numbers,
+    min(payload) AS payload
+  FROM unnest((SELECT $1), (SELECT $2), (SELECT $3), (SELECT $4))
+    WITH ORDINALITY AS asked(key, id, place, payload, number)
+  WHERE :is_ready GROUP BY key ORDER BY key
+), next AS MATERIALIZED (
+  SELECT asked.*, l.token, held.ended, held.count, held.holders, queue.*,
+    CASE WHEN held.count > 0 THEN l.owner END AS owner,
+    coalesce(held.ends, least(l.ends, l.t)) AS ends,
+    held.ended IS NOT NULL OR queue.waiters IS DISTINCT FROM l.waiters AS is_changed
+  FROM asked LEFT JOIN LATERAL (:locked_row) AS l ON true, LATERAL (
+    SELECT array_agg(id) FILTER (WHERE NOT stays) AS ended, count(*) FILTER (WHERE stays),
+      min(at_most) FILTER (WHERE stays) AS at_most, max(ends) FILTER (WHERE stays) AS ends,
+      jsonb_agg(entry) FILTER (WHERE stays AND at_most > 1) AS holders
+    FROM (:entries) AS entry, LATERAL (SELECT id = '' OR id <> ALL (ids) AS stays) AS request
+  ) AS held, LATERAL (
+    -- A waiter is woken if the lock has room for it and for all waiters before it.
+    SELECT jsonb_agg(waiter) AS waiters,
+      max(place) FILTER (WHERE held.count + rank <= least(held.at_most, smallest)) AS last_woken
+    FROM (
+      SELECT waiter, place, row_number() OVER turns AS rank, min(at_most) OVER turns AS smallest
+      FROM (:queue) AS waiter WHERE place <> ALL (places) WINDOW turns AS (ORDER BY place)
+    ) AS ranked
+  ) AS queue
+), written AS (
+  INSERT INTO :table (
+    holders, waiters, -- if migrated
+    key, owner, ends, token
+  )
+  SELECT
+    holders, waiters, -- if migrated
+    key, owner, ends, token
+  FROM next WHERE is_changed
+  ON CONFLICT (key) DO UPDATE SET
+    holders = excluded.holders, waiters = excluded.waiters, -- if migrated
+    owner = excluded.owner, ends = excluded.ends
+), woken AS MATERIALIZED (
+  SELECT
+    CASE WHEN waiters IS NOT NULL
+      THEN pg_notify('fencelock', payload || ' ' || coalesce(last_woken, 0)) END,
+    pg_notify('fencelock', payload)
+  FROM next WHERE is_changed AND payload <> ''
+)
+SELECT
+  CASE
+    WHEN id = ANY (ended) THEN 'held'
+    WHEN count > 0 THEN 'taken'
+    WHEN token IS NULL AND (SELECT true FROM :table WHERE key = next.key) THEN 'locked'
+    ELSE 'absent'
+  END,
+  (SELECT count(*) FROM woken),
+  -- `NOTIFY` takes a lock of the whole server until the commit, which must not wait for the disk. A
+  -- crash may undo the release, and then the lock ends with its ttl.
+  set_config('synchronous_commit', 'off', true)
+FROM next, unnest(ids, numbers) AS request(id, number) ORDER BY number

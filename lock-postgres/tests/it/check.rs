@@ -104,9 +104,10 @@ async fn neither_a_hand_over_nor_force_makes_a_new_holder_during_the_transaction
 async fn a_snapshot_from_before_the_next_grant_does_not_pass_the_check() {
     let (server, backend) = server_and_client().await;
     let mut client = connect(&server.url()).await;
-    for (name, level) in [
-        ("a", IsolationLevel::RepeatableRead),
-        ("b", IsolationLevel::Serializable),
+    for (name, level, at_most) in [
+        ("a", IsolationLevel::RepeatableRead, 1),
+        ("c", IsolationLevel::RepeatableRead, 2),
+        ("b", IsolationLevel::Serializable, 1),
     ] {
         let (key, me) = (key(name), owner());
         let token = take(&backend, &key, &me).await.get();
@@ -114,7 +115,13 @@ async fn a_snapshot_from_before_the_next_grant_does_not_pass_the_check() {
         let transaction = transaction.start().await.unwrap();
         transaction.batch_execute("SELECT 1").await.unwrap();
         backend.release(&key, &me).await.unwrap();
-        take(&backend, &key, &owner()).await;
+        // The statement for batches grants a limit of 1, and the general one all others.
+        let next = owner();
+        let next = AcquireRequest::new(&key, &next, TTL).with_at_most(at_most);
+        assert!(matches!(
+            backend.try_acquire(next).await,
+            Ok(Attempt::Granted(_))
+        ));
         let error = check(&transaction, name, token).await.unwrap_err();
         assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
     }

@@ -6,17 +6,14 @@ use std::future::ready;
 use lock_core::BackendError;
 use lock_postgres::PostgresBackend;
 use lock_testkit::deployment::{Deployment, Password};
+use lock_testkit::deployment_cases;
 use lock_testkit::server::PostgresServer;
-use lock_testkit::{Gap, deployment_cases};
 
 use crate::fixture::{Kind, Postgres};
 
 struct Direct;
 
 impl Kind for Direct {
-    // A row of the table is always a lock.
-    const GAPS: &'static [Gap] = &[Gap::Order, Gap::Obstruct];
-
     async fn client(server: &str, _: &str) -> PostgresBackend {
         PostgresBackend::connect(server).await.unwrap()
     }
@@ -39,6 +36,7 @@ impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
     async fn start() -> Self {
         let primary = PostgresServer::start();
         primary.sql(PostgresBackend::TABLE);
+        primary.sql(PostgresBackend::MIGRATION);
         let standby = HAS_STANDBY.then(|| primary.start_standby());
         Self([primary].into_iter().chain(standby).collect())
     }

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::join_all;
 use lock_core::{
-    BackendErrorKind, ForceRelease as _, LockBackend, LockError, Locks, Moment, Ownership, Quorum,
+    Attempt, BackendErrorKind, ForceRelease as _, LockBackend, LockError, Locks, Moment, Ownership,
+    Quorum,
 };
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::NoTls;
@@ -76,7 +78,6 @@ async fn a_row_that_is_locked_fails_no_other_renewal() {
 #[tokio::test]
 async fn a_release_waits_for_a_row_that_is_locked_and_delays_no_other_lock() {
     let (server, backend) = server_and_client().await;
-    // Two locks with the same connection.
     let ([locked, free], me) = ([key("a"), key("e")], owner());
     take(&backend, &locked, &me).await;
     let mut client = connect(&server.url()).await;
@@ -89,22 +90,6 @@ async fn a_release_waits_for_a_row_that_is_locked_and_delays_no_other_lock() {
         transaction.commit().await.unwrap();
     });
     assert_eq!(released.unwrap(), Ownership::Held);
-}
-
-/// As after a failover, or behind a pooler: the session has no statements.
-#[tokio::test]
-async fn a_session_without_the_statements_gets_them_again() {
-    let (server, _) = server_and_client().await;
-    let client = Arc::new(connect(&server.url()).await);
-    let backend = PostgresBackend::from_client(Arc::clone(&client));
-    for _ in 0..2 {
-        round_trip(&backend).await;
-        client.batch_execute("DEALLOCATE ALL").await.unwrap();
-    }
-    round_trip(&backend).await;
-    let prepared = "SELECT count(*) FROM pg_prepared_statements WHERE name LIKE 'fencelock%'";
-    let prepared: i64 = client.query_one(prepared, &[]).await.unwrap().get(0);
-    assert_eq!(prepared, 4, "to acquire, inspect, renew and release");
 }
 
 /// As for a service that starts before its database. `connect_lazy` does the same with a URL.
@@ -137,7 +122,7 @@ fn a_quorum_refuses_two_databases_of_one_server() {
 }
 
 #[test]
-fn each_runtime_has_connections_that_end_with_it() {
+fn all_runtimes_share_one_connection() {
     let server = PostgresServer::start();
     server.sql(PostgresBackend::TABLE);
     let backend = PostgresBackend::connect_lazy(server.url()).unwrap();
@@ -148,7 +133,6 @@ fn each_runtime_has_connections_that_end_with_it() {
     }
     let open = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'fencelock'";
     let start = Moment::now();
-    // That for renewals stays.
     while server.sql(open) != "1" {
         assert!(start.elapsed() < 60 * SECOND, "{}", server.sql(open));
     }
@@ -202,4 +186,49 @@ async fn a_long_list_that_is_not_polled_delays_no_lock() {
         assert!(status.expect("an answer").unwrap().is_none());
     };
     assert_eq!(listed.unwrap().len(), 20_000);
+}
+
+#[tokio::test]
+async fn the_losers_of_a_race_are_busy_at_every_isolation_level() {
+    let server = PostgresServer::start_with(&["default_transaction_isolation=serializable"]);
+    let mut clients = Vec::new();
+    for _ in 0..3 {
+        clients.push(client_of(&server.url()).await);
+        clients.push(PostgresBackend::from_client(Arc::new(
+            connect(&server.url()).await,
+        )));
+    }
+    for round in 0..30 {
+        let (key, owners) = (key(&format!("k{}", round / 2)), [(); 6].map(|()| owner()));
+        let racers = || clients.iter().zip(&owners);
+        let answers = join_all(racers().map(|(client, me)| attempt(client, &key, me))).await;
+        let granted = |it: &_| matches!(it, Attempt::Granted(_));
+        assert_eq!(
+            answers
+                .into_iter()
+                .map(Result::unwrap)
+                .filter(granted)
+                .count(),
+            1
+        );
+        for (client, me) in racers() {
+            client.release(&key, me).await.unwrap();
+        }
+    }
+}
+
+/// Before PostgreSQL 17 the queue has 8 GB, so a function of the same name raises its error.
+#[tokio::test]
+async fn releases_work_while_the_queue_of_messages_is_full() {
+    let (server, _) = server_and_client().await;
+    server.sql(
+        "CREATE FUNCTION public.pg_notify(text, text) RETURNS void LANGUAGE plpgsql
+           AS 'BEGIN RAISE program_limit_exceeded; END';
+         ALTER ROLE postgres SET search_path = public, pg_catalog",
+    );
+    let (backend, k) = (client_of(&server.url()).await, key("k"));
+    round_trip(&backend).await;
+    take(&backend, &k, &owner()).await;
+    assert!(backend.force_release(&k).await.unwrap().is_some());
+    assert_eq!(server.sql("SELECT count(owner) FROM fencelock"), "0");
 }

@@ -1,10 +1,11 @@
-//! What does not wait for the disk, on a server where this takes 50 ms.
+//! Which commits wait for the disk and for a standby.
 
 use std::time::Duration;
 
-use lock_core::{Attempt, LockBackend as _, Moment, Ownership};
+use lock_core::{Attempt, ForceRelease as _, LockBackend as _, Moment, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::PostgresServer;
+use tokio::time::timeout;
 
 use crate::support::*;
 
@@ -77,4 +78,36 @@ async fn an_attempt_that_lost_a_race_does_not_wait_for_the_disk() {
         winner.batch_execute(ends).await.unwrap();
     }
     panic!("each attempt that lost a race took {DISK:?} or longer");
+}
+
+#[tokio::test]
+async fn a_crash_does_not_undo_a_forced_release() {
+    let mut server = PostgresServer::start_with(&["wal_writer_delay=10s"]);
+    let (backend, key) = (client_of(&server.url()).await, key("k"));
+    for _ in 0..3 {
+        take(&backend, &key, &owner()).await;
+        backend.force_release(&key).await.unwrap().unwrap();
+    }
+    server.restart();
+    assert_eq!(server.sql("SELECT count(owner) FROM fencelock"), "0");
+}
+
+#[tokio::test]
+async fn a_grant_is_unknown_if_its_wait_for_the_standby_is_cancelled() {
+    let (server, backend) = server_and_client().await;
+    server.sql("ALTER SYSTEM SET synchronous_standby_names = 'missing'");
+    let (key, me) = (key("k"), owner());
+    server.sql("SELECT pg_reload_conf()");
+    let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    // The first grants may come before the server waits for the standby.
+    let attempts = async {
+        loop {
+            match attempt(&backend, &key, &me).await {
+                Ok(_) => drop(backend.release(&key, &me).await.unwrap()),
+                Err(error) => return error,
+            }
+        }
+    };
+    let (error, ()) = tokio::join!(timeout(60 * SECOND, attempts), until(&server, cancel, "t"));
+    assert!(error.unwrap().may_have_been_applied());
 }

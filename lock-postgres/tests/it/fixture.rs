@@ -3,18 +3,17 @@
 use std::marker::PhantomData;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
-use futures_util::future::join_all;
-use lock_core::{ForceRelease, LockBackend as _, LockKey};
+use lock_core::{ForceRelease, LockKey};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::{PgBouncer, PostgresServer};
-use lock_testkit::{Case, Fixture, Gap};
+use lock_testkit::{Ability, Case, Fixture, Gap};
 
 use crate::support::connect;
 
 /// How clients connect.
 pub(crate) trait Kind: Send + Sync + 'static {
-    const GAPS: &'static [Gap];
     const HAS_POOLER: bool = false;
+    const IS_MIGRATED: bool = true;
 
     /// A client of the server at the first URL. The second one leads through a pooler.
     fn client(server: &str, pooler: &str) -> impl Future<Output = PostgresBackend> + Send;
@@ -28,13 +27,17 @@ struct Instance {
     urls: [String; 2],
 }
 
-static SHARED: LazyLock<Arc<Instance>> = LazyLock::new(|| Instance::start(false));
-static SHARED_WITH_POOLER: LazyLock<Arc<Instance>> = LazyLock::new(|| Instance::start(true));
+static SHARED: LazyLock<Arc<Instance>> = LazyLock::new(|| Instance::start(false, true));
+static SHARED_WITH_POOLER: LazyLock<Arc<Instance>> = LazyLock::new(|| Instance::start(true, true));
+static SHARED_UNMIGRATED: LazyLock<Arc<Instance>> = LazyLock::new(|| Instance::start(false, false));
 
 impl Instance {
-    fn start(has_pooler: bool) -> Arc<Self> {
+    fn start(has_pooler: bool, is_migrated: bool) -> Arc<Self> {
         let server = PostgresServer::start();
         server.sql(PostgresBackend::TABLE);
+        if is_migrated {
+            server.sql(PostgresBackend::MIGRATION);
+        }
         let pooler = has_pooler.then(|| PgBouncer::start(&server));
         let url = pooler.as_ref().map(PgBouncer::url).unwrap_or_default();
         Arc::new(Self {
@@ -77,20 +80,30 @@ impl<K: Kind> Postgres<K> {
 
 impl<K: Kind> Fixture for Postgres<K> {
     type Backend = PostgresBackend;
-    const GAPS: &'static [Gap] = K::GAPS;
+    // A row of the table is always a lock.
+    const GAPS: &'static [Gap] = if K::IS_MIGRATED {
+        &[Gap::Obstruct]
+    } else {
+        &[Gap::Obstruct, Gap::Order, Gap::Wakeups]
+    };
+    const ALSO: &'static [Ability] = if K::IS_MIGRATED {
+        &[Ability::Shared, Ability::Counted]
+    } else {
+        &[]
+    };
 
     async fn start() -> Self {
-        Self::on(Instance::start(K::HAS_POOLER))
+        Self::on(Instance::start(K::HAS_POOLER, K::IS_MIGRATED))
     }
 
     async fn start_for(case: &Case) -> Self {
         if case.disturbs() {
             return Self::start().await;
         }
-        let shared = if K::HAS_POOLER {
-            &SHARED_WITH_POOLER
-        } else {
-            &SHARED
+        let shared = match (K::HAS_POOLER, K::IS_MIGRATED) {
+            (true, _) => &SHARED_WITH_POOLER,
+            (false, true) => &SHARED,
+            (false, false) => &SHARED_UNMIGRATED,
         };
         // Starting it blocks.
         let shared = tokio::task::spawn_blocking(move || Arc::clone(shared)).await;
@@ -99,15 +112,7 @@ impl<K: Kind> Fixture for Postgres<K> {
 
     async fn client(&self) -> PostgresBackend {
         let [server, pooler] = &self.urls;
-        let client = K::client(server, pooler).await;
-        // Each connection has a task. The cases look for tasks that a lock has left behind, so the
-        // connections are made before. Each of these keys has another one.
-        join_all(["0", "1", "2", "3"].map(async |key| {
-            let key = LockKey::new(key).expect("it is a key");
-            client.inspect(&key).await
-        }))
-        .await;
-        client
+        K::client(server, pooler).await
     }
 
     async fn evict(&self, key: &LockKey) -> bool {
@@ -121,9 +126,6 @@ impl<K: Kind> Fixture for Postgres<K> {
     }
 
     async fn restart(&self) -> bool {
-        if K::GAPS.contains(&Gap::Restart) {
-            return false;
-        }
         let mut server = self.server();
         // This commit writes those before it that have not waited for the disk. Without it, a lock
         // that was just released would be held until its ttl ends.
@@ -148,9 +150,6 @@ impl<K: Kind> Fixture for Postgres<K> {
     }
 
     async fn cut_connections(&self) -> bool {
-        if K::GAPS.contains(&Gap::CutConnections) {
-            return false;
-        }
         self.server().cut_connections();
         true
     }

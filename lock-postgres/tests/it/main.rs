@@ -13,14 +13,21 @@
     reason = "tests"
 )]
 
+mod batches;
+mod begin_checked;
+mod borrowed;
 mod check;
 mod conformance;
+mod connections;
 mod databases;
 mod deployments;
 mod disk;
 mod fixture;
 mod hosts;
+mod migration;
 mod processes;
+mod queue;
+mod schemas;
 mod starvation;
 mod support;
 mod table;

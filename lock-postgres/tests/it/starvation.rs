@@ -1,6 +1,7 @@
-//! PostgreSQL keeps no queue, and yet a process beside the server does not starve a distant one.
+//! A process beside the server does not starve a distant one, with the queue and without it.
 
 use lock_core::Locks;
+use lock_testkit::server::PostgresServer;
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -8,8 +9,18 @@ use tokio::time::sleep;
 use crate::support::*;
 
 #[tokio::test]
-async fn a_distant_waiter_is_served_beside_a_process_that_takes_the_lock_again_and_again() {
-    let (server, near) = server_and_client().await;
+async fn a_distant_waiter_is_served_by_the_queue() {
+    a_distant_waiter_is_served(server_and_client().await.0).await;
+}
+
+#[tokio::test]
+async fn a_distant_waiter_is_served_without_the_migration() {
+    a_distant_waiter_is_served(unmigrated_server()).await;
+}
+
+/// The near process takes the lock again and again.
+async fn a_distant_waiter_is_served(server: PostgresServer) {
+    let near = client_of(&server.url()).await;
     let proxy = TcpProxy::start(server.port());
     let ports = [server.port(), proxy.port()].map(|port| format!(":{port}"));
     let far = client_of(&server.url().replace(&ports[0], &ports[1])).await;

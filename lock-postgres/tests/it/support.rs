@@ -1,10 +1,11 @@
 //! Shared steps of the tests.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use lock_core::{
-    AcquireRequest, Attempt, BackendError, FencingToken, LockBackend, LockKey, Owner, Ownership,
-    Renew, RenewRequest,
+    AcquireRequest, Attempt, BackendError, Busy, DistributedLock, FencingToken, LockBackend,
+    LockKey, Locks, Moment, Owner, Ownership, Renew, RenewRequest,
 };
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::{self, Client, NoTls};
@@ -85,4 +86,43 @@ pub(crate) async fn round_trip(backend: &PostgresBackend) {
     let renewed = renew(backend, &[&key], &me).await;
     assert!(matches!(renewed[..], [Ok(Ownership::Held)]), "{renewed:?}");
     assert_eq!(backend.release(&key, &me).await.unwrap(), Ownership::Held);
+}
+
+/// A server with the table as it is without the migration.
+pub(crate) fn unmigrated_server() -> PostgresServer {
+    let server = PostgresServer::start();
+    server.sql(PostgresBackend::TABLE);
+    server
+}
+
+/// The lock `k`, with times that a busy machine does not reach.
+pub(crate) fn lock(backend: &PostgresBackend) -> DistributedLock {
+    let lock = Locks::new(backend.clone()).lock("k").with_ttl(TTL);
+    lock.with_op_timeout(30 * SECOND).with_wait(TTL)
+}
+
+/// The details of an attempt that must be refused.
+pub(crate) async fn busy(backend: &PostgresBackend, request: AcquireRequest<'_>) -> Busy {
+    match backend.try_acquire(request).await.unwrap() {
+        Attempt::Busy(busy) => busy,
+        Attempt::Granted(_) => panic!("granted"),
+    }
+}
+
+/// Waits until a statement prints `expected`.
+pub(crate) async fn until(server: &PostgresServer, statement: &str, expected: &str) {
+    let start = Moment::now();
+    while server.sql(statement) != expected {
+        assert!(
+            start.elapsed() < 60 * SECOND,
+            "{statement}: {}",
+            server.sql(statement)
+        );
+        tokio::time::sleep(50 * MS).await;
+    }
+}
+
+#[track_caller]
+pub(crate) fn assert_says(error: &impl Display, part: &str) {
+    assert!(error.to_string().contains(part), "{error}");
 }

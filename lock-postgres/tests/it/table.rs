@@ -1,6 +1,6 @@
 //! The table of the locks, and the rights of the user.
 
-use lock_core::{BackendErrorKind, LockBackend as _, Locks};
+use lock_core::{BackendErrorKind, Locks};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::PostgresServer;
 use tokio::task::JoinSet;
@@ -21,9 +21,10 @@ async fn many_clients_create_the_table_at_once() {
 }
 
 #[test]
-fn the_guide_has_the_table() {
+fn the_guide_has_the_table_and_the_migration() {
     let guide = include_str!("../../src/guide.md");
     assert!(guide.contains(PostgresBackend::TABLE.trim()));
+    assert!(guide.contains(PostgresBackend::MIGRATION.trim()));
 }
 
 #[tokio::test]
@@ -97,20 +98,4 @@ async fn a_missing_right_is_named_by_the_first_attempt() {
         .execute(PostgresBackend::CHECK, &[&key, &token])
         .await;
     assert_eq!(checked.unwrap(), 1);
-}
-
-#[tokio::test]
-async fn rows_of_locks_that_were_free_for_a_day_are_deleted() {
-    let (server, backend) = server_and_client().await;
-    for name in ["old", "new", "held"] {
-        let (key, me) = (key(name), owner());
-        take(&backend, &key, &me).await;
-        if name != "held" {
-            backend.release(&key, &me).await.unwrap();
-        }
-    }
-    server.sql("UPDATE fencelock SET ends = ends - interval '25 hours' WHERE key = 'old'");
-    server.sql(include_str!("../../src/sql/clean.sql"));
-    let left = server.sql("SELECT convert_from(key, 'UTF8') FROM fencelock ORDER BY key");
-    assert_eq!(left, "held\nnew");
 }

@@ -58,8 +58,7 @@ mod stores {
     #[test]
     fn postgresql_keeps_its_promises() {
         let server = PostgresServer::start();
-        let kinds = [&ALL_KINDS[..1], &ALL_KINDS[3..]].concat();
-        run_soundly("", &[server.url()], &kinds);
+        run_soundly("", &[server.url()], &ALL_KINDS);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! PostgreSQL format 1: processes of the second release and of today's version exclude each other,
 //! wake each other, and issue growing fencing tokens, in the released table.
 
+mod migrated;
 mod released;
 
 use fencelock::{

@@ -1,0 +1,11 @@
+//! `fencelock init`: creates what the store needs on its server.
+
+use crate::args::StoreArgs;
+use crate::failure::Failure;
+use crate::inspect::print_line;
+use crate::store::{Connecting, open};
+
+pub(crate) async fn init(args: &StoreArgs) -> Result<u8, Failure> {
+    open(args, Connecting::Now).await?.set_up().await?;
+    print_line("the store is ready").map(|()| 0)
+}

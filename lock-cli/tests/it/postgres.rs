@@ -1,0 +1,158 @@
+//! What the command has for PostgreSQL: its table, variables, and transactions that block a lock.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
+
+use lock_testkit::server::PostgresServer;
+
+use crate::common::{Stage, TABLE, Tool, eventually, output};
+
+/// The exit code, and all that was printed.
+fn said(mut command: Command, url: &str, variables: &[(&str, &str)]) -> (i32, String) {
+    command.env("LOCK_URL", url).envs(variables.iter().copied());
+    let output = output(command);
+    let text = String::from_utf8([output.stdout, output.stderr].concat());
+    (output.status.code().unwrap(), text.unwrap())
+}
+
+#[track_caller]
+fn assert_said((code, text): (i32, String), expected: i32, part: &str) {
+    assert!(code == expected && text.contains(part), "{code}: {text}");
+}
+
+#[test]
+fn init_creates_the_table_or_migrates_it() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    let shared = || said(stage.run("--try --shared", "exit 5"), &server.url(), &[]);
+    let init = |url: &str| assert_said(said(stage.tool(["init"]), url, &[]), 0, "ready");
+    assert_said(shared(), 69, "`fencelock init`");
+    init(&server.url());
+    assert_eq!(shared().0, 5);
+
+    server.sql(&format!("DROP TABLE fencelock; {TABLE}"));
+    assert_said(shared(), 64, "`fencelock init`");
+    for url in [server.url(), server.url(), stage.server.url()] {
+        init(&url);
+        assert_eq!(shared().0, 5);
+    }
+}
+
+#[test]
+fn the_command_takes_the_urls_and_variables_of_other_clients() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    server.sql(TABLE);
+    server.sql("INSERT INTO fencelock VALUES ('k', 'x', now() + interval '1 day', 1)");
+    server.sql("CREATE DATABASE shop");
+    server.set_password("app", "s3:cret");
+    let (file, port) = (stage.path("passwords"), server.port().to_string());
+    std::fs::write(&file, "127.0.0.1:*:*:app:s3\\:cret\n").unwrap();
+    let status = |url: &str, variables: &[(&str, &str)]| {
+        let url = url.replace("PORT", &port);
+        said(stage.tool(["status", "--key", "k"]), &url, variables)
+    };
+    let (in_file, url) = (
+        [("PGPASSFILE", file.to_str().unwrap())],
+        "postgres://app@127.0.0.1:PORT/postgres",
+    );
+    let set_mode = |mode| std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode));
+    set_mode(0o644).unwrap();
+    assert_said(status(url, &in_file), 69, "chmod 600");
+    set_mode(0o600).unwrap();
+    let all = [
+        ("PGHOST", "127.0.0.1"),
+        ("PGPORT", &port),
+        ("PGUSER", "postgres"),
+    ];
+    for (url, variables) in [
+        (url, &in_file[..]),
+        (url, &[("PGPASSWORD", "s3:cret")]),
+        ("postgres://", &all),
+        ("host=127.0.0.1 port=PORT user=postgres", &[]),
+        (
+            "jdbc:postgresql://127.0.0.1:PORT/postgres?user=app&password=s3:cret",
+            &[],
+        ),
+        (
+            "postgresql+psycopg2://postgres@127.0.0.1:PORT?schema=public",
+            &[],
+        ),
+    ] {
+        let (code, text) = status(url, variables);
+        assert!(
+            code == 0 && text.starts_with("held") && text.lines().count() == 1,
+            "{url}: {text}"
+        );
+    }
+    let not_moved = status(
+        "postgres://postgres@127.0.0.1:PORT",
+        &[("PGDATABASE", "shop")],
+    );
+    assert!(not_moved.1.starts_with("held"), "{not_moved:?}");
+    assert_said(not_moved, 0, "add `dbname=shop` to the URL");
+    assert_ne!(status(&server.url(), &[("PGSSLMODE", "require")]).0, 0);
+
+    server.sql(&format!(
+        "CREATE SCHEMA other; SET search_path = other; {TABLE}"
+    ));
+    assert_said(
+        status(&server.url(), &[]),
+        0,
+        r#"do not exclude those in "other""#,
+    );
+}
+
+#[test]
+fn a_transaction_that_blocks_a_lock_is_shown_and_ended_only_on_request() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    server.sql(TABLE);
+    server.sql("INSERT INTO fencelock VALUES ('k', 'x', now() + interval '1 day', 1)");
+    let mut psql = Command::new("psql");
+    let psql = psql.args(["--no-psqlrc", "--quiet", "--tuples-only", &server.url()]);
+    let mut psql = psql
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let check = b"BEGIN; SELECT 1 FROM fencelock FOR KEY SHARE;\n";
+    psql.stdin.as_mut().unwrap().write_all(check).unwrap();
+    BufReader::new(psql.stdout.as_mut().unwrap())
+        .read_line(&mut String::new())
+        .unwrap();
+
+    let tool = |words: &str| said(stage.tool(words.split(' ')), &server.url(), &[]);
+    let named = r#"user "postgres", application "psql")"#;
+    assert_said(tool("release --force --key k"), 75, "--end-transaction");
+    let again = tool("release --force --key k");
+    assert!(!again.1.contains("free"), "{again:?}");
+    assert_said(again, 75, named);
+    assert_said(tool("status --key k"), 0, "held by a transaction");
+    assert_said(
+        tool("status --key k --json"),
+        0,
+        r#""blocker":"a transaction"#,
+    );
+    assert_said(tool("run --try --key k -- true"), 75, named);
+    assert_said(tool("release --force --end-transaction --key k"), 0, named);
+    assert_eq!(tool("run --try --key k -- true").0, 0);
+    drop(psql.stdin.take());
+    psql.wait().unwrap();
+}
+
+#[test]
+fn waiters_listen_at_the_url_for_wakeups() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    server.sql(TABLE);
+    server.sql("INSERT INTO fencelock VALUES ('k', 'x', now() + interval '1 day', 1)");
+    let direct = server.url() + "?application_name=direct";
+    let run = || stage.run(&format!("--wait 5m --wakeup-url {direct}"), "exit 5");
+    assert_said(said(run(), &stage.server.url(), &[]), 64, "PostgreSQL");
+    let mut waiter = run();
+    waiter.env("LOCK_URL", server.url());
+    let waiter = Tool::start(waiter);
+    let listens =
+        "SELECT query ~ 'LISTEN|SHOW' FROM pg_stat_activity WHERE application_name = 'direct'";
+    eventually("it listens", || server.sql(listens) == "t");
+    server.sql("DELETE FROM fencelock");
+    assert_eq!(waiter.code(), 5);
+}

@@ -1,0 +1,219 @@
+//! A transaction of the application that begins with a check of its lock.
+
+use std::time::Duration;
+
+use lock_core::{BackendError, LockError, LockGuard, LossHandle, LossReason, Term};
+use tokio_postgres::{Client, IsolationLevel, Transaction};
+
+use crate::backend::PostgresBackend;
+use crate::client::{failure, query};
+use crate::statement::Argument::Number;
+use crate::statement::{self, Layout, Preamble};
+
+/// The lock that [`begin_checked`](PostgresBackend::begin_checked) checks, with settings for the
+/// transaction. `&guard` and `&term` convert to it.
+///
+/// ```
+/// # use lock_postgres::lock_core::LockGuard;
+/// use lock_postgres::LockCheck;
+/// use lock_postgres::tokio_postgres::IsolationLevel;
+///
+/// # fn doc(guard: LockGuard) {
+/// let check = LockCheck::from(&guard).with_isolation(IsolationLevel::Serializable);
+/// # drop(check); }
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "pass it to `begin_checked`"]
+pub struct LockCheck {
+    lock: LossHandle,
+    idle_limit: Option<Duration>,
+    isolation: Option<IsolationLevel>,
+}
+
+impl LockCheck {
+    fn new(lock: LossHandle) -> Self {
+        Self {
+            idle_limit: Some(lock.ttl()),
+            isolation: None,
+            lock,
+        }
+    }
+
+    /// How long the transaction may wait for its next statement before the server ends its session.
+    /// Default: the ttl of the lock. A shorter limit of the session stays.
+    ///
+    /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock without
+    /// limit.
+    pub const fn with_idle_limit(mut self, limit: Option<Duration>) -> Self {
+        self.idle_limit = limit;
+        self
+    }
+
+    /// The isolation level of the transaction, which cannot be set after the check. Default: that
+    /// of the session.
+    pub const fn with_isolation(mut self, level: IsolationLevel) -> Self {
+        self.isolation = Some(level);
+        self
+    }
+
+    /// In milliseconds, and 0 for none.
+    fn idle_milliseconds(&self) -> i64 {
+        let milliseconds = |limit: Duration| i32::try_from(limit.as_millis()).unwrap_or(i32::MAX);
+        self.idle_limit
+            .map_or(0, |limit| milliseconds(limit).max(1).into())
+    }
+
+    fn set_isolation(&self) -> Option<&'static str> {
+        Some(match self.isolation? {
+            IsolationLevel::ReadUncommitted | IsolationLevel::ReadCommitted => {
+                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
+            }
+            IsolationLevel::RepeatableRead => "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+            _ => "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE",
+        })
+    }
+}
+
+impl From<&LockGuard> for LockCheck {
+    fn from(guard: &LockGuard) -> Self {
+        Self::new(guard.loss())
+    }
+}
+
+impl From<&Term> for LockCheck {
+    fn from(term: &Term) -> Self {
+        Self::new(term.loss())
+    }
+}
+
+/// Where [`begin_checked`](PostgresBackend::begin_checked) can open a transaction: `&mut Client` of
+/// tokio-postgres or of deadpool-postgres, and `&PgPool` of sqlx. Only this crate implements it.
+#[diagnostic::on_unimplemented(
+    message = "`begin_checked` cannot open a transaction on `{Self}`",
+    note = "pass `&mut client` of tokio-postgres 0.7, or `&pool` of sqlx",
+    note = "sqlx needs the feature for its version: `postgres-sqlx-0_8` or `postgres-sqlx-0_9`"
+)]
+pub trait TransactionSource: Sized + Send {
+    /// The client library's own transaction. Dropping it rolls it back.
+    type Transaction: Send;
+
+    #[doc(hidden)]
+    fn begin(self) -> impl Future<Output = Result<Self::Transaction, BackendError>> + Send;
+
+    /// Runs a statement, and returns the text at the beginning of its answer.
+    #[doc(hidden)]
+    fn ask(
+        transaction: &mut Self::Transaction,
+        text: &str,
+    ) -> impl Future<Output = Result<Option<String>, BackendError>> + Send;
+}
+
+impl<'a> TransactionSource for &'a mut Client {
+    type Transaction = Transaction<'a>;
+
+    async fn begin(self) -> Result<Transaction<'a>, BackendError> {
+        Ok(self.transaction().await.map_err(failure)?)
+    }
+
+    async fn ask(it: &mut Transaction<'a>, text: &str) -> Result<Option<String>, BackendError> {
+        let rows = query(it.client(), text).await?;
+        Ok(rows.first().and_then(|row| row.text(0)).map(str::to_owned))
+    }
+}
+
+#[cfg(feature = "deadpool")]
+impl<'a> TransactionSource for &'a mut deadpool_postgres::Client {
+    type Transaction = deadpool_postgres::Transaction<'a>;
+
+    async fn begin(self) -> Result<Self::Transaction, BackendError> {
+        Ok(self.transaction().await.map_err(failure)?)
+    }
+
+    async fn ask(it: &mut Self::Transaction, text: &str) -> Result<Option<String>, BackendError> {
+        <&mut Client>::ask(it, text).await
+    }
+}
+
+impl PostgresBackend {
+    /// Opens a transaction of the application, checks the lock in it, and returns it.
+    ///
+    /// No other holder gets the lock before the transaction ends, so all that it writes is written
+    /// under the lock. For a reader, no writer gets the lock before then. Renewals and releases go
+    /// on meanwhile. The transaction must be in the database of the locks.
+    ///
+    /// If the transaction is idle for the ttl of the lock, the server ends its session. So a holder
+    /// that freezes does not block the lock for ever. [`LockCheck`] changes this limit.
+    ///
+    /// ```no_run
+    /// use lock_postgres::PostgresBackend;
+    /// use lock_postgres::lock_core::LockGuard;
+    /// use lock_postgres::tokio_postgres::Client;
+    ///
+    /// /// Changes nothing if the lock is lost.
+    /// async fn deposit(
+    ///     backend: &PostgresBackend,
+    ///     client: &mut Client,
+    ///     guard: &LockGuard,
+    /// ) -> Result<(), Box<dyn std::error::Error>> {
+    ///     let transaction = backend.begin_checked(client, guard).await?;
+    ///     transaction.execute("UPDATE account SET balance = balance + 1", &[]).await?;
+    ///     Ok(transaction.commit().await?)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Lost`] if the lock is lost, or is not from this backend's table.
+    /// - [`LockError::Unsupported`] for a semaphore, and for a lock without a fencing token.
+    /// - [`LockError::Backend`] if the server refuses the transaction or does not answer.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as that of beginning a transaction with the client library. The lock stays held.
+    pub async fn begin_checked<S: TransactionSource>(
+        &self,
+        source: S,
+        lock: impl Into<LockCheck>,
+    ) -> Result<S::Transaction, LockError> {
+        let check = lock.into();
+        let (lock, key) = (&check.lock, check.lock.key());
+        let unsupported = |what| {
+            let error = BackendError::new(lock_core::BackendErrorKind::Unsupported, what);
+            LockError::from_backend(key, error)
+        };
+        lock.check()?;
+        let token = lock
+            .fencing_token()
+            .and_then(|token| token.get().try_into().ok());
+        let token = token.ok_or_else(|| unsupported("checking a lock without a fencing token"))?;
+        let arguments = [key.into(), Number(token), Number(check.idle_milliseconds())];
+        let text = self
+            .store
+            .database
+            .text(&statement::CHECKED, Layout::Unmigrated);
+        let checked = async {
+            let mut transaction = source.begin().await?;
+            if let Some(set_isolation) = check.set_isolation() {
+                S::ask(&mut transaction, set_isolation).await?;
+            }
+            let text = text.with_arguments(Preamble::None, &arguments);
+            Ok((S::ask(&mut transaction, &text).await?, transaction))
+        };
+        let (answer, transaction) = checked.await.map_err(|error: BackendError| {
+            // The transaction has not written anything.
+            let not_applied = || BackendError::transient(error.to_string());
+            let error = error
+                .may_have_been_applied()
+                .then(not_applied)
+                .unwrap_or(error);
+            LockError::from_backend(key, error)
+        })?;
+        match answer.as_deref() {
+            Some("held") => lock.check().map(|()| transaction),
+            // Another holder could take the place of one that is lost during its transaction.
+            Some("counted") => Err(unsupported("checking a semaphore in a transaction")),
+            Some("taken") => Err(LockError::lost(key, LossReason::Taken)),
+            _ => Err(LockError::lost(key, LossReason::Absent)),
+        }
+    }
+}

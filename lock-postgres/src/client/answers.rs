@@ -1,0 +1,104 @@
+//! The rows and errors of tokio-postgres, in this crate's types.
+
+use std::error::Error as _;
+use std::io;
+
+use lock_core::{BackendError, BackendErrorKind};
+use tokio_postgres::error::{DbError, Severity};
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Error};
+
+use crate::driver::{Row, Value};
+use crate::error::{Failure, Refusal};
+
+/// Runs one statement. The client does not log its text.
+pub(crate) async fn query(client: &Client, text: &str) -> Result<Vec<Row>, Failure> {
+    let answer = client.query_typed(text, &[]).await;
+    answer.and_then(|answer| rows(&answer)).map_err(failure)
+}
+
+pub(super) fn rows(rows: &[tokio_postgres::Row]) -> Result<Vec<Row>, Error> {
+    let values = |row: &tokio_postgres::Row| {
+        let values = (0..row.len()).map(|index| value(row, index));
+        values.collect::<Result<_, _>>().map(Row)
+    };
+    rows.iter().map(values).collect()
+}
+
+fn value(row: &tokio_postgres::Row, index: usize) -> Result<Value, Error> {
+    let value = match row.columns().get(index).map(|column| column.type_()) {
+        Some(&Type::BOOL) => row.try_get::<_, Option<bool>>(index)?.map(Value::from),
+        Some(&Type::INT4) => row.try_get::<_, Option<i32>>(index)?.map(Value::from),
+        Some(&Type::INT8) => row.try_get::<_, Option<i64>>(index)?.map(Value::Number),
+        Some(&Type::TEXT) => row.try_get::<_, Option<String>>(index)?.map(Value::from),
+        Some(&Type::BYTEA) => row.try_get::<_, Option<Vec<u8>>>(index)?.map(Value::Bytes),
+        _ => None,
+    };
+    Ok(value.unwrap_or(Value::Null))
+}
+
+fn refusal(answer: &DbError) -> Refusal {
+    Refusal {
+        code: answer.code().code().to_owned(),
+        message: answer.message().to_owned(),
+        is_fatal: matches!(
+            answer.parsed_severity(),
+            Some(Severity::Fatal | Severity::Panic)
+        ),
+    }
+}
+
+/// The failure of a request that was sent.
+pub(crate) fn failure(error: Error) -> Failure {
+    match error.as_db_error() {
+        Some(answer) => Failure::Refused(refusal(answer)),
+        None => BackendError::unknown(error.to_string())
+            .with_source(error)
+            .into(),
+    }
+}
+
+/// Why a connection was not opened, for people.
+pub(super) fn cause(error: &Error) -> String {
+    let text = match (error.as_db_error(), error.source()) {
+        (Some(answer), _) => return answer.message().to_owned(),
+        (None, Some(cause)) => cause.to_string(),
+        (None, None) => error.to_string(),
+    };
+    if !text.starts_with("invalid peer certificate") {
+        text
+    } else if text.contains("not valid for name") || text.contains("NotValidForName") {
+        format!(
+            "{text}: connect by a name in the certificate, or use sslmode=verify-ca with \
+             sslrootcert"
+        )
+    } else if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
+        format!(
+            "{text}: name the file of the server's authority, or of its self-signed certificate, \
+             with sslrootcert=FILE in the URL"
+        )
+    } else {
+        text
+    }
+}
+
+/// The error of a connection that was not opened. `servers` are hosts and ports. With
+/// `has_new_credentials`, the next attempt asks the application for them again.
+pub(super) fn connect_failed(
+    servers: &str,
+    cause: &str,
+    error: Error,
+    has_new_credentials: bool,
+) -> BackendError {
+    let kind = match (error.as_db_error(), error.source()) {
+        (Some(answer), _) => refusal(answer).kind_at_login(has_new_credentials),
+        // The network may recover. A setting does not, such as a missing password.
+        (None, Some(source))
+            if !source.is::<io::Error>() || cause.starts_with("invalid peer certificate") =>
+        {
+            BackendErrorKind::Permanent
+        }
+        (None, _) => BackendErrorKind::Transient,
+    };
+    BackendError::new(kind, format!("cannot connect to {servers}: {cause}")).with_source(error)
+}

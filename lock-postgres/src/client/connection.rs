@@ -1,0 +1,168 @@
+//! A connection of tokio-postgres that the store owns.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use lock_core::BackendError;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio_postgres::{AsyncMessage, Client, Error, Statement};
+
+use super::answers::{failure, query, rows};
+use super::pooler::announced_process;
+use crate::driver::{Connection, Direct, OnMessage, Row};
+use crate::error::Failure;
+use crate::statement::{Argument, Preamble, Text};
+
+/// How long a dropped connection waits for its last replies. It may be silent.
+const CLOSING: Duration = Duration::from_secs(3);
+
+/// The messages of the server. The client works while they are read.
+pub(super) type Messages = BoxStream<'static, Result<AsyncMessage, Error>>;
+
+pub(super) struct ClientConnection {
+    client: Client,
+    /// Behind a pooler, the client must not prepare statements: it numbers them, and another
+    /// session may have another statement with that number.
+    is_direct: bool,
+    /// By the hash of their text.
+    prepared: Mutex<HashMap<u64, Statement>>,
+    /// How often the server has stopped waiting for a synchronous standby.
+    unreplicated: Arc<AtomicU64>,
+    /// The task that reads the messages has the receiver. Each side learns of the other's end.
+    alive: watch::Sender<Option<Infallible>>,
+}
+
+impl ClientConnection {
+    /// Starts the task of a new connection, and sets a direct session up.
+    pub(super) async fn start(
+        client: Client,
+        messages: Messages,
+        on_message: OnMessage,
+    ) -> Result<Self, Failure> {
+        let (alive, mut dropped) = watch::channel(None);
+        let unreplicated = Arc::<AtomicU64>::default();
+        let reading = read(messages, on_message, Arc::clone(&unreplicated));
+        Handle::current().spawn(async move {
+            tokio::select! {
+                () = reading => {}
+                () = dropped.changed().then(|_| tokio::time::sleep(CLOSING)) => {}
+            }
+        });
+        let set_up = format!(
+            "SELECT set_config('lock_timeout', '50ms', false), \
+               set_config('default_transaction_isolation', 'read committed', false) \
+             WHERE pg_backend_pid() = {}",
+            announced_process(&client).await.unwrap_or_default()
+        );
+        let mut connection = Self {
+            client,
+            is_direct: false,
+            prepared: Mutex::default(),
+            unreplicated,
+            alive,
+        };
+        connection.is_direct = !connection.query(&set_up).await?.is_empty();
+        Ok(connection)
+    }
+
+    fn prepared(&self) -> MutexGuard<'_, HashMap<u64, Statement>> {
+        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// If the wait for a synchronous standby is cancelled, the server only warns, and a failover
+    /// may forget the commit. The warning names no request, so it counts for all that are under
+    /// way.
+    async fn replicated<T>(
+        &self,
+        request: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let before = self.unreplicated.load(Ordering::Acquire);
+        let answer = request.await?;
+        if self.unreplicated.load(Ordering::Acquire) != before {
+            let text = "the server has committed, but its wait for the standby was cancelled";
+            return Err(BackendError::unknown(text).into());
+        }
+        Ok(answer)
+    }
+
+    async fn run_prepared(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Error> {
+        let (client, types) = (&self.client, text.types());
+        let prepared = self.prepared().get(&text.hash).cloned();
+        if let Some(prepared) = prepared {
+            return rows(
+                &client
+                    .query_raw(&prepared, arguments)
+                    .await?
+                    .try_collect::<Vec<_>>()
+                    .await?,
+            );
+        }
+        let whole = text.with_preamble(Preamble::None);
+        let typed: Vec<_> = arguments.iter().zip(types.iter().cloned()).collect();
+        let run = async {
+            client
+                .query_typed_raw(&whole, typed)
+                .await?
+                .try_collect::<Vec<_>>()
+                .await
+        };
+        // Both go out at once, which saves a round trip.
+        let (answer, prepared) = tokio::join!(biased; run, client.prepare_typed(&whole, types));
+        if let Ok(prepared) = prepared {
+            self.prepared().insert(text.hash, prepared);
+        }
+        rows(&answer?)
+    }
+}
+
+/// Ends when the client is dropped or the connection has failed.
+async fn read(mut messages: Messages, mut on_message: OnMessage, unreplicated: Arc<AtomicU64>) {
+    while let Some(Ok(message)) = messages.next().await {
+        match message {
+            AsyncMessage::Notification(it) => on_message(it.process_id().into(), it.payload()),
+            // The text of the warning depends on the server's language.
+            AsyncMessage::Notice(notice) if notice.routine() == Some("SyncRepWaitForLSN") => {
+                unreplicated.fetch_add(1, Ordering::Release);
+            }
+            _ => {}
+        }
+    }
+}
+
+#[async_trait]
+impl Connection for ClientConnection {
+    async fn query(&self, text: &str) -> Result<Vec<Row>, Failure> {
+        self.replicated(query(&self.client, text)).await
+    }
+
+    async fn execute(&self, text: &str) -> Result<(), Failure> {
+        self.client.batch_execute(text).await.map_err(failure)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.client.is_closed()
+    }
+
+    async fn closed(&self) {
+        self.alive.closed().await;
+    }
+
+    fn as_direct(&self) -> Option<&dyn Direct> {
+        self.is_direct.then_some(self)
+    }
+}
+
+#[async_trait]
+impl Direct for ClientConnection {
+    async fn run(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure> {
+        let request = self.run_prepared(text, arguments);
+        self.replicated(request.map(|it| it.map_err(failure))).await
+    }
+}

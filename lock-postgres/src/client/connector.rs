@@ -1,0 +1,388 @@
+//! Where the database is, and how to connect to it.
+
+use std::any::TypeId;
+use std::error::Error as _;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::stream::{self, StreamExt as _};
+use lock_core::__plaintext_password as plaintext_password;
+use lock_core::BackendError;
+use lock_core::backend::kit::{CredentialsSource, Resolver, first_to_answer};
+use tokio_postgres::config::{SslMode, TargetSessionAttrs};
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::{Client, Config, Error, NoTls, Socket};
+
+use super::answers::{cause, connect_failed};
+use super::connection::{ClientConnection, Messages};
+use super::{hosts, tls};
+use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage};
+use crate::error::code;
+use crate::url::{Mode, PasswordFile, Settings};
+
+/// How long one address may take to accept a connection, unless the URL says otherwise.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a connection can be idle before TCP checks it, unless the URL says otherwise.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// The default of the client, which is too long for firewalls between client and server.
+const CLIENT_KEEPALIVE: Duration = Duration::from_secs(2 * 60 * 60);
+
+/// A connection on which nothing arrives for so long is lost, unless the URL says otherwise. A
+/// server that is only slow still confirms what it gets.
+const LOST_AFTER: Duration = Duration::from_secs(3);
+
+type Opened = (Client, Messages);
+type Opening = BoxFuture<'static, Result<Opened, Error>>;
+
+/// Connects with one TLS library.
+pub(super) type Connect = dyn Fn(Config) -> Result<Opening, BackendError> + Send + Sync;
+
+/// A database. It prints its hosts only, because the configuration has a password in it.
+pub(crate) struct Connector {
+    config: Config,
+    connect: Box<Connect>,
+    /// How to try again if TLS fails, or if the server refuses the login with or without it.
+    second_mode: Option<SslMode>,
+    credentials: Option<CredentialsSource>,
+    password_file: Option<PasswordFile>,
+    /// The time limit of one address.
+    login_timeout: Duration,
+    /// The index of the host that has answered last.
+    last_host: AtomicUsize,
+}
+
+impl Connector {
+    pub(crate) fn from_url(
+        settings: Settings,
+        credentials: Option<CredentialsSource>,
+    ) -> Result<Self, BackendError> {
+        let (mut config, security) = (settings.config, settings.security);
+        let encrypted = tls::for_url(&security)?;
+        let (mode, second_mode) = match (&encrypted, security.mode) {
+            (None, _) => (SslMode::Disable, None),
+            (_, Mode::Allow) => (SslMode::Disable, Some(SslMode::Require)),
+            // A server that fails the check against `sslrootcert` must not get the password.
+            (_, Mode::Prefer) if security.authorities.is_some() => (SslMode::Prefer, None),
+            (_, Mode::Prefer) => (SslMode::Prefer, Some(SslMode::Disable)),
+            _ => (SslMode::Require, None),
+        };
+        config.ssl_mode(mode);
+        let file = settings.password_file;
+        let in_file = |host: &Config| file.as_ref().and_then(|file| password_in(file, host));
+        let has_password =
+            credentials.is_some() || hosts::split(&config).iter().any(|it| in_file(it).is_some());
+        warn_if_exposed(&exposed(&config, has_password));
+        Ok(Self {
+            second_mode,
+            credentials,
+            password_file: file,
+            ..Self::new(config, encrypted.unwrap_or_else(tls::unencrypted))
+        })
+    }
+
+    pub(crate) fn from_config<T>(mut config: Config, tls: T) -> Self
+    where
+        T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
+        T::Stream: Send + Sync,
+        T::TlsConnect: Send + Sync,
+        <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
+    {
+        let exposed = exposed(&config, false);
+        let has_tls = TypeId::of::<T>() != TypeId::of::<NoTls>();
+        if has_tls && config.get_ssl_mode() == SslMode::Prefer && !exposed.is_empty() {
+            // Otherwise a server without TLS, or an attacker in its place, would get the password.
+            config.ssl_mode(SslMode::Require);
+        } else {
+            warn_if_exposed(&exposed);
+        }
+        Self::new(config, with_tls(move || Ok(tls.clone())))
+    }
+
+    fn new(mut config: Config, connect: Box<Connect>) -> Self {
+        if config.get_application_name().is_none() {
+            config.application_name("fencelock");
+        }
+        let login_timeout = config.get_connect_timeout().copied();
+        if login_timeout.is_none() {
+            config.connect_timeout(CONNECT_TIMEOUT);
+        }
+        if config.get_tcp_user_timeout().is_none() {
+            config.tcp_user_timeout(LOST_AFTER);
+        }
+        if config.get_keepalives_idle() == CLIENT_KEEPALIVE {
+            config.keepalives_idle(KEEPALIVE);
+        }
+        if config.get_keepalives_interval().is_none() {
+            config.keepalives_interval(LOST_AFTER);
+        }
+        // Of several hosts, a standby cannot grant locks.
+        config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+        Self {
+            config,
+            connect,
+            second_mode: None,
+            credentials: None,
+            password_file: None,
+            login_timeout: login_timeout.unwrap_or(LOGIN_TIMEOUT),
+            last_host: AtomicUsize::new(0),
+        }
+    }
+
+    /// The settings, with the credentials that the application returns now.
+    async fn authenticated(&self) -> Result<Config, BackendError> {
+        let mut config = self.config.clone();
+        if let Some(credentials) = &self.credentials {
+            let answer = credentials.ask().await;
+            let (user, password) = answer.map_err(|error| self.cannot_connect(&error))?;
+            if !user.is_empty() {
+                config.user(user);
+            }
+            config.password(password);
+        }
+        Ok(config)
+    }
+
+    async fn open_host(&self, host: &Config) -> Result<Opened, BackendError> {
+        let mut host = host.clone();
+        if let Some(password) = self
+            .password_file
+            .as_ref()
+            .and_then(|it| password_in(it, &host))
+        {
+            host.password(password);
+        }
+        let host = &host;
+        let Some(name) = hosts::name_to_look_up(host) else {
+            return self.log_in(host.clone()).await;
+        };
+        let resolver = Resolver::default();
+        let addresses = resolver.resolve(name, hosts::port(host, 0), self.connect_timeout());
+        let addresses = addresses.map(|found| found.map_err(|error| self.cannot_connect(&error)));
+        let addresses = self.in_time(addresses).await?;
+        let open = |address: SocketAddr| {
+            let mut host = host.clone();
+            // The client takes no zone of an IPv6 address, but finds it when it looks the name up.
+            if !matches!(address, SocketAddr::V6(address) if address.scope_id() != 0) {
+                host.hostaddr(address.ip());
+            }
+            self.log_in(host)
+        };
+        self.first_to_answer(&addresses, open).await
+    }
+
+    async fn first_to_answer<A: Clone, T, F: Future<Output = Result<T, BackendError>>>(
+        &self,
+        addresses: &[A],
+        open: impl Fn(A) -> F,
+    ) -> Result<T, BackendError> {
+        let opened = first_to_answer(addresses, self.connect_timeout(), open, is_wrong_password);
+        let no_host = || self.cannot_connect(&"there is no host");
+        opened.await.map_err(|last| last.unwrap_or_else(no_host))
+    }
+
+    async fn log_in(&self, mut address: Config) -> Result<Opened, BackendError> {
+        // The server has no TLS on a Unix socket.
+        let is_socket = hosts::names(&address).iter().all(|it| it.starts_with('/'));
+        if is_socket {
+            address.ssl_mode(SslMode::Disable);
+        }
+        self.in_time(async {
+            let mut error = match (self.connect)(address.clone())?.await {
+                Ok(opened) => return Ok(opened),
+                Err(error) => error,
+            };
+            let mut why = cause(&error);
+            let is_about_tls = error.to_string().contains("TLS handshake")
+                || error
+                    .code()
+                    .is_some_and(|it| it.code() == code::INVALID_AUTHORIZATION);
+            if let Some(mode) = self.second_mode.filter(|_| is_about_tls && !is_socket) {
+                address.ssl_mode(mode);
+                error = match (self.connect)(address)?.await {
+                    Ok(opened) => return Ok(opened),
+                    Err(error) => error,
+                };
+                if cause(&error) != why {
+                    why = format!("{why}; then: {}", cause(&error));
+                }
+            }
+            Err(connect_failed(
+                &self.to_string(),
+                &why,
+                error,
+                self.credentials.is_some(),
+            ))
+        })
+        .await
+    }
+
+    /// Limits the time of a step of connecting.
+    async fn in_time<T>(
+        &self,
+        step: impl Future<Output = Result<T, BackendError>>,
+    ) -> Result<T, BackendError> {
+        let limit = self.login_timeout;
+        let timed_out = |_| self.cannot_connect(&format_args!("no answer within {limit:?}"));
+        tokio::time::timeout(limit, step).await.map_err(timed_out)?
+    }
+
+    fn connect_timeout(&self) -> Duration {
+        let timeout = self.config.get_connect_timeout();
+        timeout.copied().unwrap_or(CONNECT_TIMEOUT)
+    }
+
+    fn cannot_connect(&self, why: &dyn fmt::Display) -> BackendError {
+        BackendError::transient(format!("cannot connect to {self}: {why}"))
+    }
+}
+
+#[async_trait]
+impl Driver for Connector {
+    /// Begins with the host that has answered last.
+    async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError> {
+        let hosts = hosts::split(&self.authenticated().await?);
+        let mut hosts: Vec<_> = hosts.iter().enumerate().collect();
+        hosts.rotate_left(self.last_host.load(Ordering::Relaxed));
+        let open = |(index, host)| async move { Ok((index, self.open_host(host).await?)) };
+        let (index, (client, messages)) = self.first_to_answer(&hosts, open).await?;
+        self.last_host.store(index, Ordering::Relaxed);
+        let started = ClientConnection::start(client, messages, on_message);
+        let failed = |failure| self.cannot_connect(&BackendError::from(failure));
+        Ok(Box::new(
+            self.in_time(started.map(|it| it.map_err(failed))).await?,
+        ))
+    }
+}
+
+impl fmt::Display for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut names = hosts::names(&self.config);
+        for (index, name) in names.iter_mut().enumerate() {
+            *name = format!("{name}:{}", hosts::port(&self.config, index));
+        }
+        f.write_str(&names.join(", "))
+    }
+}
+
+/// The hosts that may be sent a password without encryption.
+fn exposed(config: &Config, has_credentials: bool) -> Vec<String> {
+    let has_password = has_credentials || config.get_password().is_some();
+    if config.get_ssl_mode() == SslMode::Require || !has_password {
+        return Vec::new();
+    }
+    let mut hosts = hosts::names(config);
+    // A Unix socket has a path.
+    hosts.retain(|host| !host.starts_with('/') && !plaintext_password::is_local(host));
+    hosts
+}
+
+fn warn_if_exposed(hosts: &[String]) {
+    plaintext_password::warn(hosts, "add sslmode=require to the URL");
+}
+
+/// The password for one host, if its settings have none.
+fn password_in(file: &PasswordFile, host: &Config) -> Option<Vec<u8>> {
+    if host.get_password().is_some() {
+        return None;
+    }
+    let name = match host.get_hosts().first()? {
+        tokio_postgres::config::Host::Tcp(name) => name.clone(),
+        #[cfg(unix)]
+        tokio_postgres::config::Host::Unix(path) => path.display().to_string(),
+    };
+    file.find(
+        &name,
+        hosts::port(host, 0),
+        host.get_dbname(),
+        host.get_user(),
+    )
+}
+
+/// Whether an error of [`connect_failed`] is about the password. No other host is sent it then.
+fn is_wrong_password(error: &BackendError) -> bool {
+    let cause = error.source().and_then(|it| it.downcast_ref::<Error>());
+    cause
+        .and_then(Error::code)
+        .is_some_and(|it| it.code() == code::INVALID_PASSWORD)
+}
+
+/// Connects with the TLS library that `tls` returns for each connection.
+pub(super) fn with_tls<T>(
+    tls: impl Fn() -> Result<T, BackendError> + Send + Sync + 'static,
+) -> Box<Connect>
+where
+    T: MakeTlsConnect<Socket> + Send + 'static,
+    T::Stream: Send + Sync,
+    T::TlsConnect: Send + Sync,
+    <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
+{
+    Box::new(move |config| {
+        let tls = tls()?;
+        Ok(Box::pin(async move {
+            let (client, mut connection) = config.connect(tls).await?;
+            let messages = stream::poll_fn(move |context| connection.poll_message(context));
+            Ok((client, messages.boxed()))
+        }))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(url: &str) -> Config {
+        url.parse().unwrap()
+    }
+
+    #[test]
+    fn a_server_prints_its_hosts_and_no_password() {
+        let printed = |url| Connector::from_config(config(url), NoTls).to_string();
+        assert_eq!(
+            printed("postgres://app:s3cret@one:1,two:2/shop"),
+            "one:1, two:2"
+        );
+        assert_eq!(
+            printed("host=/run/postgresql user=app"),
+            "/run/postgresql:5432"
+        );
+        assert_eq!(
+            printed("host=db hostaddr=10.0.0.1 user=app"),
+            "10.0.0.1:5432"
+        );
+    }
+
+    #[test]
+    fn a_password_is_exposed_on_a_network_without_encryption() {
+        assert_eq!(exposed(&config("postgres://app@db"), true), ["db"]);
+        let exposed = |url| exposed(&config(url), false);
+        assert_eq!(exposed("postgres://app:s3cret@db,localhost"), ["db"]);
+        let hosts = "host=localhost,db hostaddr=10.0.0.1,127.0.0.1 password=s3cret";
+        assert_eq!(exposed(hosts), ["10.0.0.1"]);
+        assert!(exposed("host=/run/postgresql password=s3cret").is_empty());
+        assert!(exposed("postgres://app@db").is_empty());
+        assert!(exposed("postgres://app:s3cret@db/?sslmode=require").is_empty());
+    }
+
+    #[cfg(feature = "tls-ring")]
+    #[test]
+    fn a_password_is_sent_encrypted_if_the_application_passes_tls() {
+        let mode = |url| {
+            let tls = lock_tls::client_config().unwrap();
+            let tls = tokio_postgres_rustls::MakeRustlsConnect::new(tls);
+            Connector::from_config(config(url), tls)
+                .config
+                .get_ssl_mode()
+        };
+        assert_eq!(mode("postgres://app:s3cret@db"), SslMode::Require);
+        // Here a server may have no certificate.
+        assert_eq!(mode("postgres://app:s3cret@localhost"), SslMode::Prefer);
+        let disabled = "postgres://app:s3cret@db/?sslmode=disable";
+        assert_eq!(mode(disabled), SslMode::Disable);
+    }
+}

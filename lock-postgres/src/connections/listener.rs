@@ -1,0 +1,255 @@
+//! Waking waiters. A process has one connection for that while its tasks wait.
+//!
+//! A release sends the hash of its key. If the lock has a queue, a message with the hash and the
+//! last place that may try now comes first. The hash is then only for subscribers without a place.
+
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::{Backoff, Subscribers};
+use lock_core::{BackendError, BackendErrorKind, LockKey, Wakeup};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::{Server, Session, Task};
+use crate::driver::OnMessage;
+use crate::error::Failure;
+use crate::statement::hash;
+
+/// How often the connection is checked while there are waiters, and how long the answer may take.
+/// The connection is closed after one to two times this without a waiter.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The payload of the messages for `key`. Keys with the same one wake each other, which is
+/// harmless.
+pub(crate) fn payload(key: &LockKey) -> String {
+    format!("{:016x}", hash(key.as_str().as_bytes()))
+}
+
+/// The waiters of a backend.
+#[derive(Clone)]
+pub(crate) struct Listener(Arc<Waiters>);
+
+struct Waiters {
+    server: Server,
+    runtime: SharedRuntime,
+    subscribers: Subscribers<Subscriber>,
+    /// The task that has the connection.
+    task: Mutex<Option<Task<()>>>,
+    listening: watch::Sender<Listening>,
+    /// Whether the last attempt to listen has worked. `None` before the first one.
+    hears: Mutex<Option<bool>>,
+    /// The server is behind a pooler, so there is no further attempt.
+    is_pooled: AtomicBool,
+    was_used: AtomicBool,
+}
+
+struct Subscriber {
+    place: Option<i64>,
+    /// Keeps the task alive.
+    _listener: Listener,
+}
+
+/// Whether releases are heard. `None` while connecting.
+type Listening = Option<Result<(), BackendError>>;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn pooled() -> BackendError {
+    let text = "wake-ups through a pooler: name the server itself with `with_listener`";
+    BackendError::new(BackendErrorKind::Unsupported, text)
+}
+
+impl Listener {
+    pub(crate) fn new(server: Server, runtime: SharedRuntime) -> Self {
+        Self(Arc::new(Waiters {
+            server,
+            runtime,
+            subscribers: Subscribers::default(),
+            task: Mutex::default(),
+            listening: watch::Sender::new(None),
+            hears: Mutex::default(),
+            is_pooled: AtomicBool::new(false),
+            was_used: AtomicBool::new(false),
+        }))
+    }
+
+    /// Whether the last attempt to listen has worked. `None` before the first one.
+    pub(crate) fn hears(&self) -> Option<bool> {
+        *lock(&self.0.hears)
+    }
+
+    pub(crate) async fn subscribe(
+        &self,
+        key: &LockKey,
+        place: Option<i64>,
+    ) -> Result<Box<dyn Wakeup>, BackendError> {
+        if self.0.is_pooled.load(Ordering::Relaxed) {
+            return Err(pooled());
+        }
+        let _listener = self.clone();
+        let subscriber = Subscriber { place, _listener };
+        // Registered first, so that no release is missed from here on.
+        let subscription = self.0.subscribers.subscribe([payload(key)], subscriber);
+        self.0.was_used.store(true, Ordering::Relaxed);
+        self.0.start_task();
+        let mut listening = self.0.listening.subscribe();
+        match listening.wait_for(Option::is_some).await.as_deref() {
+            Ok(Some(Err(error))) => Err(error.clone()),
+            _ => Ok(Box::new(subscription)),
+        }
+    }
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Listener({})", self.0.server)
+    }
+}
+
+impl Waiters {
+    /// Starts the task if it does not run.
+    fn start_task(self: &Arc<Self>) {
+        let mut task = lock(&self.task);
+        if task.as_ref().is_none_or(|task| task.0.is_finished()) {
+            let new = Receiver {
+                waiters: Arc::downgrade(self),
+                server: self.server.clone(),
+                subscribers: self.subscribers.clone(),
+            };
+            *task = Some(Task(self.runtime.handle().spawn(new.run())));
+        }
+    }
+
+    /// Ends the task if there are no waiters, so that the next one starts another.
+    fn end_idle_task(&self) -> bool {
+        let mut task = lock(&self.task);
+        let is_idle = self.subscribers.is_empty();
+        if is_idle {
+            *task = None;
+            self.listening.send_replace(None);
+        }
+        is_idle
+    }
+
+    fn report(&self, listening: Listening) {
+        if let Some(result) = &listening {
+            *lock(&self.hears) = Some(result.is_ok());
+        }
+        self.listening.send_replace(listening);
+        // Releases before this moment were not heard.
+        self.subscribers.wake_all();
+    }
+}
+
+/// Keeps a connection while it works, and replaces it as long as there are waiters.
+struct Receiver {
+    waiters: Weak<Waiters>,
+    server: Server,
+    subscribers: Subscribers<Subscriber>,
+}
+
+impl Receiver {
+    async fn run(self) {
+        let mut backoff = Backoff::default();
+        loop {
+            let failure = self.listen().await.err();
+            if failure.is_none() {
+                backoff.reset();
+            }
+            let is_over = self.with_waiters(|waiters| {
+                waiters.report(failure.map(Err));
+                waiters.end_idle_task() || waiters.is_pooled.load(Ordering::Relaxed)
+            });
+            if is_over != Some(false) {
+                return;
+            }
+            sleep(backoff.next_pause()).await;
+        }
+    }
+
+    fn with_waiters<T>(&self, step: impl FnOnce(&Waiters) -> T) -> Option<T> {
+        self.waiters.upgrade().map(|waiters| step(&waiters))
+    }
+
+    /// Wakes waiters over one connection, until it is closed, silent, demoted or idle.
+    async fn listen(&self) -> Result<(), BackendError> {
+        let session = self.server.open(self.on_message()).await?;
+        // Other clients of a pooler would inherit the `LISTEN`, and this one would hear nothing.
+        let is_direct = session.connection.as_direct().is_some();
+        if !is_direct && !self.server.in_time(self.is_kept(&session)).await? {
+            self.with_waiters(|waiters| waiters.is_pooled.store(true, Ordering::Relaxed));
+            return Err(pooled());
+        }
+        let listen = session.connection.execute("LISTEN fencelock");
+        self.server.in_time(listen).await?;
+        self.with_waiters(|waiters| waiters.report(Some(Ok(()))));
+        tokio::select! {
+            _ = self.check(&session) => {}
+            () = session.connection.closed() => {}
+            () = session.epoch_ended() => {}
+        }
+        Ok(())
+    }
+
+    /// Whether all requests of a connection reach one session, which no other client uses. A pooler
+    /// in transaction mode lends that session to the next request of any client, or uses several.
+    async fn is_kept(&self, session: &Session) -> Result<bool, Failure> {
+        let other = self.server.open_for_requests().await?;
+        let marker = format!("{:x}", fastrand::u64(..));
+        let ask = format!("SELECT pg_backend_pid(), '{marker}'");
+        let process = async || {
+            let rows = session.connection.query(&ask).await?;
+            Ok::<_, Failure>(rows.first().map_or(0, |row| row.unsigned(0)))
+        };
+        let first = process().await?;
+        // The text of a statement that the user may not see begins with `<`.
+        let lent = format!(
+            "SELECT 1 FROM pg_stat_activity WHERE pid = {first} \
+             AND (pid = pg_backend_pid() OR query !~ '{marker}|^<|^$')"
+        );
+        let is_lent = !other.connection.query(&lent).await?.is_empty();
+        Ok(!is_lent && process().await? == first && process().await? == first)
+    }
+
+    fn on_message(&self) -> OnMessage {
+        let subscribers = self.subscribers.clone();
+        // The sender and the key of the last message, if that named a place.
+        let mut aimed: Option<(i64, String)> = None;
+        Box::new(move |sender, payload| match payload.split_once(' ') {
+            Some((key, last)) => {
+                let last = last.parse().unwrap_or(i64::MAX);
+                subscribers.wake_if(key, |it| it.place.is_some_and(|place| place <= last));
+                aimed = Some((sender, key.to_owned()));
+            }
+            None => {
+                let is_for_all = aimed
+                    .take()
+                    .is_none_or(|it| (it.0, &*it.1) != (sender, payload));
+                subscribers.wake_if(payload, |it| is_for_all || it.place.is_none());
+            }
+        })
+    }
+
+    /// Returns when the connection is silent, demoted or idle.
+    async fn check(&self, session: &Session) -> Option<()> {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let was_used = self.with_waiters(|it| it.was_used.swap(false, Ordering::Relaxed))?;
+            if self.subscribers.is_empty() && !was_used {
+                return None;
+            }
+            let rows = session.connection.query("SHOW transaction_read_only");
+            let rows = timeout(CHECK_INTERVAL, rows).await.ok()?.ok()?;
+            if rows.first()?.text(0)? == "on" {
+                session.end_epoch();
+                return None;
+            }
+        }
+    }
+}

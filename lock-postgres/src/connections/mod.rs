@@ -1,0 +1,238 @@
+//! Connections of our own. They are on the thread that lock-core has for connections, so they work
+//! while the application blocks its runtimes.
+//!
+//! One connection is enough. If requests have to wait for each other, further ones are opened in
+//! the background, and closed when they are idle. No request waits for them, or fails without them.
+
+pub(crate) mod listener;
+mod session;
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::{Open, Reconnecting};
+use lock_core::{BackendError, Moment};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+pub(crate) use self::session::Server;
+use self::session::Session;
+use crate::error::Failure;
+
+/// How many further connections there can be.
+pub(crate) const FURTHER: usize = 4;
+
+/// A further connection is closed after one to two times this without a request. After a failure to
+/// open one, the next attempt waits as long.
+const IDLE: Duration = Duration::from_secs(5);
+
+/// Which connection a request uses.
+#[derive(Clone, Copy)]
+pub(crate) enum Route {
+    /// One without requests, or else the further one with the fewest.
+    Any,
+    /// The first one. It has at most one other request while further ones are open, so renewals do
+    /// not wait behind many grants.
+    First,
+    /// A new one, if the server allows that: for a request that takes long.
+    Own,
+}
+
+/// The connection of one request.
+pub(crate) type Lent = Arc<Open<Session>>;
+
+/// All connections of a backend but that of its listener.
+pub(crate) struct Connections {
+    pub(crate) server: Server,
+    runtime: SharedRuntime,
+    first: Slot,
+    further: [Slot; FURTHER],
+    /// Whether a connection is being opened in the background.
+    is_growing: AtomicBool,
+}
+
+struct Slot {
+    connection: Reconnecting<Server>,
+    /// The number of requests without an answer.
+    load: AtomicUsize,
+    was_used: AtomicBool,
+}
+
+/// Counts a request in the load of its slot.
+struct Load<'a>(&'a Slot);
+
+/// Ends a task when it is dropped.
+pub(crate) struct Task<T>(pub(crate) JoinHandle<T>);
+
+impl Connections {
+    pub(crate) fn new(server: Server, runtime: SharedRuntime) -> Arc<Self> {
+        let slot = || Slot {
+            connection: Reconnecting::on(runtime.clone(), server.clone()),
+            load: AtomicUsize::new(0),
+            was_used: AtomicBool::new(false),
+        };
+        Arc::new(Self {
+            first: slot(),
+            further: std::array::from_fn(|_| slot()),
+            is_growing: AtomicBool::new(false),
+            server,
+            runtime,
+        })
+    }
+
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Task<T> {
+        Task(self.runtime.handle().spawn(task))
+    }
+
+    /// Waits until a connection is open. If this fails, nothing was sent.
+    pub(crate) async fn ready(&self) -> Result<(), BackendError> {
+        if !self.slots().any(Slot::is_open) {
+            self.first.connection.get().await?;
+        }
+        Ok(())
+    }
+
+    /// Runs `request` on the thread of the connections. A caller that is not polled would otherwise
+    /// keep its rows in the connection, and with them the answers of all others.
+    pub(crate) async fn run<T, F>(
+        self: &Arc<Self>,
+        route: Route,
+        request: impl FnOnce(Lent) -> F,
+    ) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        if let Route::Own = route {
+            let own = Reconnecting::on(self.runtime.clone(), self.server.clone());
+            if let Ok(session) = own.get().await {
+                return self.spawn(request(session)).output().await;
+            }
+        }
+        let load = Load::new(self.choose(route));
+        let connection = &load.0.connection;
+        let session = connection.get().await?;
+        let others = OthersIfSilent(self, &load.0.connection);
+        let pending = connection.pending_reply(&session, Moment::now());
+        let answer = self.spawn(request(Arc::clone(&session))).output().await;
+        pending.finish();
+        std::mem::forget(others);
+        answer
+    }
+
+    fn slots(&self) -> impl Iterator<Item = &Slot> {
+        [&self.first].into_iter().chain(&self.further)
+    }
+
+    fn choose(self: &Arc<Self>, route: Route) -> &Slot {
+        if matches!(route, Route::First) && self.first.is_open() {
+            return &self.first;
+        }
+        let open = || self.slots().filter(|slot| slot.is_open());
+        let idle = open().find(|slot| slot.load() == 0);
+        if open().next().is_some() && (idle.is_none() || !self.first.is_open()) {
+            self.grow();
+        }
+        let further = self.further.iter().filter(|slot| slot.is_open());
+        let chosen = idle.or_else(|| further.min_by_key(|slot| slot.load()));
+        chosen.unwrap_or(&self.first)
+    }
+
+    /// Opens one more connection in the background.
+    fn grow(self: &Arc<Self>) {
+        let Some((index, closed)) = self.slots().enumerate().find(|(_, it)| !it.is_open()) else {
+            return;
+        };
+        if self.is_growing.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (connection, all) = (closed.connection.clone(), Arc::downgrade(self));
+        self.runtime.handle().spawn(async move {
+            let session = connection.get().await.map(|it| Arc::downgrade(&it));
+            drop(connection);
+            if session.is_err() {
+                sleep(IDLE).await;
+            }
+            if let Some(all) = all.upgrade() {
+                all.is_growing.store(false, Ordering::Relaxed);
+            }
+            if let (Ok(session), Some(index)) = (session, index.checked_sub(1)) {
+                close_when_idle(all, index, session).await;
+            }
+        });
+    }
+}
+
+/// Closes `session`, the further connection with this index, when it has had no request for a
+/// while.
+async fn close_when_idle(all: Weak<Connections>, index: usize, session: Weak<Open<Session>>) {
+    loop {
+        sleep(IDLE).await;
+        let (Some(all), Some(session)) = (all.upgrade(), session.upgrade()) else {
+            return;
+        };
+        let is_idle = |slot: &&Slot| !slot.was_used.swap(false, Ordering::Relaxed);
+        if let Some(slot) = all.further.get(index).filter(is_idle) {
+            return slot.connection.discard(&session);
+        }
+    }
+}
+
+/// Is dropped with a request that has no answer. If its connection then counts as silent, the
+/// further ones are closed too. They take the same way, and each would cost another request.
+struct OthersIfSilent<'a>(&'a Connections, &'a Reconnecting<Server>);
+
+impl Drop for OthersIfSilent<'_> {
+    fn drop(&mut self) {
+        if self.1.current().is_some() {
+            return;
+        }
+        for slot in &self.0.further {
+            if let Some(session) = slot.connection.current() {
+                slot.connection.discard(&session);
+            }
+        }
+    }
+}
+
+impl Slot {
+    fn is_open(&self) -> bool {
+        self.connection.current().is_some()
+    }
+
+    fn load(&self) -> usize {
+        self.load.load(Ordering::Relaxed)
+    }
+}
+
+impl<'a> Load<'a> {
+    fn new(slot: &'a Slot) -> Self {
+        slot.load.fetch_add(1, Ordering::Relaxed);
+        slot.was_used.store(true, Ordering::Relaxed);
+        Self(slot)
+    }
+}
+
+impl Drop for Load<'_> {
+    fn drop(&mut self) {
+        self.0.load.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl<T> Task<Result<T, Failure>> {
+    async fn output(mut self) -> Result<T, Failure> {
+        let ended = |_| Err(BackendError::unknown("the task of the request has ended").into());
+        (&mut self.0).await.unwrap_or_else(ended)
+    }
+}
+
+impl<T> Drop for Task<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

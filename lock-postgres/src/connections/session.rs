@@ -1,0 +1,160 @@
+//! A database, and how a statement runs over a connection to it.
+//!
+//! A pooler sends each transaction over another session. So a statement is called by name. If the
+//! session does not have it, the whole text is sent, and the session gets it for later calls.
+//! Planning the text takes several times as long as running it.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use lock_core::BackendError;
+use lock_core::backend::kit::Connect;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage, Row};
+use crate::error::{Failure, code};
+use crate::statement::{Argument, Preamble, Text};
+
+/// Counts how often the primary was found to be demoted. A connection belongs to one epoch.
+pub(crate) type Epoch = u64;
+
+/// A database. Clones share what is known about it.
+#[derive(Clone)]
+pub(crate) struct Server(Arc<Shared>);
+
+struct Shared {
+    driver: Box<dyn Driver>,
+    epoch: watch::Sender<Epoch>,
+    /// Some poolers refuse `PREPARE`, or close the connection then.
+    accepts_prepare: OnceLock<bool>,
+}
+
+/// An open connection of our own.
+pub(crate) struct Session {
+    pub(crate) connection: Box<dyn Connection>,
+    epoch: Epoch,
+    server: Server,
+}
+
+impl Server {
+    pub(crate) fn new(driver: impl Driver) -> Self {
+        Self(Arc::new(Shared {
+            driver: Box::new(driver),
+            epoch: watch::Sender::new(0),
+            accepts_prepare: OnceLock::new(),
+        }))
+    }
+
+    /// Opens a connection on the current runtime. If this fails, nothing was sent.
+    pub(crate) async fn open(&self, on_message: OnMessage) -> Result<Session, BackendError> {
+        let epoch = *self.0.epoch.borrow();
+        Ok(Session {
+            epoch,
+            connection: self.0.driver.open(on_message).await?,
+            server: self.clone(),
+        })
+    }
+
+    pub(crate) async fn open_for_requests(&self) -> Result<Session, BackendError> {
+        self.open(Box::new(|_, _| {})).await
+    }
+
+    /// Limits the time of a step of connecting. No request was sent if the step fails.
+    pub(crate) async fn in_time<T>(
+        &self,
+        step: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, BackendError> {
+        let why = match timeout(LOGIN_TIMEOUT, step).await {
+            Ok(Ok(result)) => return Ok(result),
+            Ok(Err(failure)) => BackendError::from(failure).to_string(),
+            Err(_) => format!("no answer within {LOGIN_TIMEOUT:?}"),
+        };
+        let text = format!("cannot connect to {self}: {why}");
+        Err(BackendError::transient(text))
+    }
+}
+
+impl Connect for Server {
+    type Connection = Session;
+
+    async fn connect(&self) -> Result<Session, BackendError> {
+        let session = self.open_for_requests().await?;
+        let accepts_prepare = &self.0.accepts_prepare;
+        if session.connection.as_direct().is_some() || accepts_prepare.get().is_some() {
+            return Ok(session);
+        }
+        let probe = "PREPARE fencelock_probe AS SELECT; DEALLOCATE fencelock_probe";
+        let probe = async { Ok(session.connection.execute(probe).await.is_ok()) };
+        let is_accepted = self.in_time(probe).await?;
+        accepts_prepare.get_or_init(|| is_accepted);
+        if is_accepted {
+            return Ok(session);
+        }
+        drop(session);
+        self.open_for_requests().await
+    }
+
+    fn is_usable(&self, session: &Session) -> bool {
+        !session.connection.is_closed() && session.epoch == *self.0.epoch.borrow()
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.driver.fmt(f)
+    }
+}
+
+impl Session {
+    pub(crate) async fn run(
+        &self,
+        text: &Text,
+        arguments: &[Argument],
+    ) -> Result<Vec<Row>, Failure> {
+        let rows = match self.connection.as_direct() {
+            Some(direct) => direct.run(text, arguments).await,
+            None => self.run_by_name(text, arguments).await,
+        };
+        if rows.as_ref().is_err_and(|it| it.has_code(code::READ_ONLY)) {
+            self.end_epoch();
+        }
+        rows
+    }
+
+    async fn run_by_name(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure> {
+        let connection = &self.connection;
+        // The statements without arguments are rare.
+        if self.server.0.accepts_prepare.get() == Some(&true) && !arguments.is_empty() {
+            match connection.query(&text.execute(arguments)).await {
+                // Nothing has run.
+                Err(failure) if failure.has_code(code::UNKNOWN_STATEMENT) => {}
+                answer => return answer,
+            }
+            // Behind a pooler, another session may get the statement, or have it already.
+            let (whole, prepare) = (
+                text.with_arguments(Preamble::LimitWaits, arguments),
+                text.prepare(),
+            );
+            return tokio::join!(biased; connection.query(&whole), connection.execute(&prepare)).0;
+        }
+        let whole = text.with_arguments(Preamble::LimitWaits, arguments);
+        connection.query(&whole).await
+    }
+
+    /// Notes that the server refuses writes. All connections of this epoch are replaced.
+    pub(crate) fn end_epoch(&self) {
+        self.server.0.epoch.send_if_modified(|current| {
+            let is_current = *current == self.epoch;
+            *current = current.wrapping_add(is_current.into());
+            is_current
+        });
+    }
+
+    /// Waits for the end of this connection's epoch.
+    pub(crate) async fn epoch_ended(&self) {
+        let mut epoch = self.server.0.epoch.subscribe();
+        // The server has the sender, so there is no error.
+        let _ = epoch.wait_for(|current| *current != self.epoch).await;
+    }
+}

@@ -1,0 +1,133 @@
+//! The traits of lock-core, for [`PostgresBackend`].
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use lock_core::backend::Role;
+use lock_core::{
+    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
+    LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
+};
+
+use crate::backend::PostgresBackend;
+use crate::connections::listener::Listener;
+use crate::database::Transport;
+use crate::locks::{Queueing, Store, read_place};
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl LockBackend for PostgresBackend {
+    async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
+        let queueing = match self.listener.as_ref().map(Listener::hears) {
+            None | Some(Some(false)) => Queueing::Ignores,
+            Some(None) => Queueing::Expects,
+            Some(Some(true)) => Queueing::Uses,
+        };
+        self.store.attempt(&request, queueing).await
+    }
+
+    async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        if renewals.is_empty() {
+            return Vec::new();
+        }
+        let failed = |failure| vec![Err(BackendError::from(failure)); renewals.len()];
+        self.store.renew(renewals).await.unwrap_or_else(failed)
+    }
+
+    async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+        self.store.release(key, owner).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        self.store.inspect(key).await
+    }
+
+    /// Shared locks, semaphores and the order of waiters need a migrated table. They are always
+    /// declared, because the migration can come while the process runs.
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new()
+            .with_fencing(true)
+            .with_wakeups(self.listener.is_some())
+            .with_order(self.listener.is_some())
+            .with_shared(true)
+            .with_counted(true)
+            .with_hand_over(true)
+            .with_any_ttl(true)
+            .with_survives_restart(self.survives_restart)
+            .with_any_runtime(matches!(self.store.database.transport, Transport::Own(_)))
+    }
+
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        Some(Arc::new(Waiters {
+            listener: self.listener.clone()?,
+            store: Arc::clone(&self.store),
+        }))
+    }
+
+    /// Without the database: two databases of one server fail together.
+    fn address(&self) -> Option<String> {
+        match &self.store.database.transport {
+            Transport::Own(connections) => Some(connections.server.to_string()),
+            Transport::Borrowed(_) => None,
+        }
+    }
+
+    async fn role(&self, _: &LockKey) -> Result<Role, BackendError> {
+        Ok(Role::default())
+    }
+
+    async fn idle(&self) {}
+}
+
+struct Waiters {
+    listener: Listener,
+    store: Arc<Store>,
+}
+
+impl std::fmt::Debug for Waiters {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.listener.fmt(f)
+    }
+}
+
+#[async_trait]
+impl Wakeups for Waiters {
+    async fn subscribe(
+        &self,
+        key: &LockKey,
+        place: Option<&Place>,
+    ) -> Result<Box<dyn Wakeup>, BackendError> {
+        self.listener
+            .subscribe(key, place.and_then(read_place))
+            .await
+    }
+
+    async fn leave(&self, key: &LockKey, place: &Place) -> Result<(), BackendError> {
+        match read_place(place) {
+            Some(place) => self.store.leave(key, place).await,
+            None => Ok(()),
+        }
+    }
+}
+
+#[async_trait]
+impl ForceRelease for PostgresBackend {
+    async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
+        self.store.force(key).await
+    }
+
+    async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        self.store.end_blockers(key).await
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+        self.store.list(prefix, at_most).await
+    }
+}

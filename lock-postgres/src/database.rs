@@ -1,0 +1,123 @@
+//! How a statement gets to the table: over which connection, and in which text.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use lock_core::BackendError;
+
+use crate::client::Borrowed;
+use crate::connections::{Connections, Lent, Route};
+use crate::driver::Row;
+use crate::error::{Failure, code};
+use crate::statement::{Argument, Layout, Statement, TableName, Text};
+
+/// How many times a request waits for a row that is locked, for 50 ms each time. Other clients of
+/// the lock keep its row locked until they have committed, which takes longer on a slow disk or a
+/// busy machine.
+pub(crate) const WAITS: u32 = 30;
+
+#[derive(Clone)]
+pub(crate) enum Transport {
+    Own(Arc<Connections>),
+    Borrowed(Borrowed),
+}
+
+/// The table of the locks, and the way to it.
+pub(crate) struct Database {
+    pub(crate) transport: Transport,
+    pub(crate) table: TableName,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` until the table was found.
+    layout: Option<Layout>,
+    texts: HashMap<((&'static str, bool), Layout), Arc<Text>>,
+}
+
+impl Database {
+    pub(crate) fn new(transport: Transport, table: TableName) -> Self {
+        Self {
+            transport,
+            table,
+            state: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The layout with which the table was last seen.
+    pub(crate) fn known_layout(&self) -> Option<Layout> {
+        self.state().layout
+    }
+
+    pub(crate) fn set_layout(&self, layout: Option<Layout>) {
+        self.state().layout = layout;
+    }
+
+    pub(crate) fn text(&self, statement: &'static Statement, layout: Layout) -> Arc<Text> {
+        let mut state = self.state();
+        let text = state.texts.entry((statement.id(), layout));
+        Arc::clone(text.or_insert_with(|| Arc::new(statement.text(&self.table, layout))))
+    }
+
+    /// Runs a statement for the known layout. Those for an unmigrated table are safe on any table.
+    pub(crate) async fn run(
+        &self,
+        route: Route,
+        statement: &'static Statement,
+        arguments: Vec<Argument>,
+    ) -> Result<Vec<Row>, Failure> {
+        let layout = self.known_layout().unwrap_or(Layout::Unmigrated);
+        let text = self.text(statement, layout);
+        let rows = match &self.transport {
+            Transport::Own(connections) => {
+                let request = |session: Lent| async move { session.run(&text, &arguments).await };
+                connections.run(route, request).await
+            }
+            Transport::Borrowed(borrowed) => borrowed.run(&text, &arguments).await,
+        };
+        rows.map_err(|failure| {
+            if failure.has_code(code::UNDEFINED_TABLE) {
+                self.set_layout(None);
+            } else if failure.has_code(code::UNDEFINED_COLUMN) && layout == Layout::Migrated {
+                self.set_layout(None);
+                let cause = BackendError::from(failure);
+                return BackendError::transient(format!("the table has changed: {cause}")).into();
+            }
+            failure
+        })
+    }
+
+    /// Runs a statement that locks a row, and waits for the row at most `waits` times. After each
+    /// time, other requests get their turn on the connection.
+    pub(crate) async fn run_on_row(
+        &self,
+        statement: &'static Statement,
+        arguments: Vec<Argument>,
+        waits: u32,
+    ) -> Result<Vec<Row>, Failure> {
+        let mut more = 1..waits;
+        loop {
+            let answer = self.run(Route::Any, statement, arguments.clone()).await;
+            if !answer.as_ref().is_err_and(Failure::is_conflict) || more.next().is_none() {
+                return answer;
+            }
+        }
+    }
+
+    /// Runs statements that change the table, in one transaction.
+    pub(crate) async fn execute(&self, text: String) -> Result<(), Failure> {
+        match &self.transport {
+            Transport::Own(connections) => {
+                let request =
+                    |session: Lent| async move { session.connection.execute(&text).await };
+                connections.run(Route::Own, request).await
+            }
+            Transport::Borrowed(borrowed) => borrowed.execute(&text).await,
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Attempts. Exclusive ones without a place go out together, and that answers most of them. The
+//! others need the general statement, one at a time.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::{
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, FencingRange, FencingToken,
+    Grant, Holder, LockKey, Owner, Place,
+};
+
+use super::blockers::Blockers;
+use super::{Found, Store, failed_together};
+use crate::connections::Route;
+use crate::database::{Database, WAITS};
+use crate::error::{row_is_locked, unexpected_answer};
+use crate::statement::Argument::{self, Number};
+use crate::statement::{self, Layout};
+
+/// How many times an attempt waits for a locked row. After that the lock is busy.
+const WAITS_OF_ATTEMPT: u32 = 3;
+
+/// When to try again if the row stays locked.
+const RECHECK_LOCKED: Duration = Duration::from_millis(100);
+
+/// A waiter tries again within these times. Each attempt keeps its place alive.
+const RECHECK: (Duration, Duration) = (Duration::from_millis(2), Duration::from_secs(1));
+
+/// The places with which an attempt comes before all waiters, and after them.
+const FIRST: i64 = 0;
+const LAST: i64 = i64::MAX;
+
+/// How a backend uses the queue. A waiter that is not woken would delay all waiters behind it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Queueing {
+    /// It gets no wake-ups. So it has no places, and would starve if it let the others go first.
+    Ignores,
+    /// It has not waited yet, and will probably get wake-ups.
+    Expects,
+    Uses,
+}
+
+/// An attempt in a batch.
+pub(super) struct Request(LockKey, Owner, Duration);
+
+/// The exclusive holder of a lock after a batch.
+pub(super) struct Held {
+    token: FencingToken,
+    /// `None` if it is the owner of the request.
+    other: Option<Holder>,
+    /// The server's time, in microseconds.
+    now: u64,
+}
+
+/// The number of a place, which is smaller for an earlier waiter.
+pub(crate) fn read_place(place: &Place) -> Option<i64> {
+    place.as_str().parse().ok()
+}
+
+impl Store {
+    pub(crate) async fn attempt(
+        &self,
+        request: &AcquireRequest<'_>,
+        queueing: Queueing,
+    ) -> Result<Attempt, BackendError> {
+        let pending = self.attempts.begin();
+        let is_exclusive = request.at_most == 1 && request.from.is_none();
+        let layout = if is_exclusive {
+            self.database.ready().await?
+        } else {
+            self.database.present_layout().await?
+        };
+        if layout == Layout::Unmigrated && request.at_most > 1 && request.from.is_none() {
+            return Err(BackendError::new(
+                BackendErrorKind::Unsupported,
+                "shared locks and semaphores before its table is migrated: \
+                 run `PostgresBackend::MIGRATION` or `migrate`",
+            ));
+        }
+        if is_exclusive && request.place.is_none() {
+            let one = Request(request.key.clone(), request.owner.clone(), request.ttl);
+            let join = |one| self.attempts.join((), one, &self.database, send_together);
+            let held = if pending.is_alone() {
+                let answers = send_together(Arc::clone(&self.database), (), vec![one]).await;
+                answers.into_iter().next().transpose()?.flatten()
+            } else if let Some(answer) = join(one) {
+                answer.await?
+            } else {
+                None
+            };
+            if let Some(Held { token, other, now }) = held {
+                return Ok(match other {
+                    None => self.granted(token, queueing),
+                    Some(holder) => self.busy(request, queueing, Busy::new(holder), now),
+                });
+            }
+        }
+        // Boxed, because it is large.
+        Box::pin(self.attempt_alone(request, queueing)).await
+    }
+
+    async fn attempt_alone(
+        &self,
+        request: &AcquireRequest<'_>,
+        queueing: Queueing,
+    ) -> Result<Attempt, BackendError> {
+        let (place, silence) = match (self.queueing(queueing), request.place.and_then(read_place)) {
+            (Queueing::Ignores, _) => (FIRST, Duration::ZERO),
+            (_, Some(place)) if request.from.is_none() => (place, request.max_silence),
+            _ => (LAST, Duration::ZERO),
+        };
+        let arguments = vec![
+            request.key.into(),
+            request.owner.into(),
+            request.ttl.into(),
+            Number(request.at_most.into()),
+            Number(place),
+            silence.into(),
+            request.from.into(),
+        ];
+        // A lock with several holders can have room, so its locked row does not make it busy.
+        let is_exclusive = request.at_most == 1 && request.from.is_none();
+        let waits = if is_exclusive {
+            WAITS_OF_ATTEMPT
+        } else {
+            WAITS
+        };
+        for _ in 0..WAITS {
+            let rows = self
+                .database
+                .run_on_row(&statement::ATTEMPT, arguments.clone(), waits);
+            let row = match rows.await {
+                Err(failure) if failure.is_conflict() && is_exclusive => {
+                    // This fails if the whole table is locked, which does not make a lock busy.
+                    let holder = self.inspect(request.key).await?.unwrap_or_default();
+                    let mut busy = Busy::new(holder).with_recheck(RECHECK_LOCKED);
+                    busy.place = request.place.cloned();
+                    return Ok(Attempt::Busy(busy));
+                }
+                rows => rows?.pop().ok_or_else(unexpected_answer)?,
+            };
+            let found = Found::read(&row);
+            let holder = match row.text(4) {
+                Some("granted") => return Ok(self.granted(found.token, queueing)),
+                // Another client has created the row at the same time.
+                Some("overtaken") => continue,
+                Some("blocked") if request.from.is_some() => return Err(row_is_locked()),
+                Some("blocked") => {
+                    let blockers = self.blockers(request.key).await.ok().flatten();
+                    blockers.unwrap_or_else(Blockers::unknown).holder()
+                }
+                Some("busy") => found.holder().unwrap_or_default(),
+                _ => return Err(unexpected_answer()),
+            };
+            let busy = Busy::new(holder);
+            if request.from.is_some() {
+                return Ok(Attempt::Busy(busy));
+            }
+            let recheck = Duration::from_micros(row.unsigned(6)).clamp(RECHECK.0, RECHECK.1);
+            return Ok(self.busy(
+                request,
+                queueing,
+                busy.with_recheck(recheck),
+                row.unsigned(5),
+            ));
+        }
+        Err(row_is_locked())
+    }
+
+    /// An unmigrated table has no queue.
+    fn queueing(&self, wanted: Queueing) -> Queueing {
+        if self.is_migrated() {
+            wanted
+        } else {
+            Queueing::Ignores
+        }
+    }
+
+    fn granted(&self, token: FencingToken, queueing: Queueing) -> Attempt {
+        // One token only: the check in a transaction cannot tell two holders apart that share a
+        // grant.
+        let grant = Grant::new(Some(FencingRange::new(token, token)));
+        Attempt::Granted(grant.with_unordered(self.queueing(queueing) != Queueing::Uses))
+    }
+
+    /// Adds the waiter's place. A new one is the server's time `now` and three random digits. It
+    /// enters the queue with the waiter's next attempt.
+    fn busy(
+        &self,
+        request: &AcquireRequest<'_>,
+        queueing: Queueing,
+        mut busy: Busy,
+        now: u64,
+    ) -> Attempt {
+        if request.waits && self.queueing(queueing) != Queueing::Ignores {
+            let new = || Place::new(format!("{now}{:03}", fastrand::u16(..1000)));
+            let kept = request.place.filter(|place| read_place(place).is_some());
+            busy.place = Some(kept.cloned().unwrap_or_else(new));
+            busy.recheck = busy.recheck.or(Some(RECHECK.1));
+        }
+        Attempt::Busy(busy)
+    }
+}
+
+async fn send_together(
+    database: Arc<Database>,
+    (): (),
+    requests: Vec<Request>,
+) -> Vec<Result<Option<Held>, BackendError>> {
+    let arguments = vec![
+        Argument::array(&requests, |Request(key, ..)| key.into()),
+        Argument::array(&requests, |Request(_, owner, _)| owner.into()),
+        Argument::array(&requests, |Request(.., ttl)| (*ttl).into()),
+    ];
+    let rows = match database
+        .run(Route::Any, &statement::ACQUIRE, arguments)
+        .await
+    {
+        Ok(rows) => rows,
+        Err(failure) => return failed_together(failure, requests.len()),
+    };
+    let was_migrated = rows.first().is_some_and(|row| row.is_true(6));
+    if was_migrated {
+        database.set_layout(Some(Layout::Migrated));
+    }
+    // If a key has two rows, the first one is its grant.
+    let by_key: HashMap<_, _> = rows.iter().rev().map(|row| (row.bytes(4), row)).collect();
+    let answer = |Request(key, owner, _): &Request| {
+        let row = by_key.get(&Some(key.as_str().as_bytes()))?;
+        let found = Found::read(row);
+        let is_other = found.owner != Some(owner.expose().as_bytes());
+        Some(Held {
+            token: found.token,
+            other: is_other.then(|| found.holder().unwrap_or_default()),
+            now: row.unsigned(5),
+        })
+    };
+    requests.iter().map(|it| Ok(answer(it))).collect()
+}

@@ -1,0 +1,119 @@
+//! The lock operations. Each is one statement, with few exceptions.
+
+mod attempts;
+mod blockers;
+mod found;
+mod operator;
+mod releases;
+
+use std::sync::Arc;
+
+use lock_core::backend::kit::Batches;
+use lock_core::{BackendError, Holder, LockKey, Ownership, Renew, RenewRequest};
+
+pub(crate) use self::attempts::{Queueing, read_place};
+use self::found::Found;
+use crate::connections::{FURTHER, Route, Task};
+use crate::database::{Database, Transport};
+use crate::driver::Row;
+use crate::error::{Failure, row_is_locked, unexpected_answer};
+use crate::statement::Argument::{self, Flag};
+use crate::statement::{self, Layout, TableName};
+use crate::table::CLEANING_INTERVAL;
+
+/// The most requests in a batch.
+const MAX_TOGETHER: usize = 128;
+
+/// The locks in one table.
+pub(crate) struct Store {
+    pub(crate) database: Arc<Database>,
+    /// `None` is the answer to a request that must be sent alone.
+    attempts: Batches<(), attempts::Request, Option<attempts::Held>>,
+    releases: Batches<(), releases::Request, Option<Ownership>>,
+    _cleaning: Option<Task<()>>,
+}
+
+impl Store {
+    pub(crate) fn new(transport: Transport, table: TableName) -> Arc<Self> {
+        let database = Arc::new(Database::new(transport, table));
+        Arc::new(Self {
+            attempts: Batches::new(MAX_TOGETHER).with_max_in_flight(FURTHER / 2),
+            releases: Batches::new(MAX_TOGETHER).with_max_in_flight(FURTHER / 2),
+            _cleaning: database.start_cleaning(CLEANING_INTERVAL),
+            database,
+        })
+    }
+
+    pub(crate) async fn renew(
+        &self,
+        renewals: &[RenewRequest<'_>],
+    ) -> Result<Vec<Result<Ownership, BackendError>>, Failure> {
+        self.database.ready().await?;
+        let renew = |statement| {
+            let arguments = vec![
+                Argument::array(renewals, |one| one.key.into()),
+                Argument::array(renewals, |one| one.owner.into()),
+                Argument::array(renewals, |one| one.ttl.into()),
+                Argument::array(renewals, |one| Flag(one.how == Renew::Exactly)),
+            ];
+            self.database.run(Route::First, statement, arguments)
+        };
+        // Skipping locked rows at once would fail renewals that only meet another client's attempt.
+        // So a row that stays locked delays the others once, by 50 ms.
+        let rows = match renew(&statement::RENEW).await {
+            Err(failure) if failure.is_conflict() => renew(&statement::RENEW_UNLOCKED).await?,
+            rows => rows?,
+        };
+        let answer = |row| ownership(row)?.ok_or_else(row_is_locked);
+        Ok(rows.iter().map(answer).collect())
+    }
+
+    pub(crate) async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        let read = async || {
+            let rows = self
+                .database
+                .run(Route::Any, &statement::INSPECT, vec![key.into()]);
+            rows.await?.pop().ok_or_else(unexpected_answer)
+        };
+        let layout = self.database.ready().await?;
+        let mut row = read().await?;
+        let may_have_changed = row.is_true(4);
+        if may_have_changed && self.database.examine().await? != layout {
+            row = read().await?;
+        }
+        let may_be_blocked = row.is_true(5);
+        if may_be_blocked {
+            // A user that may only read cannot find out.
+            let blockers = self.blockers(key).await.ok().flatten();
+            return Ok(blockers.map(|blockers| blockers.holder()));
+        }
+        Ok(Found::read(&row).holder())
+    }
+
+    fn is_migrated(&self) -> bool {
+        self.database.known_layout() == Some(Layout::Migrated)
+    }
+}
+
+/// The answer to one renewal or release. `None` if another transaction has locked the row.
+fn ownership(row: &Row) -> Result<Option<Ownership>, BackendError> {
+    match row.text(0) {
+        Some("held") => Ok(Some(Ownership::Held)),
+        Some("absent") => Ok(Some(Ownership::Absent)),
+        Some("taken") => Ok(Some(Ownership::Taken)),
+        Some("locked") => Ok(None),
+        _ => Err(unexpected_answer()),
+    }
+}
+
+/// The answers to `count` requests of a batch that has failed. If the server has refused it and
+/// changed nothing, one request may be the cause, so each is sent alone.
+fn failed_together<T>(failure: Failure, count: usize) -> Vec<Result<Option<T>, BackendError>> {
+    let is_refusal = matches!(failure, Failure::Refused(_)) && (count > 1 || failure.is_conflict());
+    let error = BackendError::from(failure);
+    let answer = |_| match &error {
+        error if is_refusal && !error.may_have_been_applied() => Ok(None),
+        error => Err(error.clone()),
+    };
+    (0..count).map(answer).collect()
+}

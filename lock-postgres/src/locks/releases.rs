@@ -1,0 +1,100 @@
+//! Releases, and waiters that leave the queue. Those that are ready together share a statement.
+
+use std::sync::Arc;
+
+use lock_core::{BackendError, LockKey, Owner, Ownership};
+
+use super::{Store, failed_together, ownership};
+use crate::connections::Route;
+use crate::connections::listener::payload;
+use crate::database::{Database, WAITS};
+use crate::driver::Row;
+use crate::error::{Failure, code, row_is_locked, unexpected_answer};
+use crate::statement;
+use crate::statement::Argument::{self, Number, Word};
+
+#[derive(Clone)]
+pub(super) struct Request {
+    key: LockKey,
+    owner: Option<Owner>,
+    /// 0 for a release.
+    place: i64,
+}
+
+impl Store {
+    pub(crate) async fn release(
+        &self,
+        key: &LockKey,
+        owner: &Owner,
+    ) -> Result<Ownership, BackendError> {
+        let (key, owner, place) = (key.clone(), Some(owner.clone()), 0);
+        self.remove(Request { key, owner, place }).await
+    }
+
+    pub(crate) async fn leave(&self, key: &LockKey, place: i64) -> Result<(), BackendError> {
+        let (key, owner) = (key.clone(), None);
+        self.remove(Request { key, owner, place }).await.map(drop)
+    }
+
+    async fn remove(&self, request: Request) -> Result<Ownership, BackendError> {
+        let pending = self.releases.begin();
+        self.database.ready().await?;
+        if !pending.is_alone()
+            && let Some(answer) = self
+                .releases
+                .join((), request.clone(), &self.database, together)
+            && let Some(ownership) = answer.await?
+        {
+            return Ok(ownership);
+        }
+        let requests = [request];
+        let rows = waking(|wakes| {
+            let arguments = arguments(&requests, wakes);
+            self.database
+                .run_on_row(&statement::RELEASE, arguments, WAITS)
+        });
+        let row = rows.await?.pop().ok_or_else(unexpected_answer)?;
+        ownership(&row)?.ok_or_else(row_is_locked)
+    }
+}
+
+/// Sends a batch. A row that another transaction has locked is left out, and delays no other.
+async fn together(
+    database: Arc<Database>,
+    (): (),
+    requests: Vec<Request>,
+) -> Vec<Result<Option<Ownership>, BackendError>> {
+    let rows = waking(|wakes| {
+        let arguments = arguments(&requests, wakes);
+        database.run(Route::Any, &statement::RELEASE_UNLOCKED, arguments)
+    });
+    match rows.await {
+        Ok(rows) => rows.iter().map(ownership).collect(),
+        Err(failure) => failed_together(failure, requests.len()),
+    }
+}
+
+fn arguments(requests: &[Request], wakes: bool) -> Vec<Argument> {
+    vec![
+        Argument::array(requests, |one| (&one.key).into()),
+        Argument::array(requests, |one| one.owner.as_ref().into()),
+        Argument::array(requests, |one| Number(one.place)),
+        Argument::array(requests, |one| message(&one.key, wakes)),
+    ]
+}
+
+/// The payload of the message for the waiters of `key`.
+pub(super) fn message(key: &LockKey, wakes: bool) -> Argument {
+    Word(if wakes { payload(key) } else { String::new() })
+}
+
+/// Runs a statement that wakes waiters. If the server's queue of messages is full, runs it without.
+pub(super) async fn waking<F>(run: impl Fn(bool) -> F) -> Result<Vec<Row>, Failure>
+where
+    F: Future<Output = Result<Vec<Row>, Failure>>,
+{
+    match run(true).await {
+        Err(failure) if failure.has_code(code::LIMIT_EXCEEDED) => run(false).await,
+        rows => rows,
+    }
+}

@@ -1,0 +1,69 @@
+-- Any attempt at one lock. $1: key, $2: owner, $3: ttl in microseconds, $4: limit of holders,
+-- $5: place, $6: microseconds for which a refused waiter keeps it, $7: owner to replace, or empty.
+-- Returns the holder, the outcome, the time, and the microseconds until the next attempt.
+WITH asked AS MATERIALIZED (
+  SELECT $1 AS key WHERE :is_ready
+), l AS MATERIALIZED (
+  SELECT l.key, owner, ends, token, holders, waiters, coalesce(l.t, clock_timestamp()) AS t
+  FROM asked LEFT JOIN LATERAL (:locked_row) AS l ON true
+), held AS MATERIALIZED (
+  SELECT entry.* FROM l, LATERAL (:entries) AS entry
+), waiting AS MATERIALIZED (
+  SELECT waiter.* FROM l, LATERAL (:queue) AS waiter WHERE place <> $5
+), ahead AS MATERIALIZED (
+  SELECT ends, at_most FROM held UNION ALL SELECT ends, at_most FROM waiting WHERE place < $5
+), facts AS MATERIALIZED (
+  SELECT EXISTS (SELECT FROM held WHERE id = $2) AS is_repeated,
+    NOT EXISTS (SELECT FROM held WHERE id <> $7) AS is_alone,
+    coalesce((SELECT at_most FROM held WHERE id = $7), $4) AS at_most,
+    CASE WHEN $7 <> '' THEN EXISTS (SELECT FROM held WHERE id = $7)
+      ELSE (SELECT count(*) < least(min(at_most), $4) FROM ahead) END AS fits
+), decision AS MATERIALIZED (
+  SELECT facts.*, CASE
+    WHEN is_repeated OR NOT fits THEN false
+    WHEN NOT is_alone OR l.key IS NULL THEN true
+    -- A new token needs the row lock that conflicts with the check in a transaction.
+    ELSE EXISTS (SELECT FROM :table WHERE key = $1 FOR UPDATE SKIP LOCKED)
+  END AS wins FROM facts, l
+), holding AS (
+  SELECT * FROM held WHERE id <> $7
+  UNION ALL
+  SELECT $2, t + $3 * interval '1 us', at_most, t FROM decision, l
+), written AS (
+  INSERT INTO :table (
+    holders, waiters, -- if migrated
+    key, owner, ends, token
+  )
+  SELECT
+    CASE WHEN NOT wins THEN holders -- if migrated
+      WHEN at_most > 1 THEN (SELECT jsonb_agg(holding) FROM holding) END, -- if migrated
+    (SELECT jsonb_agg(waiter) FROM ( -- if migrated
+      SELECT * FROM waiting -- if migrated
+      UNION ALL SELECT $5, t + $6 * interval '1 us', $4 WHERE NOT wins -- if migrated
+    ) AS waiter), -- if migrated
+    $1,
+    CASE WHEN NOT wins THEN owner WHEN at_most = 1 THEN $2 ELSE :shared END,
+    CASE WHEN wins THEN (SELECT max(ends) FROM holding) ELSE ends END,
+    CASE WHEN wins AND is_alone THEN greatest(token + 1, :microseconds) ELSE token END
+  FROM decision, l WHERE wins OR $6 > 0 AND NOT is_repeated
+  ON CONFLICT (key) DO UPDATE SET
+    holders = excluded.holders, waiters = excluded.waiters, -- if migrated
+    owner = excluded.owner, ends = excluded.ends, token = excluded.token
+  -- Otherwise another client has created the row meanwhile.
+  WHERE (SELECT key IS NOT NULL FROM l)
+  RETURNING token
+)
+SELECT coalesce((SELECT token FROM written), token), holder.*,
+  CASE
+    WHEN is_repeated OR wins AND EXISTS (SELECT FROM written) THEN 'granted'
+    WHEN wins THEN 'overtaken'
+    WHEN fits THEN 'blocked'
+    ELSE 'busy'
+  END,
+  :microseconds,
+  -- The pause grows with the time for which the lock has been blocked.
+  (date_part('epoch', CASE WHEN fits THEN t - l.ends ELSE (SELECT min(ends) FROM ahead) - t END)
+    * 1e6)::bigint,
+  -- The row stays locked until the commit, and only a grant must wait for the disk.
+  CASE WHEN NOT wins THEN set_config('synchronous_commit', 'off', true) END
+FROM decision, l LEFT JOIN LATERAL (:last_entry) AS holder ON true

@@ -1,0 +1,1 @@
+(l.owner IS NULL OR l.ends <= clock_timestamp()) AND :waiters IS NULL

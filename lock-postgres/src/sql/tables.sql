@@ -1,0 +1,14 @@
+-- The tables named fencelock. For each: its schema, whether the statements use it, whether it is
+-- migrated, whether row-level security hides all its rows, and whether the client chose one schema.
+SELECT nspname::text, c.oid = to_regclass(:table_name),
+  EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'waiters'),
+  row_security_active(c.oid) AND NOT EXISTS (
+    SELECT FROM pg_policy, unnest(polroles) AS role
+    WHERE polrelid = c.oid AND polpermissive AND polcmd IN ('*', 'r')
+      AND CASE WHEN role = 0 THEN true ELSE pg_has_role(role, 'USAGE') END
+  ),
+  :has_chosen_schema
+FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
+WHERE relname = 'fencelock' AND relkind IN ('r', 'p', 'v', 'f')
+  AND (relpersistence <> 't' OR c.oid = to_regclass(:table_name))
+ORDER BY nspname

@@ -1,0 +1,59 @@
+//! Connections that are made as a pool of sqlx makes them. `version.rs` is compiled once for each
+//! version of sqlx.
+
+use lock_core::BackendError;
+
+use crate::backend::PostgresBackend;
+
+#[cfg(feature = "sqlx-0_8")]
+#[path = "."]
+mod v0_8 {
+    use sqlx_0_8 as sqlx;
+
+    fn raw_sql(text: &str) -> sqlx::RawSql<'_> {
+        sqlx::raw_sql(text)
+    }
+
+    #[path = "version.rs"]
+    mod version;
+}
+
+#[cfg(feature = "sqlx-0_9")]
+#[path = "."]
+mod v0_9 {
+    use sqlx_0_9 as sqlx;
+
+    /// The text has no text of users in it: see `statement/argument.rs`.
+    fn raw_sql(text: &str) -> sqlx::RawSql {
+        sqlx::raw_sql(sqlx::AssertSqlSafe(text))
+    }
+
+    #[allow(clippy::duplicate_mod, reason = "it gets another version of sqlx")]
+    #[path = "version.rs"]
+    mod version;
+}
+
+/// `PgPool` of sqlx 0.8 or 0.9, with the feature for that version. Only this crate implements it.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a pool of a version of sqlx that this build supports",
+    note = "enable the feature for your version: `postgres-sqlx-0_8` or `postgres-sqlx-0_9`"
+)]
+pub trait SqlxPool {
+    #[doc(hidden)]
+    fn backend(&self) -> Result<PostgresBackend, BackendError>;
+}
+
+impl PostgresBackend {
+    /// Locks in the database of a pool of sqlx 0.8 or 0.9. Each version has a feature.
+    ///
+    /// The backend has connections of its own, so it keeps its locks while the pool is exhausted.
+    /// They are made as the pool makes them: with its present options, its TLS and its
+    /// `after_connect`. They come on top of `max_connections`, and are opened at the first call.
+    ///
+    /// # Errors
+    ///
+    /// If the system has no thread left.
+    pub fn from_sqlx(pool: &impl SqlxPool) -> Result<Self, BackendError> {
+        pool.backend()
+    }
+}

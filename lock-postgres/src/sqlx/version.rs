@@ -1,0 +1,256 @@
+//! The code for one version of sqlx.
+//!
+//! A connection of sqlx runs one request at a time, and is not safe to leave in the middle of one.
+//! So a task owns it, and skips the requests that have no caller any more.
+
+use std::convert::Infallible;
+use std::fmt;
+
+use async_trait::async_trait;
+use lock_core::{BackendError, BackendErrorKind};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::raw_sql;
+use super::sqlx::postgres::{PgDatabaseError, PgListener, PgRow, PgSeverity};
+use super::sqlx::{
+    Column as _, ConnectOptions as _, Error, Executor, PgPool, Postgres, Row as _, Transaction,
+    TypeInfo as _,
+};
+use crate::driver::{Connection, Direct, Driver, LOGIN_TIMEOUT, OnMessage, Row, Value};
+use crate::error::{Failure, Refusal};
+use crate::statement::TableName;
+use crate::{PostgresBackend, SqlxPool, TransactionSource};
+
+impl SqlxPool for PgPool {
+    fn backend(&self) -> Result<PostgresBackend, BackendError> {
+        PostgresBackend::own(Sibling(self.clone()), TableName::default())
+    }
+}
+
+impl TransactionSource for &PgPool {
+    type Transaction = Transaction<'static, Postgres>;
+
+    async fn begin(self) -> Result<Self::Transaction, BackendError> {
+        Ok(PgPool::begin(self).await.map_err(failure)?)
+    }
+
+    async fn ask(it: &mut Self::Transaction, text: &str) -> Result<Option<String>, BackendError> {
+        let rows = rows((&mut **it).fetch_all(raw_sql(text)).await)?;
+        Ok(rows.first().and_then(|row| row.text(0)).map(str::to_owned))
+    }
+}
+
+/// Opens connections beside those of the application's pool.
+struct Sibling(PgPool);
+
+impl Sibling {
+    /// Only a listener notices that an idle connection is closed, so each connection is one.
+    async fn connect(&self) -> Result<Owned, Error> {
+        // The text of a statement contains owners.
+        let options = (*self.0.connect_options())
+            .clone()
+            .disable_statement_logging();
+        let pool = self
+            .0
+            .options()
+            .clone()
+            .min_connections(0)
+            .max_connections(1);
+        let pool = pool
+            .idle_timeout(None)
+            .max_lifetime(None)
+            .acquire_timeout(LOGIN_TIMEOUT);
+        let mut listener = PgListener::connect_with(&pool.connect_lazy_with(options)).await?;
+        listener.eager_reconnect(false);
+        Ok(Owned(Some(listener)))
+    }
+
+    fn cannot_connect(&self, kind: BackendErrorKind, why: &dyn fmt::Display) -> BackendError {
+        BackendError::new(kind, format!("cannot connect to {self}: {why}"))
+    }
+}
+
+#[async_trait]
+impl Driver for Sibling {
+    async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError> {
+        let transient =
+            |why: &dyn fmt::Display| self.cannot_connect(BackendErrorKind::Transient, why);
+        let owned = self
+            .connect()
+            .await
+            .map_err(|error| match (refusal(&error), error) {
+                (Some(it), _) => self.cannot_connect(it.kind_at_login(false), &it.message),
+                (_, error @ (Error::Configuration(_) | Error::Tls(_))) => {
+                    self.cannot_connect(BackendErrorKind::Permanent, &error)
+                }
+                // sqlx tries again while the server refuses connections, and keeps the cause to
+                // itself.
+                (_, Error::PoolTimedOut) => transient(&"no connection in time"),
+                (_, error) => transient(&error),
+            })?;
+        let (requests, queue) = mpsc::unbounded_channel();
+        let (_alive, dropped) = oneshot::channel();
+        Handle::current().spawn(async move {
+            tokio::select! {
+                _ = owned.serve(queue, on_message) => {}
+                _ = dropped => {}
+            }
+        });
+        let connection = Remote { requests, _alive };
+        let read_only = timeout(
+            LOGIN_TIMEOUT,
+            connection.query("SHOW transaction_read_only"),
+        );
+        let read_only = read_only.await.map_err(|error| transient(&error))?;
+        let read_only = read_only.map_err(|failure| transient(&BackendError::from(failure)))?;
+        if read_only.first().and_then(|row| row.text(0)) == Some("on") {
+            return Err(transient(&"database does not allow writes"));
+        }
+        Ok(Box::new(connection))
+    }
+}
+
+impl fmt::Display for Sibling {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let options = self.0.connect_options();
+        match options.get_socket() {
+            Some(folder) => write!(f, "{}:{}", folder.display(), options.get_port()),
+            None => write!(f, "{}:{}", options.get_host(), options.get_port()),
+        }
+    }
+}
+
+type Request = (String, oneshot::Sender<Result<Vec<Row>, Failure>>);
+
+/// A connection in its task.
+struct Owned(Option<PgListener>);
+
+impl Owned {
+    /// Returns when the connection has ended. sqlx must not open another one in silence.
+    async fn serve(
+        mut self,
+        mut queue: mpsc::UnboundedReceiver<Request>,
+        mut on_message: OnMessage,
+    ) -> Option<()> {
+        let listener = self.0.as_mut()?;
+        loop {
+            let (text, caller) = tokio::select! {
+                biased;
+                message = listener.try_recv() => {
+                    let message = message.ok()??;
+                    on_message(message.process_id().into(), message.payload());
+                    continue;
+                }
+                request = queue.recv() => request?,
+            };
+            if caller.is_closed() {
+                continue;
+            }
+            let answer = rows((&mut *listener).fetch_all(raw_sql(&text)).await);
+            let has_ended = match &answer {
+                Ok(_) => false,
+                Err(Failure::Refused(refusal)) => refusal.is_fatal,
+                Err(Failure::Other(_)) => true,
+            };
+            if has_ended {
+                queue.close();
+            }
+            let _ = caller.send(answer);
+            if has_ended {
+                return None;
+            }
+        }
+    }
+}
+
+/// A listener that is dropped starts a task, which would wait for ever on a silent connection. On a
+/// runtime that has ended, that task is dropped at once, and closes the socket.
+impl Drop for Owned {
+    fn drop(&mut self) {
+        if let Ok(runtime) = Builder::new_current_thread().build() {
+            let ended = runtime.handle().clone();
+            runtime.shutdown_background();
+            let _entered = ended.enter();
+            self.0 = None;
+        }
+    }
+}
+
+/// The way to the task of a connection.
+struct Remote {
+    requests: mpsc::UnboundedSender<Request>,
+    /// Ends the task when it is dropped.
+    _alive: oneshot::Sender<Infallible>,
+}
+
+#[async_trait]
+impl Connection for Remote {
+    async fn query(&self, text: &str) -> Result<Vec<Row>, Failure> {
+        let (caller, answer) = oneshot::channel();
+        let _ = self.requests.send((text.to_owned(), caller));
+        // The task answers each request that it has sent, as long as this value lives.
+        let not_sent = |_| Err(BackendError::transient("the connection was closed").into());
+        answer.await.unwrap_or_else(not_sent)
+    }
+
+    async fn execute(&self, text: &str) -> Result<(), Failure> {
+        self.query(text).await.map(drop)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.requests.is_closed()
+    }
+
+    async fn closed(&self) {
+        self.requests.closed().await;
+    }
+
+    /// sqlx does not show the process id that tells the server from a pooler.
+    fn as_direct(&self) -> Option<&dyn Direct> {
+        None
+    }
+}
+
+fn rows(answer: Result<Vec<PgRow>, Error>) -> Result<Vec<Row>, Failure> {
+    let values = |row: &PgRow| {
+        let values = (0..row.len()).map(|index| value(row, index));
+        values.collect::<Result<_, _>>().map(Row)
+    };
+    let rows = answer.and_then(|rows| rows.iter().map(values).collect());
+    rows.map_err(failure)
+}
+
+fn value(row: &PgRow, index: usize) -> Result<Value, Error> {
+    let value = match row.try_column(index)?.type_info().name() {
+        "BOOL" => row.try_get::<Option<bool>, _>(index)?.map(Value::from),
+        "INT4" => row.try_get::<Option<i32>, _>(index)?.map(Value::from),
+        "INT8" => row.try_get::<Option<i64>, _>(index)?.map(Value::Number),
+        "TEXT" => row.try_get::<Option<String>, _>(index)?.map(Value::from),
+        "BYTEA" => row.try_get::<Option<Vec<u8>>, _>(index)?.map(Value::Bytes),
+        _ => None,
+    };
+    Ok(value.unwrap_or(Value::Null))
+}
+
+fn refusal(error: &Error) -> Option<Refusal> {
+    let answer = error
+        .as_database_error()?
+        .try_downcast_ref::<PgDatabaseError>()?;
+    Some(Refusal {
+        code: answer.code().to_owned(),
+        message: answer.message().to_owned(),
+        is_fatal: matches!(answer.severity(), PgSeverity::Fatal | PgSeverity::Panic),
+    })
+}
+
+/// The failure of a request that was sent.
+fn failure(error: Error) -> Failure {
+    match refusal(&error) {
+        Some(refusal) => Failure::Refused(refusal),
+        None => BackendError::unknown(error.to_string())
+            .with_source(error)
+            .into(),
+    }
+}

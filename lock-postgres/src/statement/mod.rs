@@ -1,0 +1,263 @@
+//! The statements, and their text for a table.
+//!
+//! The files in `sql/` are templates. One file serves the table with and without the migration.
+//!
+//! | In a file | In the text |
+//! |---|---|
+//! | `:name` of a file in `sql/parts/` | that part |
+//! | `:table`, `:table_name` | the table, as an identifier and as a string |
+//! | `:holders`, `:waiters` | these columns of the row `l`, or null without the migration |
+//! | a line that ends with `-- if migrated` | nothing without the migration |
+//! | `:was_migrated` | whether a table that was taken for unmigrated has been migrated |
+//! | `:shared` | the owner of a row with several holders |
+//! | `:microseconds` | the server's time |
+//! | `:skip_locked` | `SKIP LOCKED` in the statements that wait for no row |
+//! | `:is_ready` | a condition that comes before any change: see [`Preamble`] |
+//!
+//! No plan may depend on the size of the table or of a batch, because sessions keep their plans. So
+//! arrays are read through subqueries, and rows are written by `ON CONFLICT`, which uses the index.
+
+mod argument;
+mod table_name;
+
+use tokio_postgres::types::Type;
+
+pub(crate) use self::argument::Argument;
+use self::argument::literals;
+pub(crate) use self::table_name::TableName;
+
+const BYTES: Type = Type::BYTEA;
+const NUMBER: Type = Type::INT8;
+const ARRAYS: [Type; 3] = [Type::BYTEA_ARRAY, Type::BYTEA_ARRAY, Type::INT8_ARRAY];
+const RENEWALS: &[Type] = &[
+    Type::BYTEA_ARRAY,
+    Type::BYTEA_ARRAY,
+    Type::INT8_ARRAY,
+    Type::BOOL_ARRAY,
+];
+const RELEASES: &[Type] = &[
+    Type::BYTEA_ARRAY,
+    Type::BYTEA_ARRAY,
+    Type::INT8_ARRAY,
+    Type::TEXT_ARRAY,
+];
+
+/// A [`Statement`] from the name of its file and the types of its parameters.
+macro_rules! statement {
+    ($name:literal, $types:expr) => {
+        Statement {
+            name: $name,
+            types: $types,
+            template: include_str!(concat!("../sql/", $name, ".sql")),
+            skips_locked_rows: false,
+        }
+    };
+}
+
+pub(crate) static ACQUIRE: Statement = statement!("acquire", &ARRAYS);
+pub(crate) static ATTEMPT: Statement = statement!(
+    "attempt",
+    &[BYTES, BYTES, NUMBER, NUMBER, NUMBER, NUMBER, BYTES]
+);
+pub(crate) static RENEW: Statement = statement!("renew", RENEWALS);
+pub(crate) static RENEW_UNLOCKED: Statement = statement!("renew", RENEWALS).skipping_locked_rows();
+pub(crate) static RELEASE: Statement = statement!("release", RELEASES);
+pub(crate) static RELEASE_UNLOCKED: Statement =
+    statement!("release", RELEASES).skipping_locked_rows();
+pub(crate) static INSPECT: Statement = statement!("inspect", &[BYTES]);
+pub(crate) static FORCE: Statement = statement!("force", &[BYTES, Type::TEXT]);
+pub(crate) static LIST: Statement = statement!("list", &[BYTES, NUMBER]);
+pub(crate) static BLOCKERS: Statement = statement!("blockers", &[BYTES]);
+pub(crate) static TERMINATE: Statement = statement!("terminate", &[NUMBER, Type::TEXT]);
+pub(crate) static TABLES: Statement = statement!("tables", &[]);
+pub(crate) static CHECKED: Statement = statement!("checked", &[BYTES, NUMBER, NUMBER]);
+pub(crate) static CLEAN: Statement = statement!("clean", &[]);
+
+/// Whether the client has named one schema in its `search_path`.
+pub(crate) const HAS_CHOSEN_SCHEMA: &str = include_str!("../sql/parts/has_chosen_schema.sql");
+
+/// Each part uses only those after it.
+const PARTS: [(&str, &str); 9] = [
+    (":last_entry", include_str!("../sql/parts/last_entry.sql")),
+    (":entries", include_str!("../sql/parts/entries.sql")),
+    (":queue", include_str!("../sql/parts/queue.sql")),
+    (":locked_row", include_str!("../sql/parts/locked_row.sql")),
+    (":columns", include_str!("../sql/parts/columns.sql")),
+    (":is_free", include_str!("../sql/parts/is_free.sql")),
+    (":has_chosen_schema", HAS_CHOSEN_SCHEMA),
+    // Processes without the migration take it for an exclusive holder with the label `shared`.
+    (
+        ":shared",
+        "'00000000000000000000000000000000:shared'::bytea",
+    ),
+    (
+        ":microseconds",
+        "(date_part('epoch', clock_timestamp()) * 1e6)::bigint",
+    ),
+];
+
+/// The template of a statement with at most nine parameters.
+pub(crate) struct Statement {
+    name: &'static str,
+    types: &'static [Type],
+    template: &'static str,
+    skips_locked_rows: bool,
+}
+
+/// Whether the table has the columns for shared locks and the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Layout {
+    Unmigrated,
+    Migrated,
+}
+
+/// What a statement does before it changes anything. That depends on its connection.
+#[derive(Clone, Copy)]
+pub(crate) enum Preamble {
+    /// The session limits all waits for a row.
+    None,
+    /// The statement limits its own waits.
+    LimitWaits,
+    /// The statement also does nothing in a transaction of the application.
+    AvoidTransaction,
+}
+
+/// The text of a statement for one table.
+pub(crate) struct Text {
+    statement: &'static Statement,
+    text: String,
+    pub(crate) hash: u64,
+}
+
+impl Statement {
+    const fn skipping_locked_rows(mut self) -> Self {
+        self.skips_locked_rows = true;
+        self
+    }
+
+    /// Tells this statement from all others.
+    pub(crate) const fn id(&self) -> (&'static str, bool) {
+        (self.name, self.skips_locked_rows)
+    }
+
+    pub(crate) fn text(&'static self, table: &TableName, layout: Layout) -> Text {
+        let is_migrated = layout == Layout::Migrated;
+        let insert = |text: String, (name, part): (&str, &str)| text.replace(name, part);
+        let text = PARTS.into_iter().fold(self.template.to_owned(), insert);
+        let lines = text.lines();
+        let lines = lines.filter(|line| is_migrated || !line.ends_with("-- if migrated"));
+        let code = lines.filter_map(|line| line.split("--").next().map(str::trim));
+        let text = code.collect::<Vec<_>>().join(" ");
+        let has_columns = "EXISTS (SELECT FROM pg_attribute \
+            WHERE attrelid = to_regclass(:table_name) AND attname = 'waiters')";
+        let [holders, waiters, was_migrated] = match layout {
+            Layout::Migrated => ["l.holders", "l.waiters", "false"],
+            Layout::Unmigrated => ["NULL::jsonb", "NULL::jsonb", has_columns],
+        };
+        let skip_locked = if self.skips_locked_rows {
+            "SKIP LOCKED"
+        } else {
+            ""
+        };
+        let values = [
+            (":holders", holders),
+            (":waiters", waiters),
+            (":was_migrated", was_migrated),
+            (":skip_locked", skip_locked),
+            (":table_name", &table.literal()),
+            (":table", &table.identifier()),
+        ];
+        let text = values.into_iter().fold(text, insert);
+        Text {
+            statement: self,
+            hash: hash(text.as_bytes()),
+            text,
+        }
+    }
+}
+
+impl Text {
+    pub(crate) const fn types(&self) -> &'static [Type] {
+        self.statement.types
+    }
+
+    /// The text with parameters.
+    pub(crate) fn with_preamble(&self, preamble: Preamble) -> String {
+        let limit_waits = "set_config('lock_timeout', '50ms', true) IS NOT NULL";
+        let is_ready = match preamble {
+            Preamble::None => "true",
+            Preamble::LimitWaits => limit_waits,
+            Preamble::AvoidTransaction => &format!(
+                "CASE WHEN current_setting('fencelock.marker', true) = 'on' THEN false \
+                 ELSE {limit_waits} END"
+            ),
+        };
+        self.text.replace(":is_ready", is_ready)
+    }
+
+    /// The text, with the arguments and their types in place of the parameters.
+    pub(crate) fn with_arguments(&self, preamble: Preamble, arguments: &[Argument]) -> String {
+        let typed = self.types().iter().zip(arguments);
+        let typed = typed.map(|(kind, argument)| format!("{argument}::{kind}"));
+        let insert =
+            |text: String, (number, it): (u8, String)| text.replace(&format!("${number}"), &it);
+        (1..).zip(typed).fold(self.with_preamble(preamble), insert)
+    }
+
+    /// The statement that gives a session this text. The name contains a hash, as that of a script
+    /// on Redis does. So a session has exactly this text under the name, or none.
+    pub(crate) fn prepare(&self) -> String {
+        let types: Vec<_> = self.types().iter().map(Type::name).collect();
+        let (name, text) = (self.name(), self.with_preamble(Preamble::LimitWaits));
+        format!("PREPARE {name}({}) AS {text}", types.join(", "))
+    }
+
+    /// The statement that runs the prepared one. `EXECUTE` has no parameters.
+    pub(crate) fn execute(&self, arguments: &[Argument]) -> String {
+        format!("EXECUTE {}({})", self.name(), literals(arguments))
+    }
+
+    fn name(&self) -> String {
+        format!("fencelock_{}_{:016x}", self.statement.name, self.hash)
+    }
+}
+
+/// FNV-1a. Processes of all versions must agree on it, because it names the messages for waiters.
+pub(crate) const fn hash(mut bytes: &[u8]) -> u64 {
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    while let [first, rest @ ..] = bytes {
+        hash = (hash ^ *first as u64).wrapping_mul(0x0100_0000_01b3);
+        bytes = rest;
+    }
+    hash
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hash_is_the_same_in_all_versions() {
+        assert_eq!(hash(b""), 0xcbf2_9ce4_8422_2325);
+        assert_eq!(hash(b"a"), 0xaf63_dc4c_8601_ec8c);
+        assert_eq!(hash(b"foobar"), 0x8594_4171_f739_67e8);
+    }
+
+    #[test]
+    fn arguments_take_the_place_of_parameters() {
+        static SELECT: Statement = Statement {
+            name: "select",
+            types: &[NUMBER, Type::TEXT],
+            template: "SELECT $2, -- a comment\n  :waiters, -- if migrated\n  $1, $2",
+            skips_locked_rows: false,
+        };
+        let arguments = [Argument::Number(7), Argument::Word("8".to_owned())];
+        let text = |layout| {
+            let text = SELECT.text(&TableName::default(), layout);
+            text.with_arguments(Preamble::None, &arguments)
+        };
+        let [unmigrated, migrated] = [Layout::Unmigrated, Layout::Migrated].map(text);
+        assert_eq!(unmigrated, "SELECT '8'::text, 7::int8, '8'::text");
+        assert_eq!(migrated, "SELECT '8'::text, l.waiters, 7::int8, '8'::text");
+    }
+}

@@ -1,0 +1,62 @@
+//! The name of the table in SQL. The schema is text of the user, so every character that could mean
+//! something to SQL or to a template is escaped.
+
+use lock_core::{BackendError, BackendErrorKind};
+
+/// The table `fencelock` in a schema, or the one that `search_path` finds.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TableName {
+    schema: Option<String>,
+}
+
+impl TableName {
+    pub(crate) fn in_schema(schema: &str) -> Result<Self, BackendError> {
+        // The server would cut a longer name short.
+        if schema.is_empty() || schema.len() > 63 || schema.contains('\0') {
+            let text = "the name of a schema has 1 to 63 bytes, and no NUL";
+            return Err(BackendError::new(BackendErrorKind::Invalid, text));
+        }
+        let schema = Some(schema.to_owned());
+        Ok(Self { schema })
+    }
+
+    pub(crate) fn schema(&self) -> Option<&str> {
+        self.schema.as_deref()
+    }
+
+    pub(crate) fn identifier(&self) -> String {
+        match &self.schema {
+            Some(schema) => format!(r#"U&"{}".fencelock"#, escaped(schema, r"\00")),
+            None => "fencelock".to_owned(),
+        }
+    }
+
+    /// The argument of `to_regclass`.
+    pub(crate) fn literal(&self) -> String {
+        match self.quoted_schema() {
+            Some(schema) => format!("E'{schema}.fencelock'"),
+            None => "'fencelock'".to_owned(),
+        }
+    }
+
+    /// A `search_path` with only the schema, as a string.
+    pub(crate) fn search_path(&self) -> Option<String> {
+        self.quoted_schema().map(|schema| format!("E'{schema}'"))
+    }
+
+    fn quoted_schema(&self) -> Option<String> {
+        let quoted = format!("\"{}\"", self.schema.as_ref()?.replace('"', "\"\""));
+        Some(escaped(&quoted, r"\x"))
+    }
+}
+
+/// Writes all of ASCII but letters and digits as `prefix` and two hex digits.
+fn escaped(text: &str, prefix: &str) -> String {
+    let escape = |c: char| match u8::try_from(c) {
+        Ok(byte) if byte.is_ascii() && !byte.is_ascii_alphanumeric() => {
+            format!("{prefix}{byte:02x}")
+        }
+        _ => c.to_string(),
+    };
+    text.chars().map(escape).collect()
+}

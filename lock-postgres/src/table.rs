@@ -1,0 +1,256 @@
+//! Finding, creating, migrating and cleaning the table.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use lock_core::BackendError;
+use lock_core::backend::kit::warn;
+use tokio::time::{sleep, timeout};
+
+use crate::connections::{Route, Task};
+use crate::database::{Database, Transport};
+use crate::driver::{LOGIN_TIMEOUT, Row};
+use crate::error::{CREATE_IT, Failure, code};
+use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout};
+
+pub(crate) const TABLE: &str = include_str!("sql/table.sql");
+pub(crate) const MIGRATION: &str = include_str!("sql/migration.sql");
+
+/// The longest pause between two searches for old rows.
+pub(crate) const CLEANING_INTERVAL: Duration = Duration::from_secs(60 * 60);
+
+/// How many rows `sql/clean.sql` deletes at most.
+const CLEANED_AT_ONCE: usize = 1000;
+
+/// The advisory lock of a transaction that creates the table: "fencelck" in ASCII.
+const CREATING: i64 = 0x6665_6e63_656c_636b;
+
+/// A row of `sql/tables.sql`.
+struct Found<'a> {
+    schema: &'a str,
+    is_ours: bool,
+    is_migrated: bool,
+    is_hidden: bool,
+    has_chosen_schema: bool,
+}
+
+impl<'a> Found<'a> {
+    fn read(row: &'a Row) -> Self {
+        Self {
+            schema: row.text(0).unwrap_or_default(),
+            is_ours: row.is_true(1),
+            is_migrated: row.is_true(2),
+            is_hidden: row.is_true(3),
+            has_chosen_schema: row.is_true(4),
+        }
+    }
+}
+
+impl Database {
+    /// Opens a connection, and finds the table, which saves the first request a round trip.
+    pub(crate) async fn connect(self: &Arc<Self>) -> Result<(), BackendError> {
+        if let Transport::Own(connections) = &self.transport {
+            connections.ready().await?;
+            let database = Arc::clone(self);
+            // The caller's runtime may have no timers.
+            let examine = async move { timeout(LOGIN_TIMEOUT, database.examine()).await };
+            // The table may be created later. If it is not, the first request says so.
+            let _ = (&mut connections.spawn(examine).0).await;
+        }
+        Ok(())
+    }
+
+    /// Waits for a connection, and finds the table if that is not known. If this fails, nothing was
+    /// changed.
+    pub(crate) async fn ready(&self) -> Result<Layout, BackendError> {
+        if let Transport::Own(connections) = &self.transport {
+            connections.ready().await?;
+        }
+        match self.known_layout() {
+            Some(layout) => Ok(layout),
+            // Boxed, because it is rare.
+            None => Box::pin(self.examine()).await,
+        }
+    }
+
+    /// Like [`ready`](Self::ready), for a request that would not notice a migration.
+    pub(crate) async fn present_layout(&self) -> Result<Layout, BackendError> {
+        match self.known_layout() {
+            Some(Layout::Unmigrated) => Box::pin(self.examine()).await,
+            _ => self.ready().await,
+        }
+    }
+
+    /// Reads the table's present state from the catalog.
+    pub(crate) async fn examine(&self) -> Result<Layout, BackendError> {
+        let rows = self.run(Route::Any, &statement::TABLES, Vec::new()).await;
+        let rows = rows.map_err(|failure| match BackendError::from(failure) {
+            error if error.may_have_been_applied() => BackendError::transient(error.to_string()),
+            error => error,
+        })?;
+        let layout = self.judge(&rows.iter().map(Found::read).collect::<Vec<_>>());
+        self.set_layout(layout.clone().ok());
+        layout
+    }
+
+    fn judge(&self, tables: &[Found<'_>]) -> Result<Layout, BackendError> {
+        let is_chosen = self.table.schema().is_some();
+        let others = tables
+            .iter()
+            .filter(|it| !it.is_ours && !it.has_chosen_schema && !is_chosen);
+        let others: Vec<_> = others.map(|it| format!("{:?}", it.schema)).collect();
+        let (has_others, others) = (!others.is_empty(), others.join(" and "));
+        let Some(ours) = tables.iter().find(|table| table.is_ours) else {
+            return Err(BackendError::permanent(match self.table.schema() {
+                Some(schema) => {
+                    format!("the schema {schema:?} has no table fencelock: {CREATE_IT}")
+                }
+                None if has_others => format!(
+                    "the table fencelock is in the schema {others}, where the search_path of this \
+                     user does not find it: grant USAGE on that schema, and name it with \
+                     `?schema=` in the URL or with `with_schema`. A second table would not exclude \
+                     its locks"
+                ),
+                None => format!("relation \"fencelock\" does not exist: {CREATE_IT}"),
+            }));
+        };
+        if ours.is_hidden {
+            return Err(BackendError::permanent(
+                "row-level security hides the rows of the table fencelock from this user: add a \
+                 policy, or run `ALTER TABLE fencelock DISABLE ROW LEVEL SECURITY`",
+            ));
+        }
+        if has_others {
+            warn(&format!(
+                "locks use the table fencelock in the schema {:?}, and do not exclude those in \
+                 {others}: name the right one with `?schema=` in the URL, or drop the others",
+                ours.schema
+            ));
+        }
+        Ok(if ours.is_migrated {
+            Layout::Migrated
+        } else {
+            Layout::Unmigrated
+        })
+    }
+
+    /// Creates a migrated table, unless there is one that processes may use.
+    pub(crate) async fn create_table(&self) -> Result<Layout, BackendError> {
+        match self.examine().await {
+            Err(error) if error.to_string().ends_with(CREATE_IT) => {}
+            found => return found,
+        }
+        // The advisory lock keeps two users with different schemas from creating a table each.
+        let create = format!(
+            "DO $create$ BEGIN
+               SET LOCAL lock_timeout TO DEFAULT;
+               PERFORM pg_advisory_xact_lock({CREATING});
+               IF NOT EXISTS (
+                 SELECT FROM pg_class WHERE relname = 'fencelock' AND relpersistence <> 't'
+                   AND (pg_table_is_visible(oid) OR NOT {HAS_CHOSEN_SCHEMA})
+               ) THEN {TABLE}; EXECUTE $migration${MIGRATION}$migration$; END IF;
+             END $create$"
+        );
+        self.change(&create, "TABLE").await
+    }
+
+    pub(crate) async fn migrate(&self) -> Result<(), BackendError> {
+        if self.create_table().await? == Layout::Unmigrated {
+            self.change(MIGRATION, "MIGRATION").await?;
+        }
+        Ok(())
+    }
+
+    /// Runs `statement` in the table's schema. `constant` has its text for a user with more rights.
+    async fn change(&self, statement: &str, constant: &str) -> Result<Layout, BackendError> {
+        let mut text = match self.transport {
+            // Each statement must see what other transactions have committed before it.
+            Transport::Own(_) => "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ".to_owned(),
+            Transport::Borrowed(_) => String::new(),
+        };
+        if let Some(path) = self.table.search_path() {
+            text = format!("{text}SELECT set_config('search_path', {path}, true); ");
+        }
+        let cure = match self.execute(text + statement).await {
+            Ok(()) => return self.examine().await,
+            Err(Failure::Refused(refusal)) if refusal.code == code::INSUFFICIENT_PRIVILEGE => {
+                let message = refusal.message;
+                format!("{message}: run `PostgresBackend::{constant}` as a user with this right")
+            }
+            Err(Failure::Refused(refusal)) if refusal.code == code::INVALID_SCHEMA => {
+                format!(
+                    "{}: create the schema, and grant USAGE on it",
+                    refusal.message
+                )
+            }
+            // Another client may have created the table at the same time.
+            Err(failure) if constant == "TABLE" => {
+                return self.examine().await.or(Err(failure.into()));
+            }
+            Err(failure) => return Err(failure.into()),
+        };
+        Err(BackendError::permanent(cure))
+    }
+
+    /// Starts the task that looks for old rows at least once in each `interval`.
+    pub(crate) fn start_cleaning(self: &Arc<Self>, interval: Duration) -> Option<Task<()>> {
+        match &self.transport {
+            Transport::Own(connections) => {
+                Some(connections.spawn(clean(Arc::downgrade(self), interval)))
+            }
+            Transport::Borrowed(_) => None,
+        }
+    }
+}
+
+/// Deletes rows of locks that have been free for a day. This reads the whole table.
+async fn clean(database: Weak<Database>, interval: Duration) {
+    loop {
+        // A random part of it, so that the processes of an application take turns.
+        sleep(interval.mul_f64(fastrand::f64())).await;
+        let Some(database) = database.upgrade() else {
+            return;
+        };
+        let delete = || database.run(Route::Own, &statement::CLEAN, Vec::new());
+        // Without the right to delete, rows stay. The time limit is for a silent connection.
+        while let Ok(Ok(rows)) = timeout(CLEANING_INTERVAL, delete()).await
+            && rows.len() >= CLEANED_AT_ONCE
+        {}
+    }
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use lock_testkit::server::PostgresServer;
+
+    use super::*;
+    use crate::PostgresBackend;
+
+    #[tokio::test]
+    async fn rows_of_locks_that_were_free_for_a_day_are_deleted() {
+        let server = PostgresServer::start();
+        server.sql(&format!(
+            "CREATE SCHEMA locks; SET search_path = locks; {TABLE}"
+        ));
+        server.sql("CREATE USER app; GRANT USAGE ON SCHEMA locks TO app");
+        server.sql("GRANT SELECT, INSERT, UPDATE, DELETE ON locks.fencelock TO app");
+        server.sql("INSERT INTO locks.fencelock VALUES ('new', NULL, now() - interval '23h', 1)");
+        let url = server.url_for("app", "postgres") + "?schema=locks";
+        let backend = PostgresBackend::connect_lazy(url).unwrap();
+        let pause = Duration::from_millis(100);
+        let _cleaning = backend.store.database.start_cleaning(pause);
+        for _ in 0..2 {
+            server.sql(
+                "INSERT INTO locks.fencelock SELECT n::text::bytea, NULL, now() - interval '25h', 1
+                 FROM generate_series(1, 2500) AS n",
+            );
+            let deleted = async {
+                while server.sql("SELECT count(*) FROM locks.fencelock") != "1" {
+                    sleep(pause).await;
+                }
+            };
+            timeout(Duration::from_secs(60), deleted).await.unwrap();
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Reading the URL of a database. What psql or sqlx accepts has the same meaning here, or is
+//! refused with the cure.
+
+mod parameters;
+mod password_file;
+mod security;
+mod syntax;
+#[cfg(test)]
+mod tests;
+mod variables;
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+
+use lock_core::backend::kit::warn;
+use lock_core::{BackendError, BackendErrorKind};
+use tokio_postgres::Config;
+
+use self::parameters::{OF_CLIENT, Treatment, treatment};
+pub(crate) use self::password_file::PasswordFile;
+pub(crate) use self::security::{Mode, Security};
+use crate::statement::TableName;
+
+/// All that a URL and the variables say.
+pub(crate) struct Settings {
+    /// Without its TLS mode.
+    pub(crate) config: Config,
+    pub(crate) security: Security,
+    pub(crate) table: TableName,
+    pub(crate) password_file: Option<PasswordFile>,
+}
+
+/// Reads a URL, or settings such as `host=db user=app`.
+pub(crate) fn parse(url: &str) -> Result<Settings, BackendError> {
+    let (settings, warnings) = read(url, &|name| std::env::var(name).ok()).map_err(|why| {
+        let text = format!("the URL of the database is invalid: {why}");
+        BackendError::new(BackendErrorKind::Invalid, text)
+    })?;
+    warnings.iter().for_each(|warning| warn(warning));
+    Ok(settings)
+}
+
+/// Returns the settings and warnings. An error repeats no value of the URL.
+fn read(
+    url: &str,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<(Settings, Vec<String>), String> {
+    let parts = syntax::split(url, |name| treatment(name, "").is_some())?;
+    let mut reader = Reader {
+        values: BTreeMap::new(),
+        password: None,
+        warnings: worked_before(url).then(Vec::new),
+    };
+    for (name, value) in parts.address {
+        reader.read_parameter(&name, value, url)?;
+    }
+    let is_named = |name: &str| parts.parameters.iter().any(|(it, _)| it == name);
+    if reader.has("host") && is_named("host") {
+        let cure = "a URL with a host and `host=` tries both, unlike psql: name the host once";
+        reader.conflict(cure.to_owned())?;
+    } else if is_named("port") {
+        reader.values.remove("port");
+    }
+    for (name, value) in parts.parameters {
+        reader.read_parameter(&name, value, url)?;
+    }
+    reader.read_variables(variable)?;
+    reader.finish()
+}
+
+/// Whether earlier versions of this crate, which pass a URL to tokio-postgres, accept this one.
+fn worked_before(url: &str) -> bool {
+    let modes = ["sslmode=verify-full", "sslmode=verify-ca"].into_iter();
+    let known = modes.fold(url.to_owned(), |url, it| url.replace(it, "sslmode=require"));
+    let has_host = |it: Config| !it.get_hosts().is_empty() || !it.get_hostaddrs().is_empty();
+    known.parse().is_ok_and(has_host)
+}
+
+/// The user of a URL that names none.
+fn os_user() -> String {
+    whoami::username().unwrap_or_default()
+}
+
+/// The parameters so far, by their usual names.
+struct Reader {
+    values: BTreeMap<&'static str, String>,
+    password: Option<Vec<u8>>,
+    /// `None` unless the URL must keep the meaning that it has in earlier versions.
+    warnings: Option<Vec<String>>,
+}
+
+impl Reader {
+    fn has(&self, name: &str) -> bool {
+        self.values.contains_key(name) || name == "password" && self.password.is_some()
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
+    }
+
+    /// Refuses a setting that cannot mean what it means for psql. If earlier versions accept the
+    /// URL, only warns.
+    fn conflict(&mut self, cure: String) -> Result<(), String> {
+        match &mut self.warnings {
+            Some(warnings) => warnings.push(cure),
+            None => return Err(cure),
+        }
+        Ok(())
+    }
+
+    fn read_parameter(&mut self, name: &str, value: Vec<u8>, url: &str) -> Result<(), String> {
+        let text = String::from_utf8_lossy(&value);
+        match treatment(name, &text) {
+            Some(Treatment::Honour("options")) if name != "options" => {
+                let setting = name.trim_start_matches("options[").trim_end_matches(']');
+                self.set("options", option(setting, &text).into_bytes())
+            }
+            Some(Treatment::Honour("ssl")) => {
+                let mode = match &*text {
+                    "true" | "1" | "" => "verify-full",
+                    "false" | "0" => "disable",
+                    mode => mode,
+                };
+                self.values.entry("sslmode").or_insert(mode.to_owned());
+                Ok(())
+            }
+            Some(Treatment::Honour(name)) => self.set(name, value),
+            Some(Treatment::Ignore) => Ok(()),
+            Some(Treatment::Refuse(cure)) => Err(format!("`{name}` is not supported: {cure}")),
+            None => {
+                // A part of a password that is not escaped is taken for a parameter.
+                let query = url.split_once('?').map_or("", |(_, query)| query);
+                let is_safe = !query.contains('@') && !url.contains("password");
+                let name = if is_safe {
+                    format!(" `{name}`")
+                } else {
+                    String::new()
+                };
+                Err(format!(
+                    "it has an unknown parameter{name}: correct or remove it"
+                ))
+            }
+        }
+    }
+
+    fn set(&mut self, name: &'static str, value: Vec<u8>) -> Result<(), String> {
+        if name == "password" {
+            self.password = Some(value).filter(|password| !password.is_empty());
+            return Ok(());
+        }
+        let value = String::from_utf8(value).map_err(|_| format!("`{name}` is not UTF-8"))?;
+        // Errors repeat these values, and would show the password of the second URL.
+        if name != "application_name" && value.contains("://") {
+            return Err("put a blank between two URLs".to_owned());
+        }
+        let value = match (name, self.values.remove(name)) {
+            ("host" | "hostaddr" | "port", Some(first)) => format!("{first},{value}"),
+            ("options", Some(first)) if self.warnings.is_none() => format!("{first} {value}"),
+            _ => value,
+        };
+        if !value.is_empty() || name == "schema" {
+            self.values.insert(name, value);
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<(Settings, Vec<String>), String> {
+        let table = self.table()?;
+        if let Some(addresses) = self.values.get("hostaddr").cloned() {
+            // TLS needs a name.
+            self.values.entry("host").or_insert(addresses);
+        }
+        let pairs = OF_CLIENT.into_iter().filter_map(|name| {
+            let value = self.get(name)?.replace('\\', r"\\").replace('\'', r"\'");
+            Some(format!("{name}='{value}' "))
+        });
+        let config = pairs.collect::<String>().parse::<Config>();
+        let mut config =
+            config.map_err(|it| it.source().map_or(it.to_string(), ToString::to_string))?;
+        if let Some(password) = &self.password {
+            config.password(password);
+        }
+        let settings = Settings {
+            config,
+            table,
+            security: Security::read(&self)?,
+            password_file: self.values.remove("passfile").map(PasswordFile),
+        };
+        Ok((settings, self.warnings.unwrap_or_default()))
+    }
+
+    /// A `search_path` of one plain name is taken for the schema, because poolers drop `options`.
+    fn table(&mut self) -> Result<TableName, String> {
+        let mut schema = self.values.remove("schema");
+        if let Some(path) = self.values.remove("search_path") {
+            if path.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+                schema.get_or_insert(path.to_ascii_lowercase());
+            } else {
+                self.set("options", option("search_path", &path).into_bytes())?;
+            }
+        }
+        let table = schema.as_deref().map(TableName::in_schema).transpose();
+        Ok(table
+            .map_err(|error| error.to_string())?
+            .unwrap_or_default())
+    }
+}
+
+/// The text in `options` that changes a setting of the session.
+fn option(name: &str, value: &str) -> String {
+    let setting = format!("{name}={value}");
+    format!("-c {}", setting.replace('\\', r"\\").replace(' ', r"\ "))
+}

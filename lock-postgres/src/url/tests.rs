@@ -1,0 +1,180 @@
+use super::*;
+
+/// `variables` has blanks between its `NAME=value`.
+fn read_with(url: &str, variables: &str) -> Result<(Settings, Vec<String>), String> {
+    read(url, &|name| {
+        let mut all = variables.split(' ').filter_map(|it| it.split_once('='));
+        all.find(|it| it.0 == name).map(|it| it.1.to_owned())
+    })
+}
+
+fn settings(url: &str) -> Settings {
+    let (settings, warnings) = read_with(url, "").unwrap();
+    assert_eq!(warnings, [""; 0], "{url}");
+    settings
+}
+
+fn error(url: &str) -> String {
+    read_with(url, "").err().unwrap()
+}
+
+fn config(words: &str) -> Config {
+    words.parse().unwrap()
+}
+
+#[test]
+fn the_urls_of_other_clients_name_the_same_database() {
+    let expected = config("host=db port=6543 user=app@corp password=p/w dbname=shop");
+    for url in [
+        "postgres://app%40corp:p%2Fw@db:6543/shop",
+        "postgresql://app%40corp:p/w@db:6543/shop?",
+        "postgresql+psycopg2://app%40corp:p%2Fw@db:6543/shop",
+        "jdbc:postgresql://db:6543/shop?user=app@corp&password=p/w&prepareThreshold=0",
+        "postgres://other:x@db:1/other?port=6543&dbname=shop&user=app%40corp&password=p/w",
+        "postgres:///shop?host=db&port=6543&user=app%40corp&password=p/w&pgbouncer=true",
+        "host=db port = 6543 user='app@corp' password=p\\/w dbname=shop gssencmode=disable",
+        "postgres://app%40corp:p%2Fw@db:6543/shop?statement-cache-capacity=0&connection_limit=1\
+         &pool_timeout=0&target_session_attrs=primary",
+    ] {
+        assert_eq!(settings(url).config, expected, "{url}");
+    }
+}
+
+#[test]
+fn a_url_that_tokio_postgres_accepts_keeps_its_meaning() {
+    for url in [
+        "postgres://app:a?b=c#d%ff@one:1,[::1]:2,%2Frun:3/my%20shop",
+        "postgres://app@one:1,two:2/?options=-c%20search_path%3Da&application_name=a+b",
+        "postgres://db:1?keepalives_retries=3&connect_timeout=4&channel_binding=require",
+        "postgres://?host=one&host=two&port=1&port=2&options=-ca=b&options=-cc=d",
+        r"host=one,two port=1 password='a \'b\' c' load_balance_hosts=random",
+    ] {
+        assert_eq!(settings(url).config, config(url), "{url}");
+    }
+    let both = "postgres://localhost:1/shop?host=/run";
+    let (settings, warnings) = read_with(both, "").unwrap();
+    assert_eq!(settings.config, config(both));
+    assert!(warnings[0].contains("name the host once"));
+    assert!(error(&format!("{both}&schema=a")).contains("name the host once"));
+}
+
+#[test]
+fn each_way_to_name_a_schema_counts() {
+    for query in [
+        "schema=a_1",
+        "currentSchema=A_1",
+        "options[search_path]=a_1",
+    ] {
+        let table = settings(&format!("postgres://db?{query}")).table;
+        assert_eq!(table.schema(), Some("a_1"), "{query}");
+    }
+    for (query, options) in [
+        ("currentSchema=a,%20b", r"-c search_path=a,\ b"),
+        ("options[role]=a&options=-cb=c", "-c role=a -cb=c"),
+        ("options=-c+search_path%3Da", "-c search_path=a"),
+    ] {
+        let settings = settings(&format!("postgres://db?{query}"));
+        assert_eq!(settings.config.get_options(), Some(options));
+        assert_eq!(settings.table.schema(), None);
+    }
+    assert!(error("postgres://db?schema=").contains("1 to 63 bytes"));
+}
+
+#[test]
+fn the_url_comes_before_the_variables_in_all_that_concerns_tls() {
+    let mode = |query: &str, variables| {
+        let read = read_with(&format!("postgres://db?{query}"), variables);
+        read.unwrap().0.security.mode
+    };
+    assert_eq!(mode("", ""), Mode::Prefer);
+    assert_eq!(mode("", "PGSSLMODE=require"), Mode::Require);
+    assert_eq!(mode("ssl-mode=allow", "PGSSLMODE=require"), Mode::Allow);
+    assert_eq!(mode("ssl=true", "PGSSLMODE=disable"), Mode::VerifyFull);
+    assert_eq!(mode("ssl=true&sslmode=verify-ca", ""), Mode::VerifyCa);
+    assert_eq!(mode("sslrootcert=system", ""), Mode::VerifyFull);
+    assert!(read_with("postgres://db", "PGSSLMODE=on").is_err());
+}
+
+#[test]
+fn variables_fill_in_a_url_without_a_host() {
+    let variables = "PGHOST=db PGPORT=1 PGUSER=app PGDATABASE=shop PGPASSWORD=pw PGOPTIONS=-ca=b";
+    let read = |url| read_with(url, variables).unwrap().0.config;
+    let rest = "host=db user=app password=pw options=-ca=b";
+    assert_eq!(
+        read("postgres://"),
+        config(&format!("{rest} port=1 dbname=shop"))
+    );
+    assert_eq!(
+        read("postgres://:2/b"),
+        config(&format!("{rest} port=2 dbname=b"))
+    );
+    assert_eq!(
+        settings("postgres://:1").config,
+        config("host=localhost port=1")
+    );
+}
+
+#[test]
+fn no_variable_moves_the_locks_of_a_url_with_a_host() {
+    for (variable, cure) in [
+        ("PGPORT=1", "`port=1`"),
+        ("PGUSER=another", "`user=another`"),
+        ("PGDATABASE=shop", "`dbname=shop`"),
+        ("PGHOSTADDR=::1", "`hostaddr=::1`"),
+        ("PGOPTIONS=-csearch_path=a", "`options=-csearch_path=a`"),
+        ("PGSERVICE=shop", "PGSERVICE is not supported"),
+        ("PGSSLCRL=file", "PGSSLCRL is not supported"),
+    ] {
+        let (settings, warnings) = read_with("postgres://db", variable).unwrap();
+        assert_eq!(settings.config, config("host=db"));
+        assert!(
+            matches!(&warnings[..], [one] if one.contains(cure)),
+            "{warnings:?}"
+        );
+        let new = read_with("postgres://db?pgbouncer=true", variable);
+        assert!(new.err().unwrap().contains(cure));
+    }
+    let same = "PGHOST=other PGPORT=5432 PGUSER=other PGDATABASE=app PGOPTIONS=-cjit=off";
+    let (settings, warnings) = read_with("postgres://app@db", same).unwrap();
+    assert_eq!(
+        (settings.config, warnings),
+        (config("host=db user=app"), vec![])
+    );
+}
+
+#[test]
+fn a_setting_that_cannot_be_honoured_is_refused_with_its_cure() {
+    for (query, cure) in [
+        ("gssencmode=require", "sslmode=require"),
+        ("sslcrl=file", "from_config"),
+        ("service=shop", "host, port, user and database"),
+        ("target_session_attrs=standby", "primary"),
+        ("sslcert=file", "both sslcert and sslkey"),
+        ("sslmod=require", "`sslmod`"),
+        ("port=x", "port"),
+    ] {
+        let error = error(&format!("postgres://db?{query}"));
+        assert!(error.contains(cure), "{error}");
+    }
+}
+
+#[test]
+fn no_error_contains_a_password() {
+    for url in [
+        "",
+        "s3cret",
+        "postgres://app:s3@x?cret=1@h/db",
+        "postgres://app:s3@cret@h/db",
+        "postgres://app:s3cret/db",
+        "host=h password=s3 cret",
+        "host=h password=s3 cret=1",
+        "host=h password='s3cret",
+        "mysql://app:s3cret@h?a=b",
+        "postgres://app@h/db|redis://:s3cret@r",
+        "postgres://app@h/db?options=x|redis://:s3cret@r",
+        "postgres://h/db?schema=x|redis://:s3cret@r",
+        "postgres://h?sslpassword=s3cret",
+    ] {
+        assert!(!error(url).contains("cret"), "{url}");
+    }
+}

@@ -1,0 +1,204 @@
+//! Through a pooler, with clients of the application's, with TLS, and without the migration.
+
+#[cfg(feature = "tls-ring")]
+mod tls;
+
+#[cfg(feature = "sqlx-0_8")]
+#[path = "."]
+mod sqlx_0_8 {
+    use ::sqlx_0_8 as sqlx;
+
+    #[path = "sqlx.rs"]
+    #[allow(dead_code, reason = "the conformance suite runs on one version")]
+    mod tests;
+
+    lock_testkit::deployment_cases!(tests::OneServer: connections);
+}
+
+#[cfg(feature = "sqlx-0_9")]
+#[path = "."]
+mod sqlx_0_9 {
+    use ::sqlx_0_9 as sqlx;
+
+    #[path = "sqlx.rs"]
+    #[allow(clippy::duplicate_mod, reason = "it gets another version of sqlx")]
+    mod tests;
+
+    // A pool has one host, and the application changes its password.
+    lock_testkit::deployment_cases!(tests::OneServer: connections, late_copies, distance);
+
+    mod conformance {
+        lock_testkit::conformance!(crate::fixture::Postgres<super::tests::OnSqlx>);
+    }
+}
+
+use std::sync::Arc;
+
+use lock_core::{AcquireRequest, BackendErrorKind, LockBackend as _, Locks};
+use lock_postgres::PostgresBackend;
+use lock_postgres::tokio_postgres::types::Type;
+use lock_testkit::server::{PgBouncer, PostgresServer};
+
+use crate::fixture::{Kind, Postgres};
+use crate::support::*;
+
+struct ThroughPooler;
+
+impl Kind for ThroughPooler {
+    const HAS_POOLER: bool = true;
+
+    async fn client(server: &str, pooler: &str) -> PostgresBackend {
+        let mut attempts = 0;
+        let backend = loop {
+            match PostgresBackend::connect(pooler).await {
+                // If its connections to the server are cut, PgBouncer closes those of clients that
+                // log in.
+                Err(error) if error.kind() == BackendErrorKind::Transient && attempts < 100 => {
+                    attempts += 1;
+                    tokio::time::sleep(SECOND / 10).await;
+                }
+                backend => break backend.unwrap(),
+            }
+        };
+        backend.with_listener(server).unwrap()
+    }
+}
+
+mod a_pooler_in_transaction_mode {
+    lock_testkit::conformance!(super::Postgres<super::ThroughPooler>);
+}
+
+mod without_the_migration {
+    use super::*;
+
+    struct Unmigrated;
+
+    impl Kind for Unmigrated {
+        const IS_MIGRATED: bool = false;
+
+        /// With wake-ups, the backend declares an order that only the migration brings.
+        async fn client(server: &str, _: &str) -> PostgresBackend {
+            client_of(server).await.without_wakeups()
+        }
+    }
+
+    lock_testkit::conformance!(Postgres<Unmigrated>);
+}
+
+#[cfg(feature = "deadpool")]
+mod a_pool_of_the_application {
+    use lock_postgres::deadpool_postgres::{Manager, Pool};
+    use lock_postgres::tokio_postgres::{Config, NoTls};
+
+    use super::*;
+
+    struct OfApplication;
+
+    impl Kind for OfApplication {
+        async fn client(server: &str, _: &str) -> PostgresBackend {
+            let config: Config = server.parse().unwrap();
+            let pool = Pool::builder(Manager::new(config, NoTls)).max_size(4);
+            let pool = pool.build().unwrap();
+            // Each connection has a task. The cases look for tasks that a lock has left behind, so
+            // the connections are made before.
+            let mut connections = Vec::new();
+            while connections.len() < 4 {
+                connections.push(pool.get().await.unwrap());
+            }
+            drop(connections);
+            let backend = PostgresBackend::from_pool(pool);
+            backend.with_listener(server).unwrap()
+        }
+    }
+
+    lock_testkit::conformance!(Postgres<OfApplication>);
+}
+
+#[tokio::test]
+async fn a_client_of_the_application_works_without_wakeups() {
+    let server = PostgresServer::start();
+    let backend = PostgresBackend::from_client(Arc::new(connect(&server.url()).await));
+    backend.create_table().await.unwrap();
+    round_trip(&backend).await;
+    assert!(backend.wakeups().is_none() && !backend.capabilities().any_runtime);
+    let [holder, waiter] = [backend.clone(), backend].map(|backend| {
+        let lock = Locks::new(backend).lock("k");
+        lock.with_op_timeout(10 * SECOND)
+    });
+    let guard = holder.acquire().await.unwrap();
+    let (next, ()) = tokio::join!(waiter.acquire(), async {
+        tokio::time::sleep(SECOND / 5).await;
+        guard.release().await.unwrap();
+    });
+    next.unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+async fn no_session_of_a_pooler_listens_and_its_waiters_get_no_place() {
+    let (server, holder) = server_and_client().await;
+    let pooler = PgBouncer::start(&server);
+    let (backend, k, me) = (client_of(&pooler.url()).await, key("k"), owner());
+    take(&holder, &k, &me).await;
+    let refused = backend.wakeups().unwrap().subscribe(&k, None).await;
+    assert_says(&refused.unwrap_err(), "with_listener");
+    let listening = "SELECT FROM pg_listening_channels()";
+    let other = connect(&pooler.url()).await;
+    assert!(other.query_typed(listening, &[]).await.unwrap().is_empty());
+    assert_eq!(
+        busy(&backend, AcquireRequest::new(&k, &owner(), TTL))
+            .await
+            .place,
+        None
+    );
+    let waiter = lock(&backend);
+    let (next, released) = tokio::join!(waiter.acquire(), holder.release(&k, &me));
+    assert!(next.unwrap().is_held() && released.is_ok());
+}
+
+#[tokio::test]
+async fn the_sessions_of_a_pooler_get_named_statements_and_no_numbered_ones() {
+    let (server, _) = server_and_client().await;
+    let pooler = PgBouncer::start(&server);
+    let (backend, other) = (client_of(&pooler.url()).await, connect(&pooler.url()).await);
+    for _ in 0..2 {
+        round_trip(&backend).await;
+        let prepared = "SELECT bool_and(from_sql) FROM pg_prepared_statements";
+        let prepared = other.query_typed(prepared, &[]).await.unwrap();
+        assert_eq!(prepared[0].get::<_, Option<bool>>(0), Some(true));
+        other.batch_execute("DEALLOCATE ALL").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_login_that_a_pooler_refuses_is_permanent() {
+    let server = unmigrated_server();
+    let pooler = PgBouncer::start_with_password(&server, "right");
+    let url = |password| {
+        pooler
+            .url()
+            .replace("postgres@", &format!("postgres:{password}@"))
+    };
+    round_trip(&client_of(&url("right")).await).await;
+    let error = PostgresBackend::connect(url("wrong")).await.unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+}
+
+#[tokio::test]
+async fn a_transaction_checks_its_lock_through_a_pooler() {
+    let server = PostgresServer::start();
+    let pooler = PgBouncer::start(&server);
+    let backend = client_of(&pooler.url()).await;
+    let token = take(&backend, &key("k"), &owner()).await.get();
+    let (key, token) = (b"k".as_slice(), i64::try_from(token).unwrap());
+    let mut client = connect(&pooler.url()).await;
+    for (token, is_held) in [(token, true), (token - 1, false)] {
+        let transaction = client.transaction().await.unwrap();
+        let checked = transaction
+            .query_typed(
+                PostgresBackend::CHECK,
+                &[(&key, Type::BYTEA), (&token, Type::INT8)],
+            )
+            .await;
+        assert_eq!(checked.is_ok(), is_held, "{checked:?}");
+    }
+}

@@ -1,0 +1,124 @@
+//! A backend from a pool of sqlx. This file is compiled once for each version.
+
+use lock_core::{BackendError, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError};
+use lock_postgres::PostgresBackend;
+use lock_testkit::deployment::Deployment;
+use lock_testkit::server::{PgBouncer, PostgresServer};
+
+use super::sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use super::sqlx::{Executor as _, PgPool};
+use crate::fixture::Kind;
+use crate::support::*;
+
+fn pool(url: &str) -> PgPool {
+    // sqlx sends a setting that PgBouncer refuses.
+    let options = url
+        .parse::<PgConnectOptions>()
+        .unwrap()
+        .extra_float_digits(None);
+    PgPoolOptions::new().connect_lazy_with(options)
+}
+
+pub(super) struct OnSqlx;
+
+impl Kind for OnSqlx {
+    async fn client(server: &str, _: &str) -> PostgresBackend {
+        PostgresBackend::from_sqlx(&pool(server)).unwrap()
+    }
+}
+
+pub(super) struct OneServer(PostgresServer);
+
+impl Deployment for OneServer {
+    type Backend = PostgresBackend;
+
+    async fn start() -> Self {
+        Self(server_and_client().await.0)
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![self.0.port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<PostgresBackend, BackendError> {
+        let url = format!("postgres://postgres@127.0.0.1:{}/postgres", ports[0]);
+        let backend = PostgresBackend::from_sqlx(&pool(&url))?;
+        backend.migrate().await.map(|()| backend)
+    }
+}
+
+#[tokio::test]
+async fn locks_work_with_the_hook_of_a_pool_that_is_exhausted() {
+    let server = PostgresServer::start();
+    server.sql("CREATE SCHEMA locks");
+    let options = PgPoolOptions::new()
+        .max_connections(1)
+        .after_connect(|connection, _| {
+            Box::pin(async {
+                connection
+                    .execute("SET search_path = locks")
+                    .await
+                    .map(drop)
+            })
+        });
+    let pool = options.connect(&server.url()).await.unwrap();
+    let _only = pool.acquire().await.unwrap();
+    let backend = PostgresBackend::from_sqlx(&pool).unwrap();
+    backend.migrate().await.unwrap();
+    round_trip(&backend).await;
+    assert_eq!(server.sql("SELECT count(*) FROM locks.fencelock"), "1");
+    backend
+        .wakeups()
+        .unwrap()
+        .subscribe(&key("k"), None)
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn new_connections_have_the_present_options_of_the_pool() {
+    let server = unmigrated_server();
+    server.set_password("app", "new");
+    let pool = pool(&server.url_for("app:old", "postgres"));
+    let backend = PostgresBackend::from_sqlx(&pool).unwrap();
+    let error = backend.inspect(&key("k")).await.unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+    pool.set_connect_options((*pool.connect_options()).clone().password("new"));
+    round_trip(&backend).await;
+    drop(backend);
+    until(
+        &server,
+        "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'",
+        "0",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_checked_transaction_commits_only_under_its_lock() {
+    let (server, _) = server_and_client().await;
+    server.sql("CREATE TABLE account AS SELECT 0 AS balance");
+    let pooler = PgBouncer::start(&server);
+    for (url, balance) in [(server.url(), "1"), (pooler.url(), "2")] {
+        let pool = pool(&url);
+        let backend = PostgresBackend::from_sqlx(&pool).unwrap();
+        let guard = lock(&backend).acquire().await.unwrap();
+        let mut transaction = backend.begin_checked(&pool, &guard).await.unwrap();
+        transaction
+            .execute("UPDATE account SET balance = balance + 1")
+            .await
+            .unwrap();
+        backend.force_release(guard.key()).await.unwrap();
+        assert!(lock(&backend).try_acquire().await.unwrap_err().is_busy());
+        transaction.commit().await.unwrap();
+        let error = backend.begin_checked(&pool, &guard).await.unwrap_err();
+        assert!(matches!(error, LockError::Lost { .. }), "{error}");
+        assert_eq!(server.sql("SELECT balance FROM account"), balance);
+        let listens = backend
+            .wakeups()
+            .unwrap()
+            .subscribe(guard.key(), None)
+            .await;
+        assert_eq!(listens.is_ok(), url == server.url());
+    }
+}

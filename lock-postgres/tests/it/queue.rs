@@ -1,0 +1,62 @@
+//! The queue of waiters, and clients that cannot use it.
+
+use futures_util::FutureExt as _;
+use lock_core::backend::UNLIMITED;
+use lock_core::{AcquireRequest, Attempt, LockBackend as _, LockKey, Place, Wakeup};
+use lock_postgres::PostgresBackend;
+use tokio::time::timeout;
+
+use crate::support::*;
+
+/// Enters the queue of `key` as lock-core does, and stays alive in it.
+async fn enter(backend: &PostgresBackend, key: &LockKey, at_most: u32) -> (Place, Box<dyn Wakeup>) {
+    let me = owner();
+    let mut request = AcquireRequest::new(key, &me, TTL).with_at_most(at_most);
+    request.max_silence = TTL;
+    let place = busy(backend, request).await.place.unwrap();
+    let wakeups = backend.wakeups().unwrap();
+    let mut wakeup = wakeups.subscribe(key, Some(&place)).await.unwrap();
+    busy(backend, request.with_place(Some(&place))).await;
+    // The listener wakes all subscribers when it has connected.
+    let _ = wakeup.notified().now_or_never();
+    (place, wakeup)
+}
+
+#[tokio::test]
+async fn a_release_wakes_the_leading_waiters_that_fit_and_no_other() {
+    let (_server, backend) = server_and_client().await;
+    let (k, me, wakeups) = (key("k"), owner(), backend.wakeups().unwrap());
+    take(&backend, &k, &me).await;
+    let mut waiters = Vec::new();
+    for at_most in [UNLIMITED, UNLIMITED, 1, UNLIMITED] {
+        waiters.push(enter(&backend, &k, at_most).await);
+    }
+    // Its message is the last one of each release.
+    let mut watcher = wakeups.subscribe(&k, None).await.unwrap();
+    let mut woken = async |waiters: &mut [(Place, Box<dyn Wakeup>)]| {
+        timeout(TTL, watcher.notified()).await.unwrap();
+        let all = waiters
+            .iter_mut()
+            .map(|(_, it)| it.notified().now_or_never().is_some());
+        all.collect::<Vec<_>>()
+    };
+    backend.release(&k, &me).await.unwrap();
+    assert_eq!(woken(&mut waiters).await, [true, true, false, false]);
+    wakeups.leave(&k, &waiters[2].0).await.unwrap();
+    assert!(woken(&mut waiters).await[3]);
+}
+
+#[tokio::test]
+async fn a_client_without_wakeups_gets_no_place_and_does_not_wait_for_the_queue() {
+    let (_server, backend) = server_and_client().await;
+    let deaf = backend.clone().without_wakeups();
+    let (k, me, other) = (key("k"), owner(), owner());
+    take(&backend, &k, &me).await;
+    let _waiter = enter(&backend, &k, 1).await;
+    let request = AcquireRequest::new(&k, &other, TTL);
+    assert_eq!(busy(&deaf, request).await.place, None);
+    backend.release(&k, &me).await.unwrap();
+    busy(&backend, request).await;
+    let granted = deaf.try_acquire(request).await.unwrap();
+    assert!(matches!(granted, Attempt::Granted(_)));
+}
