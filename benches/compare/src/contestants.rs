@@ -39,8 +39,6 @@ pub(crate) fn quorum(workload: &mut impl Workload) {
 pub(crate) fn on_postgres(workload: &mut impl Workload) {
     workload.add::<postgres::Raw>();
     workload.add::<Again<postgres::Raw>>();
-    workload.add::<postgres::OurStatements>();
-    workload.add::<postgres::OurStatements<true>>();
     workload.add::<ours::OnPostgres>();
     workload.add::<ours::OnPostgres<true>>();
     workload.add::<postgres::Advisory>();
@@ -63,6 +61,12 @@ pub(crate) fn contended_on_quorum(workload: &mut impl Workload) {
     workload.add::<rivals::Rslock>();
     workload.add::<rivals::RslockEvery<10>>();
     workload.add::<ours::OnQuorum<false>>();
+}
+
+/// For waiters of one key on PostgreSQL. Each has a process, and so a session, of its own.
+pub(crate) fn contended_on_postgres(workload: &mut impl Workload) {
+    workload.add::<postgres::Advisory>();
+    workload.add::<ours::OnPostgres>();
 }
 
 /// For readers and a writer. rslock has no shared locks.

@@ -33,6 +33,7 @@ pub(crate) const ALL: &[Growth] = &[
                 let mut contended = Contended {
                     environment,
                     url: environment.server.url(),
+                    far_url: None,
                     crowd: Crowd {
                         waiters,
                         processes: 8,

@@ -20,6 +20,7 @@ pub(crate) struct Network {
     process: Child,
     /// Where the server is behind the network.
     pub(crate) url: String,
+    pub(crate) port: u16,
 }
 
 impl Network {
@@ -48,6 +49,7 @@ impl Network {
         Self {
             process,
             url: format!("redis://127.0.0.1:{}", own.trim()),
+            port: own.trim().parse().expect("a port"),
         }
     }
 }

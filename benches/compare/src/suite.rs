@@ -41,8 +41,6 @@ const OURS_ON_FRED: &str = "fencelock (fred)";
 const OUR_SCRIPTS_BY_FRED: &str = "our scripts, raw fred";
 const ON_POSTGRES: &str = "fencelock (postgres)";
 const RAW_POSTGRES: &str = "raw tokio-postgres";
-const OUR_STATEMENTS: &str = "our statements, raw tokio-postgres";
-const SLOW_RELEASES: &str = "our statements, releases wait for the disk";
 const RSLOCK: &str = "rslock";
 const MEMORY: &str = "fencelock (memory)";
 const LOCKABLE: &str = "lockable";
@@ -327,17 +325,14 @@ pub(crate) const SUITE: &[Entry] = &[
     Entry {
         name: "postgres-one",
         figure: TIME,
-        note: "Nothing waits for the disk (`fsync=off`), because that would hide the rest. \
+        note: "Each grant waits for the disk that has the folder for temporary files. \
                Advisory locks write nothing.",
         run: |environment, arguments| {
             let pairs = pairs(environment, arguments, 1, Keys::OneEach, 200, TIME);
             let repetitions = arguments.repetitions(40);
-            on_postgres(pairs, "one task, one key", &[], repetitions)
+            on_postgres(pairs, "one task, one key", repetitions)
         },
-        goals: &[
-            Goal::of(ON_POSTGRES, TIME, AtMost(1.3)).over(RAW_POSTGRES),
-            Goal::of(ON_POSTGRES, TIME, AtMost(1.3)).over(OUR_STATEMENTS),
-        ],
+        goals: &[Goal::of(ON_POSTGRES, TIME, AtMost(1.3)).over(RAW_POSTGRES)],
     },
     Entry {
         name: "postgres-many",
@@ -345,13 +340,18 @@ pub(crate) const SUITE: &[Entry] = &[
         note: "Each grant waits for the disk that has the folder for temporary files. \
                distributed-lock needs a connection for each lock.",
         run: |environment, arguments| {
-            let pairs = pairs(environment, arguments, 64, Keys::OneEach, 10, PAIRS);
-            let settings = ["fsync=on", "wal_writer_delay=200ms"];
+            let pairs = pairs(environment, arguments, 64, Keys::OneEach, 25, PAIRS);
             let repetitions = arguments.repetitions(8);
-            on_postgres(pairs, "64 tasks, a key each", &settings, repetitions)
+            on_postgres(pairs, "64 tasks, a key each", repetitions)
         },
-        // Releases do not wait in line for the disk.
-        goals: &[Goal::of(ON_POSTGRES, PAIRS, AtLeast(2.0)).over(SLOW_RELEASES)],
+        goals: &[Goal::of(ON_POSTGRES, PAIRS, AtLeast(3.0)).over(RAW_POSTGRES)],
+    },
+    Entry {
+        name: "postgres-crowd",
+        figure: FAIRNESS,
+        note: "Each process releases the lock at once, and asks for it again.",
+        run: contended_on_postgres,
+        goals: &[Goal::of(ON_POSTGRES, FAIRNESS, AtLeast(0.99))],
     },
     Entry {
         name: "files-one",
@@ -487,6 +487,7 @@ fn crowd_on_quorum(
     let mut contended = Contended {
         environment,
         url: urls.join(" "),
+        far_url: None,
         crowd: Crowd {
             waiters: processes,
             processes,
@@ -503,19 +504,40 @@ fn crowd_on_quorum(
     rotate(&title, contended.runs, arguments.repetitions(4))
 }
 
-fn on_postgres(
-    mut pairs: Pairs<'_>,
-    title: &str,
-    settings: &[&str],
-    repetitions: usize,
-) -> Outcome {
-    let server = PostgresServer::start_with(settings);
-    pairs.target = Target::new(server.url());
-    contestants::on_postgres(&mut pairs);
+/// A server with the default settings for its disk, and the beginning of a title.
+fn postgres() -> (PostgresServer, String) {
+    let server = PostgresServer::start_with(&["fsync=on", "wal_writer_delay=200ms"]);
     let version = server.sql("SHOW server_version");
     let version = version.split(' ').next().unwrap_or_default();
-    let title = format!("PostgreSQL {version}: {title}");
-    rotate(&title, pairs.runs, repetitions)
+    (server, format!("PostgreSQL {version}"))
+}
+
+fn on_postgres(mut pairs: Pairs<'_>, title: &str, repetitions: usize) -> Outcome {
+    let (server, name) = postgres();
+    pairs.target = Target::new(server.url());
+    contestants::on_postgres(&mut pairs);
+    rotate(&format!("{name}: {title}"), pairs.runs, repetitions)
+}
+
+fn contended_on_postgres(environment: &Environment, arguments: &Arguments) -> Outcome {
+    let (server, name) = postgres();
+    let network = Network::with_delay(server.port(), Duration::from_millis(1));
+    let [near, far] = [server.port(), network.port].map(|port| format!(":{port}/"));
+    let mut contended = Contended {
+        environment,
+        url: server.url(),
+        far_url: Some(server.url().replace(&near, &far)),
+        crowd: Crowd {
+            waiters: 16,
+            processes: 16,
+            has_readers: false,
+            duration: Duration::from_millis(arguments.size(3000) as u64),
+        },
+        runs: Vec::new(),
+    };
+    contestants::contended_on_postgres(&mut contended);
+    let title = format!("{name}: 16 processes want one lock, one of them from 2 ms farther away");
+    rotate(&title, contended.runs, arguments.repetitions(4))
 }
 
 fn in_process(
@@ -541,6 +563,7 @@ fn contended(
     let mut contended = Contended {
         environment,
         url: environment.server.url(),
+        far_url: None,
         crowd: Crowd {
             waiters: arguments.size(64),
             processes,

@@ -54,9 +54,21 @@ pub(crate) struct Grants {
 impl Crowd {
     /// Lets the crowd compete with the client `C` on the server at `url`, or on several.
     pub(crate) fn compete<C: Client>(self, environment: &Environment, url: &str) -> Grants {
+        self.compete_with_first::<C>(environment, url, url)
+    }
+
+    /// The same, but the first process has another way to the server.
+    pub(crate) fn compete_with_first<C: Client>(
+        self,
+        environment: &Environment,
+        url: &str,
+        first_url: &str,
+    ) -> Grants {
         let processes = self.processes.min(self.waiters);
         let mut children: Vec<Child> = (0..processes)
-            .map(|first| self.start::<C>(url, first, processes))
+            .map(|first| {
+                self.start::<C>(if first == 0 { first_url } else { url }, first, processes)
+            })
             .collect();
         let mut outputs: Vec<_> = children
             .iter_mut()
@@ -160,6 +172,8 @@ pub(crate) fn run(arguments: &[String]) {
         contestants::shared(&mut part);
     } else if part.target.urls().len() > 1 {
         contestants::contended_on_quorum(&mut part);
+    } else if url.starts_with("postgres:") {
+        contestants::contended_on_postgres(&mut part);
     } else {
         contestants::contended(&mut part);
     }

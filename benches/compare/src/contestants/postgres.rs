@@ -5,8 +5,6 @@ use std::sync::Arc;
 use distributed_lock_core::traits::{DistributedLock as _, LockHandle as _, LockProvider as _};
 use distributed_lock_postgres::PostgresLockProvider;
 use distributed_lock_postgres::handle::PostgresLockHandle;
-use fencelock::PostgresBackend;
-use fencelock::tokio_postgres::types::Type;
 use fencelock::tokio_postgres::{self, NoTls, Statement};
 
 use super::raw::Held;
@@ -24,22 +22,15 @@ struct Session {
 struct Sessions(Arc<[Session]>);
 
 impl Sessions {
-    async fn open(
-        target: &Target,
-        table: &str,
-        take: (&str, &[Type]),
-        give_back: (&str, &[Type]),
-    ) -> Self {
+    async fn open(target: &Target, table: &str, take: &str, give_back: &str) -> Self {
         let mut sessions = Vec::new();
         for _ in 0..4 {
             let connecting = tokio_postgres::connect(&target.url, NoTls);
             let (client, connection) = connecting.await.expect("a connection");
             tokio::spawn(connection);
             client.batch_execute(table).await.expect("a table");
-            let prepared = client.prepare_typed(take.0, take.1).await;
-            let take = prepared.expect("a statement");
-            let prepared = client.prepare_typed(give_back.0, give_back.1).await;
-            let give_back = prepared.expect("a statement");
+            let take = client.prepare(take).await.expect("a statement");
+            let give_back = client.prepare(give_back).await.expect("a statement");
             sessions.push(Session {
                 client,
                 take,
@@ -84,7 +75,7 @@ impl Client for Raw {
     async fn connect(target: &Target) -> Self {
         let (take, give_back) = (Self::TAKE, Self::GIVE_BACK);
         Self {
-            sessions: Sessions::open(target, Self::TABLE, (take, &[]), (give_back, &[])).await,
+            sessions: Sessions::open(target, Self::TABLE, take, give_back).await,
             ttl: target.ttl_millis() as f64,
         }
     }
@@ -108,71 +99,6 @@ impl Client for Raw {
     }
 }
 
-/// The statements of lock-postgres. If `WAITS` is true, releases wait for the disk, as other
-/// commits do.
-#[derive(Clone)]
-pub(crate) struct OurStatements<const WAITS: bool = false> {
-    sessions: Sessions,
-    /// In microseconds.
-    ttl: i64,
-}
-
-impl<const WAITS: bool> Client for OurStatements<WAITS> {
-    type Held = Held;
-
-    fn name() -> String {
-        let name = if WAITS {
-            "our statements, releases wait for the disk"
-        } else {
-            "our statements, raw tokio-postgres"
-        };
-        name.to_owned()
-    }
-
-    async fn connect(target: &Target) -> Self {
-        // As on the direct connections of lock-postgres.
-        let [acquire, mut release] = [
-            include_str!("../../../../lock-postgres/src/sql/acquire.sql"),
-            include_str!("../../../../lock-postgres/src/sql/release.sql"),
-        ]
-        .map(|text| text.replace("set_config('lock_timeout', '50ms', true)", "true"));
-        if WAITS {
-            let (quick, usual) = ("'synchronous_commit', 'off'", "'synchronous_commit', 'on'");
-            assert!(release.contains(quick));
-            release = release.replace(quick, usual);
-        }
-        let sessions = Sessions::open(
-            target,
-            &format!("{}; SET lock_timeout = '50ms'", PostgresBackend::TABLE),
-            (&acquire, &[Type::BYTEA, Type::BYTEA, Type::INT8]),
-            (&release, &[Type::BYTEA, Type::BYTEA, Type::TEXT]),
-        )
-        .await;
-        Self {
-            sessions,
-            ttl: target.ttl_millis() * 1000,
-        }
-    }
-
-    async fn take(&self, key: &str) -> Held {
-        let held = Held::new(key);
-        let Session { client, take, .. } = self.sessions.of(key);
-        let (key, owner) = (held.key.as_bytes(), held.token.as_bytes());
-        let taken = client.execute(take, &[&key, &owner, &self.ttl]).await;
-        assert_eq!(taken.expect("an answer"), 1);
-        held
-    }
-
-    async fn give_back(&self, held: Held) {
-        let Session {
-            client, give_back, ..
-        } = self.sessions.of(&held.key);
-        let (key, owner) = (held.key.as_bytes(), held.token.as_bytes());
-        let released = client.execute(give_back, &[&key, &owner, &"0"]).await;
-        assert_eq!(released.expect("an answer"), 1);
-    }
-}
-
 /// An advisory lock of the session. Tasks can share a session, because each has a key of its own.
 #[derive(Clone)]
 pub(crate) struct Advisory(Sessions);
@@ -187,7 +113,7 @@ impl Client for Advisory {
     async fn connect(target: &Target) -> Self {
         let take = "SELECT pg_advisory_lock(hashtextextended($1, 0))";
         let give_back = "SELECT pg_advisory_unlock(hashtextextended($1, 0))";
-        Self(Sessions::open(target, "", (take, &[]), (give_back, &[])).await)
+        Self(Sessions::open(target, "", take, give_back).await)
     }
 
     async fn take(&self, key: &str) -> String {

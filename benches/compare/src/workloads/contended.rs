@@ -9,6 +9,8 @@ pub(crate) struct Contended<'a> {
     pub(crate) environment: &'a Environment,
     /// Of the server, or of several.
     pub(crate) url: String,
+    /// For the first process, if that is farther away.
+    pub(crate) far_url: Option<String>,
     pub(crate) crowd: Crowd,
     pub(crate) runs: Vec<Run<'a>>,
 }
@@ -19,7 +21,13 @@ impl Workload for Contended<'_> {
             return;
         }
         let (environment, url, crowd) = (self.environment, self.url.clone(), self.crowd);
-        let repetition = move || figures(&crowd.compete::<C>(environment, &url), crowd);
+        let first = self.far_url.clone().unwrap_or_else(|| url.clone());
+        let repetition = move || {
+            figures(
+                &crowd.compete_with_first::<C>(environment, &url, &first),
+                crowd,
+            )
+        };
         self.runs.push(Run::new(C::name(), repetition));
     }
 }
