@@ -4,8 +4,8 @@
 //! grant. So each statement goes out between two markers. A marker lasts until the end of its
 //! transaction, and a statement that sees one does nothing.
 //!
-//! The whole text of a statement is sent each time. Calling one that the session does not have is
-//! an error, which would abort the application's transaction.
+//! Calling a statement that the session does not have is an error, which would abort the
+//! application's transaction. So the first marker also prepares the statement if it is missing.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::answers::{failure, query};
 use crate::driver::Row;
-use crate::error::Failure;
+use crate::error::{Failure, code};
 use crate::statement::{Argument, Preamble, Text};
 
 #[derive(Clone)]
@@ -30,11 +30,10 @@ impl Borrowed {
         text: &Text,
         arguments: &[Argument],
     ) -> Result<Vec<Row>, Failure> {
-        let text = text.with_arguments(Preamble::AvoidTransaction, arguments);
         match self {
-            Self::Client(client) => run_between_markers(client, &text).await,
+            Self::Client(client) => run(client, text, arguments).await,
             #[cfg(feature = "deadpool")]
-            Self::Pool(pool) => run_between_markers(&*pooled(pool).await?, &text).await,
+            Self::Pool(pool) => run(&*pooled(pool).await?, text, arguments).await,
         }
     }
 
@@ -48,10 +47,28 @@ impl Borrowed {
     }
 }
 
-/// All three go out at once, in this order.
-async fn run_between_markers(client: &Client, text: &str) -> Result<Vec<Row>, Failure> {
-    let (before, rows, after) =
-        tokio::join!(biased; set_marker(client), query(client, text), set_marker(client));
+async fn run(client: &Client, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure> {
+    let preamble = Preamble::AvoidTransaction;
+    // The statements without arguments are rare.
+    if !arguments.is_empty() {
+        let (name, prepare) = (text.name(preamble), text.prepare(preamble));
+        let prepare = format!(
+            "DO $do$ BEGIN IF NOT EXISTS (SELECT FROM pg_prepared_statements WHERE name = '{name}') \
+             THEN EXECUTE $prepare${prepare}$prepare$; END IF; END $do$"
+        );
+        match between_markers(client, &prepare, &text.execute(preamble, arguments)).await {
+            // A pooler has sent the call over another session, or the statement has an error.
+            Err(failure) if failure.has_code(code::UNKNOWN_STATEMENT) => {}
+            answer => return answer,
+        }
+    }
+    between_markers(client, "", &text.with_arguments(preamble, arguments)).await
+}
+
+/// All three requests go out at once, in this order. `prepare` is a part of the first one.
+async fn between_markers(client: &Client, prepare: &str, text: &str) -> Result<Vec<Row>, Failure> {
+    let (before, after) = (set_marker(client, prepare), set_marker(client, ""));
+    let (before, rows, after) = tokio::join!(biased; before, query(client, text), after);
     let text = "the connection is in a transaction of the application: \
                 end it, or give the locks connections of their own";
     match (before, rows, after) {
@@ -66,13 +83,13 @@ async fn run_between_markers(client: &Client, text: &str) -> Result<Vec<Row>, Fa
 
 /// Returns whether the connection was in a transaction. Only in the simple protocol do a statement
 /// and its own transaction begin at the same time.
-async fn set_marker(client: &Client) -> Result<bool, tokio_postgres::Error> {
+async fn set_marker(client: &Client, more: &str) -> Result<bool, tokio_postgres::Error> {
     let text = "SELECT now() = statement_timestamp(), set_config('fencelock.marker', 'on', true)";
     let is_alone = |message: &SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => row.get(0) == Some("t"),
         _ => false,
     };
-    Ok(!client.simple_query(text).await?.iter().any(is_alone))
+    Ok(!client.simple_query(&format!("{text}; {more}")).await?.iter().any(is_alone))
 }
 
 #[cfg(feature = "deadpool")]

@@ -123,23 +123,20 @@ impl Session {
     }
 
     async fn run_by_name(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure> {
-        let connection = &self.connection;
+        let (connection, preamble) = (&self.connection, Preamble::LimitWaits);
+        let whole = || text.with_arguments(preamble, arguments);
         // The statements without arguments are rare.
-        if self.server.0.accepts_prepare.get() == Some(&true) && !arguments.is_empty() {
-            match connection.query(&text.execute(arguments)).await {
-                // Nothing has run.
-                Err(failure) if failure.has_code(code::UNKNOWN_STATEMENT) => {}
-                answer => return answer,
-            }
-            // Behind a pooler, another session may get the statement, or have it already.
-            let (whole, prepare) = (
-                text.with_arguments(Preamble::LimitWaits, arguments),
-                text.prepare(),
-            );
-            return tokio::join!(biased; connection.query(&whole), connection.execute(&prepare)).0;
+        if self.server.0.accepts_prepare.get() != Some(&true) || arguments.is_empty() {
+            return connection.query(&whole()).await;
         }
-        let whole = text.with_arguments(Preamble::LimitWaits, arguments);
-        connection.query(&whole).await
+        match connection.query(&text.execute(preamble, arguments)).await {
+            // Nothing has run.
+            Err(failure) if failure.has_code(code::UNKNOWN_STATEMENT) => {}
+            answer => return answer,
+        }
+        // Behind a pooler, another session may get the statement, or have it already.
+        let (whole, prepare) = (whole(), text.prepare(preamble));
+        tokio::join!(biased; connection.query(&whole), connection.execute(&prepare)).0
     }
 
     /// Notes that the server refuses writes. All connections of this epoch are replaced.

@@ -206,19 +206,20 @@ impl Text {
 
     /// The statement that gives a session this text. The name contains a hash, as that of a script
     /// on Redis does. So a session has exactly this text under the name, or none.
-    pub(crate) fn prepare(&self) -> String {
+    pub(crate) fn prepare(&self, preamble: Preamble) -> String {
         let types: Vec<_> = self.types().iter().map(Type::name).collect();
-        let (name, text) = (self.name(), self.with_preamble(Preamble::LimitWaits));
+        let (name, text) = (self.name(preamble), self.with_preamble(preamble));
         format!("PREPARE {name}({}) AS {text}", types.join(", "))
     }
 
     /// The statement that runs the prepared one. `EXECUTE` has no parameters.
-    pub(crate) fn execute(&self, arguments: &[Argument]) -> String {
-        format!("EXECUTE {}({})", self.name(), literals(arguments))
+    pub(crate) fn execute(&self, preamble: Preamble, arguments: &[Argument]) -> String {
+        format!("EXECUTE {}({})", self.name(preamble), literals(arguments))
     }
 
-    fn name(&self) -> String {
-        format!("fencelock_{}_{:016x}", self.statement.name, self.hash)
+    pub(crate) fn name(&self, preamble: Preamble) -> String {
+        let (name, hash) = (self.statement.name, self.hash);
+        format!("fencelock_{name}_{}_{hash:016x}", preamble as u8)
     }
 }
 
