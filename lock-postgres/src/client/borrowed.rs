@@ -89,7 +89,11 @@ async fn set_marker(client: &Client, more: &str) -> Result<bool, tokio_postgres:
         SimpleQueryMessage::Row(row) => row.get(0) == Some("t"),
         _ => false,
     };
-    Ok(!client.simple_query(&format!("{text}; {more}")).await?.iter().any(is_alone))
+    Ok(!client
+        .simple_query(&format!("{text}; {more}"))
+        .await?
+        .iter()
+        .any(is_alone))
 }
 
 #[cfg(feature = "deadpool")]

@@ -44,13 +44,12 @@ pub(crate) enum Queueing {
 /// An attempt in a batch.
 pub(super) struct Request(LockKey, Owner, Duration);
 
-/// The exclusive holder of a lock after a batch.
-pub(super) struct Held {
-    token: FencingToken,
-    /// `None` if it is the owner of the request.
-    other: Option<Holder>,
-    /// The server's time, in microseconds.
-    now: u64,
+/// The answer to an attempt in a batch. The numbers are the server's time, in microseconds.
+pub(super) enum Answer {
+    Granted(FencingToken),
+    Held(Holder, u64),
+    /// The lock is free, but it is a waiter's turn.
+    Passing(u64),
 }
 
 /// The number of a place, which is smaller for an earlier waiter.
@@ -81,7 +80,7 @@ impl Store {
         if is_exclusive && request.place.is_none() {
             let one = Request(request.key.clone(), request.owner.clone(), request.ttl);
             let join = |one| self.attempts.join((), one, &self.database, send_together);
-            let held = if pending.is_alone() {
+            let answer = if pending.is_alone() {
                 let answers = send_together(Arc::clone(&self.database), (), vec![one]).await;
                 answers.into_iter().next().transpose()?.flatten()
             } else if let Some(answer) = join(one) {
@@ -89,11 +88,14 @@ impl Store {
             } else {
                 None
             };
-            if let Some(Held { token, other, now }) = held {
-                return Ok(match other {
-                    None => self.granted(token, queueing),
-                    Some(holder) => self.busy(request, queueing, Busy::new(holder), now),
-                });
+            let busy = |holder, now| Ok(self.busy(request, queueing, Busy::new(holder), now));
+            match answer {
+                Some(Answer::Granted(token)) => return Ok(self.granted(token, queueing)),
+                Some(Answer::Held(holder, now)) => return busy(holder, now),
+                Some(Answer::Passing(now)) if queueing != Queueing::Ignores => {
+                    return busy(Holder::new(), now);
+                }
+                _ => {}
             }
         }
         // Boxed, because it is large.
@@ -149,6 +151,11 @@ impl Store {
                 Some("blocked") => {
                     let blockers = self.blockers(request.key).await.ok().flatten();
                     blockers.unwrap_or_else(Blockers::unknown).holder()
+                }
+                // The waiter in front may be blocked.
+                Some("stalled") => {
+                    let blockers = self.blockers(request.key).await.ok().flatten();
+                    blockers.map(|it| it.holder()).unwrap_or_default()
                 }
                 Some("busy") => found.holder().unwrap_or_default(),
                 _ => return Err(unexpected_answer()),
@@ -207,7 +214,7 @@ async fn send_together(
     database: Arc<Database>,
     (): (),
     requests: Vec<Request>,
-) -> Vec<Result<Option<Held>, BackendError>> {
+) -> Vec<Result<Option<Answer>, BackendError>> {
     let arguments = vec![
         Argument::array(&requests, |Request(key, ..)| key.into()),
         Argument::array(&requests, |Request(_, owner, _)| owner.into()),
@@ -229,11 +236,14 @@ async fn send_together(
     let answer = |Request(key, owner, _): &Request| {
         let row = by_key.get(&Some(key.as_str().as_bytes()))?;
         let found = Found::read(row);
-        let is_other = found.owner != Some(owner.expose().as_bytes());
-        Some(Held {
-            token: found.token,
-            other: is_other.then(|| found.holder().unwrap_or_default()),
-            now: row.unsigned(5),
+        let (is_mine, now) = (
+            found.owner == Some(owner.expose().as_bytes()),
+            row.unsigned(5),
+        );
+        Some(match found.holder() {
+            Some(_) if is_mine => Answer::Granted(found.token),
+            Some(holder) => Answer::Held(holder, now),
+            None => Answer::Passing(now),
         })
     };
     requests.iter().map(|it| Ok(answer(it))).collect()

@@ -28,7 +28,7 @@ const MAX_TOGETHER: usize = 128;
 pub(crate) struct Store {
     pub(crate) database: Arc<Database>,
     /// `None` is the answer to a request that must be sent alone.
-    attempts: Batches<(), attempts::Request, Option<attempts::Held>>,
+    attempts: Batches<(), attempts::Request, Option<attempts::Answer>>,
     releases: Batches<(), releases::Request, Option<Ownership>>,
     _cleaning: Option<Task<()>>,
 }

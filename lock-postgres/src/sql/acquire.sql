@@ -1,10 +1,13 @@
 -- Grants exclusive locks that are free and have no waiters. Waits for no row.
 -- Arrays of $1: keys, $2: owners, $3: ttls in microseconds.
--- Returns the holder of each key that has an exclusive one now. Other keys need attempt.sql.
+-- Returns the holder of each key that has an exclusive one now, and a row without an owner if a
+-- lock is passing to a waiter. Other keys need attempt.sql.
 WITH asked AS MATERIALIZED (
   SELECT asked.*, l.* FROM unnest((SELECT $1), (SELECT $2), (SELECT $3)) AS asked(key, id, ttl)
-  LEFT JOIN LATERAL (SELECT owner, ends, token FROM :table WHERE key = asked.key OFFSET 0) AS l
-    ON true
+  LEFT JOIN LATERAL (
+    SELECT owner, ends, token, :waiters AS waiters, clock_timestamp() AS t
+    FROM :table AS l WHERE key = asked.key
+  ) AS l ON true
   WHERE :is_ready
 ), granted AS (
   INSERT INTO :table AS l (key, owner, ends, token)
@@ -28,5 +31,8 @@ SELECT token, owner, (date_part('epoch', ends - clock_timestamp()) * 1e6)::bigin
 FROM (
   SELECT * FROM granted
   UNION ALL
-  SELECT token, owner, ends, key FROM asked WHERE owner <> :shared AND ends > clock_timestamp()
+  SELECT token, owner, ends, key FROM asked WHERE owner <> :shared AND ends > t
+  UNION ALL -- if migrated
+  SELECT token, NULL, NULL, key FROM asked AS l -- if migrated
+  WHERE owner IS NULL AND t - ends < :passing AND EXISTS (:queue OFFSET 0) -- if migrated
 ) AS held

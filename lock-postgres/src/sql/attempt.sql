@@ -58,6 +58,7 @@ SELECT coalesce((SELECT token FROM written), token), holder.*,
     WHEN is_repeated OR wins AND EXISTS (SELECT FROM written) THEN 'granted'
     WHEN wins THEN 'overtaken'
     WHEN fits THEN 'blocked'
+    WHEN holder.id IS NULL AND $7 = '' AND t - l.ends >= :passing THEN 'stalled'
     ELSE 'busy'
   END,
   :microseconds,

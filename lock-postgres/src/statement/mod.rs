@@ -10,6 +10,7 @@
 //! | a line that ends with `-- if migrated` | nothing without the migration |
 //! | `:was_migrated` | whether a table that was taken for unmigrated has been migrated |
 //! | `:shared` | the owner of a row with several holders |
+//! | `:passing` | how long a free lock may wait for the waiter that was woken, before it counts as stalled |
 //! | `:microseconds` | the server's time |
 //! | `:skip_locked` | `SKIP LOCKED` in the statements that wait for no row |
 //! | `:is_ready` | a condition that comes before any change: see [`Preamble`] |
@@ -77,7 +78,7 @@ pub(crate) static CLEAN: Statement = statement!("clean", &[]);
 pub(crate) const HAS_CHOSEN_SCHEMA: &str = include_str!("../sql/parts/has_chosen_schema.sql");
 
 /// Each part uses only those after it.
-const PARTS: [(&str, &str); 9] = [
+const PARTS: [(&str, &str); 10] = [
     (":last_entry", include_str!("../sql/parts/last_entry.sql")),
     (":entries", include_str!("../sql/parts/entries.sql")),
     (":queue", include_str!("../sql/parts/queue.sql")),
@@ -85,6 +86,7 @@ const PARTS: [(&str, &str); 9] = [
     (":columns", include_str!("../sql/parts/columns.sql")),
     (":is_free", include_str!("../sql/parts/is_free.sql")),
     (":has_chosen_schema", HAS_CHOSEN_SCHEMA),
+    (":passing", "interval '250 ms'"),
     // Processes without the migration take it for an exclusive holder with the label `shared`.
     (
         ":shared",
@@ -143,10 +145,13 @@ impl Statement {
     pub(crate) fn text(&'static self, table: &TableName, layout: Layout) -> Text {
         let is_migrated = layout == Layout::Migrated;
         let insert = |text: String, (name, part): (&str, &str)| text.replace(name, part);
-        let text = PARTS.into_iter().fold(self.template.to_owned(), insert);
-        let lines = text.lines();
-        let lines = lines.filter(|line| is_migrated || !line.ends_with("-- if migrated"));
-        let code = lines.filter_map(|line| line.split("--").next().map(str::trim));
+        let lines = self.template.split_inclusive('\n');
+        let lines =
+            lines.filter(|line| is_migrated || !line.trim_end().ends_with("-- if migrated"));
+        let text = PARTS.into_iter().fold(lines.collect(), insert);
+        let code = text
+            .lines()
+            .filter_map(|line| line.split("--").next().map(str::trim));
         let text = code.collect::<Vec<_>>().join(" ");
         let has_columns = "EXISTS (SELECT FROM pg_attribute \
             WHERE attrelid = to_regclass(:table_name) AND attname = 'waiters')";

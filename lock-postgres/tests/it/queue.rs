@@ -60,3 +60,17 @@ async fn a_client_without_wakeups_gets_no_place_and_does_not_wait_for_the_queue(
     let granted = deaf.try_acquire(request).await.unwrap();
     assert!(matches!(granted, Attempt::Granted(_)));
 }
+
+#[tokio::test]
+async fn an_attempt_behind_a_blocked_waiter_names_the_transaction() {
+    let (server, backend) = server_and_client().await;
+    let (guard, mut client) = (
+        lock(&backend).acquire().await.unwrap(),
+        connect(&server.url()).await,
+    );
+    let _transaction = backend.begin_checked(&mut client, &guard).await.unwrap();
+    let _waiter = enter(&backend, guard.key(), 1).await;
+    server.sql("UPDATE fencelock SET owner = NULL, ends = now() - interval '1 s'");
+    let refused = busy(&backend, AcquireRequest::new(guard.key(), &owner(), TTL)).await;
+    assert_says(&refused.holder, "a transaction");
+}
