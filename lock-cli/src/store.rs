@@ -101,7 +101,8 @@ async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
         ));
     }
     let mut connector = Connector::from_urls(urls).for_several_processes();
-    if let Some(path) = &args.password_file {
+    // The variables for a server do not concern --local.
+    if let Some(path) = args.password_file.as_ref().filter(|_| !args.local) {
         let file = PasswordFile::open(path.clone()).await?;
         connector = connector.with_credentials(move || file.clone().read());
     }
@@ -111,10 +112,9 @@ async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
     if args.without_wakeups {
         connector = connector.without_wakeups();
     }
-    if let Some(url) = args
-        .wakeup_url
-        .as_ref()
-        .filter(|url| !url.trim().is_empty())
+    if let Some(url) = &args.wakeup_url
+        && !url.trim().is_empty()
+        && !args.local
     {
         connector = connector.with_wakeup_url(url);
     }

@@ -7,15 +7,17 @@ use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::backend::kit::warn;
 use lock_core::{
-    AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, ForceRelease, Forced,
-    Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeups,
+    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
+    LockKey, Owner, Ownership, Place, RenewRequest, Wakeups,
 };
 use lock_record::renew_each;
 use lock_record::rules::{Now, Step};
 
 use crate::client::{Client, IfMissing};
 use crate::clock::Reading;
+use crate::error::stays_locked;
 use crate::file::{self, LockedFile};
 use crate::format::Content;
 
@@ -89,7 +91,13 @@ impl LockBackend for FileBackend {
             let new_place = || self.new_place(now);
             (content.state).attempt(&request, Now::at(now.wall()), new_place)
         };
-        self.client.change(request.key, if_missing, step).await
+        match self.client.change(request.key, if_missing, step).await? {
+            // The lock is free, and it is a waiter's turn. Waking has removed those that have died.
+            Attempt::Busy(busy) if !request.waits && busy.holder == Holder::new() => {
+                self.client.change(request.key, if_missing, step).await
+            }
+            answer => Ok(answer),
+        }
     }
 
     async fn renew<'a>(
@@ -171,29 +179,43 @@ fn list(
         if held.len() == at_most {
             break;
         }
+        let left_out = |why: &dyn fmt::Display| warn(&format!("the list leaves out {why}"));
         let bytes = match read(&path) {
-            Err(error) if error.kind() == BackendErrorKind::Conflict => continue,
-            read => read?,
+            Ok(bytes) => bytes,
+            Err(error) => {
+                left_out(&format_args!("a file: {error}"));
+                continue;
+            }
         };
         let content = Content::parse(&bytes, &Reading::now()).unwrap_or_default();
-        let key = content.key.filter(|key| key.starts_with(prefix));
-        let key = key.and_then(|key| LockKey::new(key).ok());
-        held.extend(key.zip(content.state.holder()));
+        let Some(holder) = content.state.holder() else {
+            continue;
+        };
+        match content.key.and_then(|key| LockKey::new(key).ok()) {
+            // A copy under another name is no lock.
+            Some(key) if client.directory.file_of(&key) != path => {}
+            Some(key) if key.as_str().starts_with(prefix) => held.push((key, holder)),
+            Some(_) => {}
+            None => left_out(&format_args!(
+                "{}, which is held and damaged",
+                path.display()
+            )),
+        }
     }
     held.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
     Ok(held)
 }
 
-/// The bytes of a file. They are empty if it is missing, or if a stopped process keeps it locked.
+/// The bytes of a file. They are empty if it is missing.
 fn read(path: &Path) -> Result<Vec<u8>, BackendError> {
     for _ in 0..LIST_TRIES.0 {
         let Some(file) = file::open(path)? else {
-            break;
+            return Ok(Vec::new());
         };
         if let Some(mut file) = LockedFile::lock(file, path)? {
             return file.read();
         }
         thread::sleep(LIST_TRIES.1);
     }
-    Ok(Vec::new())
+    Err(stays_locked(path))
 }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::clock::{self, Reading};
 use crate::directory::Directory;
-use crate::error::conflict;
+use crate::error::{conflict, stays_locked};
 use crate::file::{self, LockedFile};
 use crate::format::Content;
 #[cfg(unix)]
@@ -85,10 +85,7 @@ impl Client {
                 break applied;
             }
             if start.get_or_insert_with(Moment::now).elapsed() > PATIENCE {
-                return Err(BackendError::transient(format!(
-                    "another process keeps {} locked: it may be stopped",
-                    path.display()
-                )));
+                return Err(stays_locked(&path));
             }
             sleep(pause).await;
             pause = pause.saturating_mul(2).min(PAUSES.1);

@@ -35,3 +35,10 @@ pub(crate) fn conflict(what: &str, path: &Path) -> BackendError {
     let message = format!("{what} ({})", path.display());
     BackendError::new(BackendErrorKind::Conflict, message)
 }
+
+pub(crate) fn stays_locked(path: &Path) -> BackendError {
+    let path = path.display();
+    BackendError::transient(format!(
+        "another process keeps {path} locked: it may be stopped"
+    ))
+}

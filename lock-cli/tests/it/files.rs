@@ -163,3 +163,36 @@ fn a_container_with_another_boot_clock_shares_the_clock_of_the_locks() {
         assert_lines(&output, &["held by", "the same clock id"]);
     }
 }
+
+#[test]
+fn a_process_that_cannot_read_its_clock_offset_goes_by_the_wall_clock_and_warns() {
+    // This `/proc` is that of a pid namespace that has ended, so it has no `self`.
+    let other_proc = "unshare --pid --fork mount -t proc proc /proc";
+    let container =
+        format!("unshare --time --boottime 1000000 --fork sh -c '{other_proc} && $0 $*'");
+    let script = format!(
+        r#""$FENCELOCK" run --key k --every 1h -- true
+        {container} "$FENCELOCK" status --key k"#
+    );
+    if let Some(output) = Shell::new("proc").run_isolated(&format!("{container} true"), &script) {
+        assert_lines(&output, &["wall clock", "held by"]);
+    }
+}
+
+#[test]
+fn a_list_warns_of_a_file_that_it_leaves_out_and_has_no_copy() {
+    let script = r#"
+        "$FENCELOCK" run --key k --every 1h -- true
+        cp locks/*.lock copy && mv copy "locks/$(printf %040d 0).lock"
+        "$FENCELOCK" list
+        rm locks/0000*.lock && ln locks/*.lock link
+        "$FENCELOCK" list"#;
+    let output = Shell::new("list").run(&[], script);
+    assert_lines(
+        &output,
+        &[
+            "held by",
+            "leaves out a file: a file with several hard links",
+        ],
+    );
+}

@@ -7,7 +7,7 @@ use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -33,10 +33,15 @@ pub(crate) fn is_writable_by_all(directory: &Metadata) -> bool {
     directory.mode() & 0o002 != 0
 }
 
-/// Lets the directory's group use a new `file` if it may write to the directory, whatever the
-/// umask is. No other user may read the file, because an owner is enough to release its lock.
+/// Lets the directory's owner use a new `file`, and its group if that may write to the directory,
+/// whatever the umask is. No other user may read the file, because an owner is enough to release
+/// its lock.
 pub(crate) fn share_with_group(file: &File, directory: &Metadata) -> io::Result<()> {
-    if directory.mode() & 0o020 == 0 {
+    // Only root can give a file away, and only a member can give it to a group.
+    if fchown(file, Some(directory.uid()), Some(directory.gid())).is_err() {
+        let _ = fchown(file, None, Some(directory.gid()));
+    }
+    if directory.mode() & 0o020 == 0 || file.metadata()?.gid() != directory.gid() {
         return Ok(());
     }
     file.set_permissions(Permissions::from_mode(0o660))
@@ -91,6 +96,8 @@ pub(crate) fn network_file_system(path: &Path) -> io::Result<Option<String>> {
 #[cfg(target_os = "linux")]
 pub(crate) fn boot() -> io::Result<Option<(String, i128)>> {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+    // This is missing in the `/proc` of another pid namespace, and so is the offset.
+    fs::metadata("/proc/self")?;
     // The offsets are those of the children, which can be in another time namespace.
     let namespace = |name| fs::read_link(Path::new("/proc/self/ns").join(name)).ok();
     if namespace("time") != namespace("time_for_children") {

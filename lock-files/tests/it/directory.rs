@@ -120,3 +120,18 @@ async fn missing_rights_are_a_permanent_error_that_names_the_file() {
         assert!(error.to_string().contains(".lock: Permission denied"));
     }
 }
+
+#[tokio::test]
+async fn root_leaves_only_files_of_the_owner_of_the_directory() {
+    if !nix::unistd::geteuid().is_root() {
+        return lock_testkit::skip("only root can use the directory of another user");
+    }
+    let folder = Folder::new();
+    create(&folder, 0o700);
+    std::os::unix::fs::chown(&folder.path, Some(4321), Some(4322)).unwrap();
+    take(&folder.client().await, "k", MINUTE).await;
+    for file in [folder.file("k"), folder.path.join("fencelock.swept")] {
+        let owners = || fs::metadata(&file).ok().map(|it| (it.uid(), it.gid()));
+        eventually("the file is the user's", || owners() == Some((4321, 4322))).await;
+    }
+}

@@ -44,6 +44,20 @@ async fn a_release_passes_over_waiters_that_were_killed() {
 }
 
 #[tokio::test]
+async fn a_single_attempt_passes_over_a_waiter_that_was_killed() {
+    let folder = Folder::new();
+    let client = folder.client().await;
+    take(&client, "k", SECOND).await;
+    nix::unistd::mkfifo(&folder.path.join("0123456789abcdef.wake"), Mode::S_IRWXU).unwrap();
+    wait(&client, Some(&Place::new("0.0123456789abcdef.0"))).await;
+    tokio::time::sleep(SECOND).await;
+    // A machine that has stalled may have granted the lock to that waiter.
+    if client.inspect(&key("k")).await.unwrap().is_none() {
+        let _guard = Locks::new(client).lock("k").try_acquire().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_pipe_that_was_deleted_returns_with_the_next_waiter() {
     let folder = Folder::new();
     let client = folder.client().await;
