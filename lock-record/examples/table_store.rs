@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
@@ -14,6 +15,8 @@ use tokio::sync::Mutex;
 #[derive(Debug, Clone)]
 pub(crate) struct Table {
     rows: Arc<Mutex<HashMap<String, Stored<u64>>>>,
+    /// One counter for all rows, so that a row that is deleted does not begin again.
+    revisions: Arc<AtomicU64>,
     /// The start of the table's clock, and the time since 1970 then.
     start: (Moment, Duration),
 }
@@ -22,6 +25,7 @@ impl Table {
     pub(crate) fn new() -> Self {
         Self {
             rows: Arc::default(),
+            revisions: Arc::default(),
             start: (Moment::now(), UNIX_EPOCH.elapsed().unwrap_or_default()),
         }
     }
@@ -43,8 +47,8 @@ impl RecordStore for Table {
         Ok(self.rows.lock().await.get(key.as_str()).cloned())
     }
 
-    // In SQL: UPDATE locks SET text = $1, revision = revision + 1, written = clock_timestamp()
-    //         WHERE key = $2 AND revision = $3
+    // In SQL: UPDATE locks SET text = $1, revision = nextval('revisions'),
+    //         written = clock_timestamp() WHERE key = $2 AND revision = $3
     async fn write(
         &self,
         key: &LockKey,
@@ -55,7 +59,7 @@ impl RecordStore for Table {
         if rows.get(key.as_str()).map(|row| &row.version) != expected {
             return Ok(None);
         }
-        let revision = expected.map_or(1, |revision| revision.wrapping_add(1));
+        let revision = self.revisions.fetch_add(1, Ordering::Relaxed);
         let row = Stored::new(Some(draft.text.to_owned()), revision, Some(self.stamp()));
         rows.insert(key.as_str().to_owned(), row);
         Ok(Some(revision))

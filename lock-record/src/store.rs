@@ -18,6 +18,8 @@ use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, W
 /// 4. An error says whether a write may have been applied ([`BackendErrorKind`]). No error contains
 ///    the text of a record, because an owner in it is enough to release its lock.
 /// 5. The future of a method may be dropped at any point.
+/// 6. A key never has the same version twice, not even after its record was deleted. Otherwise an
+///    old write could replace the entry of a new holder.
 ///
 /// [`RecordBackend::check`](crate::RecordBackend::check) tests the first three.
 #[async_trait]
