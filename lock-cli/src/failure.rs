@@ -58,7 +58,7 @@ pub(crate) fn message(error: &impl fmt::Display) -> String {
         )
         .replace("`PostgresBackend::MIGRATION`", "`fencelock init`")
         .replace("`PostgresBackend::TABLE`", "`fencelock init`")
-        .replace(" or with `with_schema`", "")
+        .replace(", or with `with_schema` if sqlx reads the URL", "")
 }
 
 impl From<LockError> for Failure {

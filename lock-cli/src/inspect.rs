@@ -132,7 +132,7 @@ pub(crate) fn describe(holder: Option<&Holder>) -> String {
     };
     let end = match holder.remaining {
         Some(_) => "",
-        None if holder.blocker.is_some() => "",
+        None if holder.blocker().is_some() => "",
         None => ", without an end",
     };
     let token = match holder.fencing {
@@ -158,7 +158,7 @@ fn as_json(key: &LockKey, holder: Option<&Holder>) -> serde_json::Value {
     if let Some(fields) = json.as_object_mut().filter(|_| others > 0) {
         fields.insert("others".to_owned(), others.into());
     }
-    let blocker = holder.and_then(|holder| holder.blocker.as_deref());
+    let blocker = holder.and_then(Holder::blocker);
     if let (Some(fields), Some(blocker)) = (json.as_object_mut(), blocker) {
         fields.insert("blocker".to_owned(), blocker.into());
     }

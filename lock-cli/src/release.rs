@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fencelock::{BackendError, BackendErrorKind, ForceRelease, Forced, LockKey};
+use fencelock::{BackendError, BackendErrorKind, ForceRelease, Forced, Holder, LockKey};
 use tokio::task::JoinSet;
 
 use crate::args::Release;
@@ -26,7 +26,7 @@ pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
     let forced = forced.map_err(|error| failure(&key, error))?;
     // The lock is released, so a failure of this request must not hide that.
     let holder = server.inspect(&key).await.ok().flatten();
-    let blocked = holder.and_then(|holder| holder.blocker);
+    let blocked = holder.as_ref().and_then(Holder::blocker);
     if forced.is_some() || blocked.is_none() {
         print_result(forced.as_ref())?;
     }

@@ -10,10 +10,10 @@ use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Socket};
 
 use crate::client::{Borrowed, Connector};
-use crate::connections::listener::Listener;
 use crate::connections::{Connections, Server};
 use crate::database::Transport;
 use crate::driver::Driver;
+use crate::listener::Listener;
 use crate::locks::Store;
 use crate::statement::TableName;
 use crate::{table, url};
@@ -118,7 +118,7 @@ impl PostgresBackend {
         let (server, runtime) = (Server::new(driver), runtime()?);
         let connections = Connections::new(server.clone(), runtime.clone());
         Ok(Self {
-            listener: Some(Listener::new(server, runtime)),
+            listener: Some(Listener::new(server, runtime, None)),
             ..Self::new(Transport::Own(connections), table)
         })
     }
@@ -184,7 +184,8 @@ impl PostgresBackend {
     /// If the URL is invalid.
     pub fn with_listener(mut self, url: impl AsRef<str>) -> Result<Self, BackendError> {
         let connector = Connector::from_url(url::parse(url.as_ref())?, self.credentials.clone())?;
-        self.listener = Some(Listener::new(Server::new(connector), runtime()?));
+        let (server, locks) = (Server::new(connector), Arc::clone(&self.store.database));
+        self.listener = Some(Listener::new(server, runtime()?, Some(locks)));
         Ok(self)
     }
 

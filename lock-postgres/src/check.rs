@@ -39,7 +39,8 @@ impl LockCheck {
         }
     }
 
-    /// How long the transaction may wait for its next statement before the server ends its session.
+    /// How long the transaction may wait for its next statement, or over TCP for its client to read
+    /// an answer, before the server ends its session.
     /// Default: the ttl of the lock. A shorter limit of the session stays.
     ///
     /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock without

@@ -10,8 +10,8 @@ use lock_core::{
 };
 
 use crate::backend::PostgresBackend;
-use crate::connections::listener::Listener;
 use crate::database::Transport;
+use crate::listener::Listener;
 use crate::locks::{Queueing, Store, read_place};
 
 #[async_trait]

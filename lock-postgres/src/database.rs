@@ -54,8 +54,13 @@ impl Database {
         self.state().layout
     }
 
-    pub(crate) fn set_layout(&self, layout: Option<Layout>) {
-        self.state().layout = layout;
+    /// An answer from before the migration can arrive after one that shows it. So only a statement
+    /// that fails makes the table count as unmigrated again.
+    pub(crate) fn note_layout(&self, layout: Layout) {
+        let known = &mut self.state().layout;
+        if *known != Some(Layout::Migrated) {
+            *known = Some(layout);
+        }
     }
 
     pub(crate) fn text(&self, statement: &'static Statement, layout: Layout) -> Arc<Text> {
@@ -82,9 +87,9 @@ impl Database {
         };
         rows.map_err(|failure| {
             if failure.has_code(code::UNDEFINED_TABLE) {
-                self.set_layout(None);
+                self.state().layout = None;
             } else if failure.has_code(code::UNDEFINED_COLUMN) && layout == Layout::Migrated {
-                self.set_layout(None);
+                self.state().layout = None;
                 let cause = BackendError::from(failure);
                 return BackendError::transient(format!("the table has changed: {cause}")).into();
             }

@@ -29,9 +29,10 @@
 //! |---|---|
 //! | `backend`, `builder`, `contract`, `check` | the public types, the traits of lock-core, and the check in a transaction |
 //! | `locks/` | the lock operations, and their batches |
+//! | `listener` | waking waiters |
 //! | `table` | finding, creating, migrating and cleaning the table |
 //! | `database` | over which connection and in which text a statement is sent |
-//! | `connections/` | the connections that the store owns, and the listener that wakes waiters |
+//! | `connections/` | the connections that the store owns |
 //! | `client/`, `sqlx/` | the client libraries, behind the traits in `driver` |
 //! | `url/` | URLs, variables and the password file |
 //! | `statement/`, `sql/` | the statements and their arguments |
@@ -48,6 +49,7 @@ mod driver;
 mod error;
 #[doc = include_str!("guide.md")]
 pub mod guide {}
+mod listener;
 mod locks;
 #[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
 mod sqlx;

@@ -9,15 +9,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{Backoff, Subscribers};
+use lock_core::backend::kit::{Backoff, Subscribers, warn};
 use lock_core::{BackendError, BackendErrorKind, LockKey, Wakeup};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{Server, Session, Task};
-use crate::driver::OnMessage;
+use crate::connections::{Route, Server, Session, Task};
+use crate::database::Database;
+use crate::driver::{OnMessage, Row};
 use crate::error::Failure;
-use crate::statement::hash;
+use crate::statement::{self, Layout, hash};
 
 /// How often the connection is checked while there are waiters, and how long the answer may take.
 /// The connection is closed after one to two times this without a waiter.
@@ -35,6 +36,8 @@ pub(crate) struct Listener(Arc<Waiters>);
 
 struct Waiters {
     server: Server,
+    /// The database of the locks, if the application has named `server` by a URL of its own.
+    locks: Option<Arc<Database>>,
     runtime: SharedRuntime,
     subscribers: Subscribers<Subscriber>,
     /// The task that has the connection.
@@ -61,14 +64,20 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn pooled() -> BackendError {
-    let text = "wake-ups through a pooler: name the server itself with `with_listener`";
+    let text = "a pooler passes on no wake-ups: name the server itself, with `with_listener` or \
+                `--wakeup-url`";
     BackendError::new(BackendErrorKind::Unsupported, text)
 }
 
 impl Listener {
-    pub(crate) fn new(server: Server, runtime: SharedRuntime) -> Self {
+    pub(crate) fn new(
+        server: Server,
+        runtime: SharedRuntime,
+        locks: Option<Arc<Database>>,
+    ) -> Self {
         Self(Arc::new(Waiters {
             server,
+            locks,
             runtime,
             subscribers: Subscribers::default(),
             task: Mutex::default(),
@@ -141,6 +150,13 @@ impl Waiters {
         if let Some(result) = &listening {
             *lock(&self.hears) = Some(result.is_ok());
         }
+        if let (Some(Err(error)), Some(_)) = (&listening, &self.locks)
+            && error.kind() != BackendErrorKind::Transient
+        {
+            warn(&format!(
+                "the URL for wake-ups is of no use, so waiters poll: {error}"
+            ));
+        }
         self.listening.send_replace(listening);
         // Releases before this moment were not heard.
         self.subscribers.wake_all();
@@ -185,6 +201,18 @@ impl Receiver {
         if !is_direct && !self.server.in_time(self.is_kept(&session)).await? {
             self.with_waiters(|waiters| waiters.is_pooled.store(true, Ordering::Relaxed));
             return Err(pooled());
+        }
+        if let Some(locks) = self.with_waiters(|waiters| waiters.locks.clone()).flatten()
+            && !self
+                .server
+                .in_time(is_same_database(&session, &locks))
+                .await?
+        {
+            let text = format!(
+                "it leads to another database than that of the locks, at {}",
+                self.server
+            );
+            return Err(BackendError::permanent(text));
         }
         let listen = session.connection.execute("LISTEN fencelock");
         self.server.in_time(listen).await?;
@@ -252,4 +280,14 @@ impl Receiver {
             }
         }
     }
+}
+
+async fn is_same_database(session: &Session, locks: &Database) -> Result<bool, Failure> {
+    let text = locks.text(&statement::IDENTITY, Layout::Unmigrated);
+    let ours = session.run(&text, &[]).await?;
+    let theirs = locks
+        .run(Route::Any, &statement::IDENTITY, Vec::new())
+        .await?;
+    let name = |rows: &[Row]| Some(rows.first()?.text(0)?.to_owned());
+    Ok(name(&ours) == name(&theirs))
 }

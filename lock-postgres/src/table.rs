@@ -19,6 +19,9 @@ pub(crate) const MIGRATION: &str = include_str!("sql/migration.sql");
 /// The longest pause between two searches for old rows.
 pub(crate) const CLEANING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
+/// How to name a schema. The command removes the end of this text.
+const NAMING: &str = "`?schema=` in the URL, or with `with_schema` if sqlx reads the URL";
+
 /// How many rows `sql/clean.sql` deletes at most.
 const CLEANED_AT_ONCE: usize = 1000;
 
@@ -89,8 +92,7 @@ impl Database {
             error => error,
         })?;
         let layout = self.judge(&rows.iter().map(Found::read).collect::<Vec<_>>());
-        self.set_layout(layout.clone().ok());
-        layout
+        layout.inspect(|layout| self.note_layout(*layout))
     }
 
     fn judge(&self, tables: &[Found<'_>]) -> Result<Layout, BackendError> {
@@ -108,8 +110,7 @@ impl Database {
                 None if has_others => format!(
                     "the table fencelock is in the schema {others}, where the search_path of this \
                      user does not find it: grant USAGE on that schema, and name it with \
-                     `?schema=` in the URL or with `with_schema`. A second table would not exclude \
-                     its locks"
+                     {NAMING}. A second table would not exclude its locks"
                 ),
                 None => format!("relation \"fencelock\" does not exist: {CREATE_IT}"),
             }));
@@ -123,7 +124,7 @@ impl Database {
         if has_others {
             warn(&format!(
                 "locks use the table fencelock in the schema {:?}, and do not exclude those in \
-                 {others}: name the right one with `?schema=` in the URL, or drop the others",
+                 {others}: drop the others, or name the right one with {NAMING}",
                 ours.schema
             ));
         }
@@ -226,6 +227,17 @@ mod tests {
 
     use super::*;
     use crate::PostgresBackend;
+
+    /// Shared entries would look like those of another owner, and their locks would be lost.
+    #[test]
+    fn an_old_answer_does_not_undo_the_migration() {
+        let backend = PostgresBackend::connect_lazy("postgres://app@127.0.0.1:1/shop").unwrap();
+        let database = &backend.store.database;
+        for layout in [Layout::Unmigrated, Layout::Migrated, Layout::Unmigrated] {
+            database.note_layout(layout);
+        }
+        assert_eq!(database.known_layout(), Some(Layout::Migrated));
+    }
 
     #[tokio::test]
     async fn rows_of_locks_that_were_free_for_a_day_are_deleted() {

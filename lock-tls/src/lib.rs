@@ -48,8 +48,16 @@ pub enum Verification {
     Full,
     /// Only its authority.
     Authority,
+    /// Only that the server has its key, which channel binding relies on.
+    Key,
     /// Nothing. Only for a connection that would otherwise not be encrypted.
     None,
+}
+
+impl Verification {
+    const fn needs_authorities(self) -> bool {
+        matches!(self, Self::Full | Self::Authority)
+    }
 }
 
 /// The settings of a connection with certificates of the user.
@@ -79,7 +87,7 @@ impl Settings {
             named.map(|it| it.ok_or("the file of the authorities has no certificate as PEM"));
         let named = named.transpose()?.unwrap_or_default();
         authorities.add_parsable_certificates(named.iter().cloned());
-        if named.is_empty() && self.verification != Verification::None {
+        if named.is_empty() && self.verification.needs_authorities() {
             authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -105,7 +113,10 @@ impl Settings {
         let key = pem.or_else(|_| PrivateKeyDer::try_from(key.clone()));
         let key = key.map_err(|_| "the client's key is neither PEM nor DER, or it is encrypted")?;
         let config = builder.with_client_auth_cert(chain, key);
-        config.map_err(|_| "the client's key and its X.509 v3 certificate must belong together")
+        config.map_err(|_| {
+            "the client's certificate must fit its key, and be of X.509 version 3, \
+                 which `openssl x509 -req` makes with `-extfile`"
+        })
     }
 }
 

@@ -20,6 +20,13 @@ pub(crate) struct Verifier {
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
+impl Verifier {
+    /// rustls cannot read the key in a certificate of X.509 version 1, which many servers have.
+    fn skips_signature(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.verification == Verification::None && ParsedCertificate::try_from(certificate).is_err()
+    }
+}
+
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
@@ -29,7 +36,7 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.verification == Verification::None {
+        if !self.verification.needs_authorities() {
             return Ok(ServerCertVerified::assertion());
         }
         let parsed = ParsedCertificate::try_from(own)?;
@@ -61,6 +68,9 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if self.skips_signature(certificate) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         let algorithms = &self.provider.signature_verification_algorithms;
         verify_tls12_signature(message, certificate, signature, algorithms)
     }
@@ -71,6 +81,9 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if self.skips_signature(certificate) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         let algorithms = &self.provider.signature_verification_algorithms;
         verify_tls13_signature(message, certificate, signature, algorithms)
     }

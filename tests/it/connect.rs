@@ -128,7 +128,8 @@ fn the_settings_reach_the_store() {
         let connector = Connector::new(url);
         assert!(of(connector.clone()).wakeups, "{url}");
         assert!(!of(connector.clone().without_wakeups()).wakeups, "{url}");
-        assert!(!of(connector.without_server_clock()).shared, "{url}");
+        let is_shared = of(connector.without_server_clock()).shared;
+        assert_eq!(is_shared, url.starts_with("postgres"), "{url}");
     }
 }
 

@@ -28,9 +28,8 @@ pub struct Holder {
     /// each process. `None` if the store does not report it: see
     /// [`Owner::id_of`](crate::Owner::id_of).
     pub id: Option<NonZeroU32>,
-    /// Describes what keeps the lock from its next holder although it has no entry, such as a
-    /// transaction that has checked the lock and is still open.
-    pub blocker: Option<Arc<str>>,
+    /// One word, because clippy warns of each function that returns an error of 128 bytes.
+    blocker: Option<Arc<String>>,
 }
 
 impl Holder {
@@ -84,9 +83,16 @@ impl Holder {
 
     /// Describes what blocks a lock without an entry, as in "a transaction".
     #[must_use]
-    pub fn with_blocker(mut self, blocker: impl Into<Arc<str>>) -> Self {
-        self.blocker = Some(blocker.into());
+    pub fn with_blocker(mut self, blocker: impl Into<String>) -> Self {
+        self.blocker = Some(Arc::new(blocker.into()));
         self
+    }
+
+    /// Describes what keeps the lock from its next holder although it has no entry, such as a
+    /// transaction that has checked the lock and is still open.
+    #[must_use]
+    pub fn blocker(&self) -> Option<&str> {
+        self.blocker.as_deref().map(String::as_str)
     }
 
     /// Whether two stores name the same holder, as far as they tell. An empty answer names none.

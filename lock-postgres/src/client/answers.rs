@@ -72,6 +72,11 @@ pub(super) fn cause(error: &Error) -> String {
             "{text}: connect by a name in the certificate, or use sslmode=verify-ca with \
              sslrootcert"
         )
+    } else if text.contains("UnsupportedCertVersion") {
+        format!(
+            "{text}: the server needs a certificate of X.509 version 3, which `openssl x509 -req` \
+             makes with `-extfile`"
+        )
     } else if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
         format!(
             "{text}: name the file of the server's authority, or of its self-signed certificate, \

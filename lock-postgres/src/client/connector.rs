@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{self, StreamExt as _};
 use lock_core::__plaintext_password as plaintext_password;
 use lock_core::BackendError;
-use lock_core::backend::kit::{CredentialsSource, Resolver, first_to_answer};
+use lock_core::backend::kit::{CredentialsSource, Resolver, first_to_answer, warn};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Error, NoTls, Socket};
@@ -204,7 +204,14 @@ impl Connector {
                     .is_some_and(|it| it.code() == code::INVALID_AUTHORIZATION);
             if let Some(mode) = self.second_mode.filter(|_| is_about_tls && !is_socket) {
                 address.ssl_mode(mode);
+                let has_tls_failed = error.as_db_error().is_none();
                 error = match (self.connect)(address)?.await {
+                    Ok(opened) if has_tls_failed => {
+                        warn(&format!(
+                            "TLS has failed, so connections to {self} are not encrypted: {why}"
+                        ));
+                        return Ok(opened);
+                    }
                     Ok(opened) => return Ok(opened),
                     Err(error) => error,
                 };

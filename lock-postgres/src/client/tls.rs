@@ -62,6 +62,7 @@ fn rustls(security: &Security) -> Result<tokio_postgres_rustls::MakeRustlsConnec
     let authorities = read("sslrootcert", &security.authorities)?;
     let settings = Settings {
         verification: match (security.mode, &authorities) {
+            (Mode::Allow | Mode::Prefer, None) if security.binds_channel => Verification::Key,
             (Mode::Allow | Mode::Prefer, None) => Verification::None,
             (Mode::VerifyFull, _) | (_, None) => Verification::Full,
             (_, Some(_)) => Verification::Authority,

@@ -4,7 +4,6 @@
 //! One connection is enough. If requests have to wait for each other, further ones are opened in
 //! the background, and closed when they are idle. No request waits for them, or fails without them.
 
-pub(crate) mod listener;
 mod session;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,8 +16,7 @@ use lock_core::{BackendError, Moment};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-pub(crate) use self::session::Server;
-use self::session::Session;
+pub(crate) use self::session::{Server, Session};
 use crate::error::Failure;
 
 /// How many further connections there can be.

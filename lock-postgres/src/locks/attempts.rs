@@ -229,7 +229,7 @@ async fn send_together(
     };
     let was_migrated = rows.first().is_some_and(|row| row.is_true(6));
     if was_migrated {
-        database.set_layout(Some(Layout::Migrated));
+        database.note_layout(Layout::Migrated);
     }
     // If a key has two rows, the first one is its grant.
     let by_key: HashMap<_, _> = rows.iter().rev().map(|row| (row.bytes(4), row)).collect();

@@ -6,10 +6,10 @@ use lock_core::{BackendError, LockKey, Owner, Ownership};
 
 use super::{Store, failed_together, ownership};
 use crate::connections::Route;
-use crate::connections::listener::payload;
 use crate::database::{Database, WAITS};
 use crate::driver::Row;
 use crate::error::{Failure, code, row_is_locked, unexpected_answer};
+use crate::listener::payload;
 use crate::statement;
 use crate::statement::Argument::{self, Number, Word};
 

@@ -15,7 +15,10 @@ WITH asked AS MATERIALIZED (
 ), facts AS MATERIALIZED (
   SELECT EXISTS (SELECT FROM held WHERE id = $2) AS is_repeated,
     NOT EXISTS (SELECT FROM held WHERE id <> $7) AS is_alone,
-    coalesce((SELECT at_most FROM held WHERE id = $7), $4) AS at_most,
+    coalesce(
+      (SELECT at_most FROM held WHERE id = $7), $4, -- if migrated
+      1
+    ) AS at_most,
     CASE WHEN $7 <> '' THEN EXISTS (SELECT FROM held WHERE id = $7)
       ELSE (SELECT count(*) < least(min(at_most), $4) FROM ahead) END AS fits
 ), decision AS MATERIALIZED (

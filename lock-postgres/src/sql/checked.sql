@@ -12,4 +12,8 @@ SELECT coalesce(
   'absent'
 ), CASE WHEN $3 > 0 THEN set_config('idle_in_transaction_session_timeout', least($3, nullif(
   date_part('epoch', current_setting('idle_in_transaction_session_timeout')::interval) * 1000, 0
-)::bigint)::text, true) END
+)::bigint)::text, true) END,
+-- A holder that freezes while an answer is on its way is not idle, but it stops reading.
+CASE WHEN $3 > 0 THEN set_config('tcp_user_timeout', least(
+  $3, nullif(current_setting('tcp_user_timeout')::bigint, 0)
+)::text, true) END

@@ -50,6 +50,8 @@ impl PostgresBackend {
     /// They are made as the pool makes them: with its present options, its TLS and its
     /// `after_connect`. They come on top of `max_connections`, and are opened at the first call.
     ///
+    /// **Warning:** sqlx ignores `?schema=` in a URL. Call [`with_schema`](Self::with_schema).
+    ///
     /// # Errors
     ///
     /// If the system has no thread left.

@@ -71,6 +71,7 @@ pub(crate) static LIST: Statement = statement!("list", &[BYTES, NUMBER]);
 pub(crate) static BLOCKERS: Statement = statement!("blockers", &[BYTES]);
 pub(crate) static TERMINATE: Statement = statement!("terminate", &[NUMBER, Type::TEXT]);
 pub(crate) static TABLES: Statement = statement!("tables", &[]);
+pub(crate) static IDENTITY: Statement = statement!("identity", &[]);
 pub(crate) static CHECKED: Statement = statement!("checked", &[BYTES, NUMBER, NUMBER]);
 pub(crate) static CLEAN: Statement = statement!("clean", &[]);
 

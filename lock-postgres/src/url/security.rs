@@ -21,6 +21,7 @@ pub(crate) struct Security {
     pub(crate) authorities: Option<String>,
     pub(crate) certificate: Option<String>,
     pub(crate) key: Option<String>,
+    pub(crate) binds_channel: bool,
 }
 
 impl Security {
@@ -45,6 +46,10 @@ impl Security {
                 return Err(format!("sslmode and PGSSLMODE must be {modes}"));
             }
         };
+        let is_weak = matches!(mode, Mode::Allow | Mode::Prefer);
+        if is_weak && reader.get("sslnegotiation") == Some("direct") {
+            return Err("sslnegotiation=direct needs sslmode=require".to_owned());
+        }
         if mode != Mode::Disable && reader.has("sslcert") != reader.has("sslkey") {
             return Err("a client certificate needs both sslcert and sslkey".to_owned());
         }
@@ -53,6 +58,7 @@ impl Security {
             authorities: file("sslrootcert").filter(|_| !trusts_system),
             certificate: file("sslcert"),
             key: file("sslkey"),
+            binds_channel: reader.get("channel_binding") == Some("require"),
         })
     }
 
@@ -62,7 +68,7 @@ impl Security {
 
     /// Whether a program without TLS may connect without it.
     pub(crate) fn is_optional(&self) -> bool {
-        matches!(self.mode, Mode::Allow | Mode::Prefer) && !self.has_files()
+        matches!(self.mode, Mode::Allow | Mode::Prefer) && !self.has_files() && !self.binds_channel
     }
 
     pub(crate) const fn has_files(&self) -> bool {

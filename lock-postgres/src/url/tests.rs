@@ -92,7 +92,15 @@ fn the_url_comes_before_the_variables_in_all_that_concerns_tls() {
     assert_eq!(mode("ssl=true", "PGSSLMODE=disable"), Mode::VerifyFull);
     assert_eq!(mode("ssl=true&sslmode=verify-ca", ""), Mode::VerifyCa);
     assert_eq!(mode("sslrootcert=system", ""), Mode::VerifyFull);
-    assert!(read_with("postgres://db", "PGSSLMODE=on").is_err());
+    assert_eq!(mode("", "PGREQUIRESSL=1"), Mode::Require);
+    for variable in [
+        "PGSSLMODE=on",
+        "PGSSLCRL=file",
+        "PGGSSENCMODE=require",
+        "PGSSLNEGOTIATION=direct",
+    ] {
+        assert!(read_with("postgres://db", variable).is_err(), "{variable}");
+    }
 }
 
 #[test]
@@ -123,7 +131,6 @@ fn no_variable_moves_the_locks_of_a_url_with_a_host() {
         ("PGHOSTADDR=::1", "`hostaddr=::1`"),
         ("PGOPTIONS=-csearch_path=a", "`options=-csearch_path=a`"),
         ("PGSERVICE=shop", "PGSERVICE is not supported"),
-        ("PGSSLCRL=file", "PGSSLCRL is not supported"),
     ] {
         let (settings, warnings) = read_with("postgres://db", variable).unwrap();
         assert_eq!(settings.config, config("host=db"));

@@ -9,7 +9,7 @@ use super::parameters::{Treatment, treatment};
 use super::{Reader, os_user};
 
 /// The variables that do not decide where the locks are, with their parameters.
-const FILLING_IN: [(&str, &str); 20] = [
+const FILLING_IN: [(&str, &str); 19] = [
     ("PGPASSWORD", "password"),
     ("PGPASSFILE", "passfile"),
     ("PGAPPNAME", "application_name"),
@@ -22,7 +22,6 @@ const FILLING_IN: [(&str, &str); 20] = [
     ("PGCHANNELBINDING", "channel_binding"),
     // These are ignored or refused, as the parameters are.
     ("PGSERVICE", "service"),
-    ("PGREQUIRESSL", "requiressl"),
     ("PGREQUIREAUTH", "require_auth"),
     ("PGREQUIREPEER", "requirepeer"),
     ("PGGSSENCMODE", "gssencmode"),
@@ -58,10 +57,17 @@ impl Reader {
             match treatment(parameter, &value) {
                 Some(Treatment::Honour(parameter)) => self.set(parameter, value.into_bytes())?,
                 Some(Treatment::Refuse(cure)) => {
-                    self.conflict(format!("{name} is not supported: {cure}"))?;
+                    let cure = format!("{name} is not supported, so unset it: {cure}");
+                    if parameter != "service" {
+                        return Err(cure);
+                    }
+                    self.conflict(cure)?;
                 }
                 _ => {}
             }
+        }
+        if variable("PGREQUIRESSL").is_some_and(|value| value == "1") {
+            self.values.entry("sslmode").or_insert("require".to_owned());
         }
         let has_host = self.has("host") || self.has("hostaddr");
         for (name, parameter) in MOVING {

@@ -131,6 +131,29 @@ async fn a_holder_that_freezes_in_its_transaction_does_not_block_the_lock_for_ev
     assert!(transaction.commit().await.is_err());
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_holder_that_stops_reading_an_answer_does_not_block_the_lock_for_ever() {
+    let (server, backend) = server_and_client().await;
+    let (guard, mut client) = (
+        lock(&backend).acquire().await.unwrap(),
+        connect(&server.url()).await,
+    );
+    let check = LockCheck::from(&guard).with_idle_limit(Some(5 * SECOND));
+    let transaction = backend.begin_checked(&mut client, check).await.unwrap();
+    let large = "SELECT repeat('x', 1000) FROM generate_series(1, 100000)";
+    let _unread = transaction.query_raw(large, [0; 0]).await.unwrap();
+    server.sql("UPDATE fencelock SET ends = clock_timestamp()");
+    assert!(
+        lock(&backend)
+            .with_wait(60 * SECOND)
+            .acquire()
+            .await
+            .unwrap()
+            .is_held()
+    );
+}
+
 #[tokio::test]
 async fn a_transaction_that_blocks_a_lock_is_named_and_can_be_ended() {
     let (server, backend) = server_and_client().await;
@@ -200,7 +223,7 @@ async fn attempts_do_not_wait_for_rows_that_transactions_have_checked() {
     // An attempt that gives up its wait for a row names no blocker.
     for busy in join_all(refused).await {
         assert!(
-            busy.holder.blocker.is_some() && busy.place.is_some(),
+            busy.holder.blocker().is_some() && busy.place.is_some(),
             "{busy:?}"
         );
     }

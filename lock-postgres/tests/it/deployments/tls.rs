@@ -122,3 +122,26 @@ async fn channel_binding_and_client_certificates_work() {
     let query = format!("{query}&sslcert={certificate}&sslkey={key}");
     assert_eq!(connect_with(&server, user, &query).await, Ok(true));
 }
+
+/// rustls cannot check such a certificate. rcgen cannot make one, and newer versions of OpenSSL do
+/// not.
+#[tokio::test]
+async fn a_certificate_of_version_1_encrypts_and_proves_nothing() {
+    let server = PostgresServer::start_with_tls(&Authority::new().localhost());
+    for setting in ["ssl_cert_file", "ssl_key_file"] {
+        std::fs::write(
+            server.sql(&format!("SHOW {setting}")),
+            include_str!("version_1.pem"),
+        )
+        .unwrap();
+    }
+    server.set_password("app", "s3cret");
+    assert_eq!(connect_with(&server, "postgres", "").await, Ok(true));
+    let error = connect_with(&server, "postgres", "sslmode=require").await;
+    assert_says(&error.unwrap_err(), "version 3");
+    assert!(
+        connect_with(&server, "app:s3cret", "channel_binding=require")
+            .await
+            .is_err()
+    );
+}
