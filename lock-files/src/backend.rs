@@ -17,7 +17,7 @@ use lock_record::rules::{Now, Step};
 
 use crate::client::{Client, IfMissing};
 use crate::clock::Reading;
-use crate::error::stays_locked;
+use crate::error::{conflict, stays_locked};
 use crate::file::{self, LockedFile};
 use crate::format::Content;
 
@@ -180,14 +180,16 @@ fn list(
             break;
         }
         let left_out = |why: &dyn fmt::Display| warn(&format!("the list leaves out {why}"));
-        let bytes = match read(&path) {
-            Ok(bytes) => bytes,
+        let parse = |bytes: Vec<u8>| {
+            Content::parse(&bytes, &Reading::now()).map_err(|what| conflict(what, &path))
+        };
+        let content = match read(&path).and_then(parse) {
+            Ok(content) => content,
             Err(error) => {
                 left_out(&format_args!("a file: {error}"));
                 continue;
             }
         };
-        let content = Content::parse(&bytes, &Reading::now()).unwrap_or_default();
         let Some(holder) = content.state.holder() else {
             continue;
         };

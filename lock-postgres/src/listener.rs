@@ -43,7 +43,7 @@ struct Waiters {
     /// The task that has the connection.
     task: Mutex<Option<Task<()>>>,
     listening: watch::Sender<Listening>,
-    /// Whether the last attempt to listen has worked. `None` before the first one.
+    /// Whether listening works, but for outages. `None` before the first attempt.
     hears: Mutex<Option<bool>>,
     /// The server is behind a pooler, so there is no further attempt.
     is_pooled: AtomicBool,
@@ -88,7 +88,7 @@ impl Listener {
         }))
     }
 
-    /// Whether the last attempt to listen has worked. `None` before the first one.
+    /// Whether listening works, but for outages. `None` before the first attempt.
     pub(crate) fn hears(&self) -> Option<bool> {
         *lock(&self.0.hears)
     }
@@ -147,8 +147,13 @@ impl Waiters {
     }
 
     fn report(&self, listening: Listening) {
-        if let Some(result) = &listening {
-            *lock(&self.hears) = Some(result.is_ok());
+        match &listening {
+            // Waiters keep their places while a server restarts.
+            Some(Err(error)) if error.kind() == BackendErrorKind::Transient => {
+                lock(&self.hears).get_or_insert(false);
+            }
+            Some(result) => *lock(&self.hears) = Some(result.is_ok()),
+            None => {}
         }
         if let (Some(Err(error)), Some(_)) = (&listening, &self.locks)
             && error.kind() != BackendErrorKind::Transient

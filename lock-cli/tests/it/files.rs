@@ -186,6 +186,8 @@ fn a_list_warns_of_a_file_that_it_leaves_out_and_has_no_copy() {
         cp locks/*.lock copy && mv copy "locks/$(printf %040d 0).lock"
         "$FENCELOCK" list
         rm locks/0000*.lock && ln locks/*.lock link
+        "$FENCELOCK" list
+        rm link && for file in locks/*.lock; do echo damaged >"$file"; done
         "$FENCELOCK" list"#;
     let output = Shell::new("list").run(&[], script);
     assert_lines(
@@ -193,6 +195,7 @@ fn a_list_warns_of_a_file_that_it_leaves_out_and_has_no_copy() {
         &[
             "held by",
             "leaves out a file: a file with several hard links",
+            "leaves out a file",
         ],
     );
 }

@@ -49,6 +49,7 @@ fn read(
     let mut reader = Reader {
         values: BTreeMap::new(),
         password: None,
+        ignored: Vec::new(),
         warnings: worked_before(url).then(Vec::new),
     };
     for (name, value) in parts.address {
@@ -85,13 +86,16 @@ fn os_user() -> String {
 struct Reader {
     values: BTreeMap<&'static str, String>,
     password: Option<Vec<u8>>,
+    /// The names of parameters without an effect. They still come before their variables.
+    ignored: Vec<String>,
     /// `None` unless the URL must keep the meaning that it has in earlier versions.
     warnings: Option<Vec<String>>,
 }
 
 impl Reader {
     fn has(&self, name: &str) -> bool {
-        self.values.contains_key(name) || name == "password" && self.password.is_some()
+        let is_password = name == "password" && self.password.is_some();
+        is_password || self.values.contains_key(name) || self.ignored.iter().any(|it| it == name)
     }
 
     fn get(&self, name: &str) -> Option<&str> {
@@ -125,7 +129,10 @@ impl Reader {
                 Ok(())
             }
             Some(Treatment::Honour(name)) => self.set(name, value),
-            Some(Treatment::Ignore) => Ok(()),
+            Some(Treatment::Ignore) => {
+                self.ignored.push(name.to_owned());
+                Ok(())
+            }
             Some(Treatment::Refuse(cure)) => Err(format!("`{name}` is not supported: {cure}")),
             None => {
                 // A part of a password that is not escaped is taken for a parameter.

@@ -92,6 +92,10 @@ fn the_url_comes_before_the_variables_in_all_that_concerns_tls() {
     assert_eq!(mode("ssl=true", "PGSSLMODE=disable"), Mode::VerifyFull);
     assert_eq!(mode("ssl=true&sslmode=verify-ca", ""), Mode::VerifyCa);
     assert_eq!(mode("sslrootcert=system", ""), Mode::VerifyFull);
+    assert_eq!(
+        mode("gssencmode=disable", "PGGSSENCMODE=require"),
+        Mode::Prefer
+    );
     assert_eq!(mode("", "PGREQUIRESSL=1"), Mode::Require);
     for variable in [
         "PGSSLMODE=on",

@@ -4,6 +4,7 @@ use futures_util::FutureExt as _;
 use lock_core::backend::UNLIMITED;
 use lock_core::{AcquireRequest, Attempt, LockBackend as _, LockKey, Place, Wakeup};
 use lock_postgres::PostgresBackend;
+use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::time::timeout;
 
 use crate::support::*;
@@ -89,4 +90,27 @@ async fn a_listener_in_another_database_gives_no_places() {
             .place,
         None
     );
+}
+
+#[tokio::test]
+async fn a_waiter_keeps_its_place_while_the_listener_cannot_connect() {
+    let (server, backend) = server_and_client().await;
+    let (proxy, k) = (TcpProxy::start(server.port()), key("k"));
+    let url = format!(
+        "postgres://postgres@{}/postgres?connect_timeout=5",
+        proxy.address()
+    );
+    let backend = backend.with_listener(url).unwrap();
+    take(&backend, &k, &owner()).await;
+    let (place, _wakeup) = enter(&backend, &k, 1).await;
+    // A server that is silent fails the next connection.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    proxy.redirect(silent.local_addr().unwrap());
+    proxy.cut();
+    while backend.wakeups().unwrap().subscribe(&k, None).await.is_ok() {
+        tokio::time::sleep(10 * MS).await;
+    }
+    let me = owner();
+    let request = AcquireRequest::new(&k, &me, TTL).with_place(Some(&place));
+    assert_eq!(busy(&backend, request).await.place, Some(place.clone()));
 }
