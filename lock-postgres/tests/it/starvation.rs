@@ -1,6 +1,6 @@
 //! A process beside the server does not starve a distant one, with the queue and without it.
 
-use lock_core::Locks;
+use lock_core::{Locks, Moment};
 use lock_testkit::server::PostgresServer;
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::runtime::Handle;
@@ -48,4 +48,23 @@ async fn a_distant_waiter_is_served(server: PostgresServer) {
         );
     }
     greedy.abort();
+}
+
+/// The process never gets a busy answer, so only its grants tell it that there is no queue.
+#[tokio::test]
+async fn a_process_that_always_wins_gives_way_to_a_claim_without_the_migration() {
+    let server = unmigrated_server();
+    server.sql("INSERT INTO fencelock VALUES ('{k}:fencelock:next', 'x', '3000-01-01', 1)");
+    let lock = lock(&client_of(&server.url()).await).with_wait(3 * SECOND);
+    let start = Moment::now();
+    while start.elapsed() < 30 * SECOND {
+        let asked = Moment::now();
+        let guard = lock.acquire().await.unwrap();
+        if asked.elapsed() > 2 * SECOND {
+            return;
+        }
+        sleep(200 * MS).await;
+        guard.release().await.unwrap();
+    }
+    panic!("the process has never waited for the claim");
 }
