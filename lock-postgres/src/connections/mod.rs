@@ -115,11 +115,14 @@ impl Connections {
         let load = Load::new(self.choose(route));
         let connection = &load.0.connection;
         let session = connection.get().await?;
-        let others = OthersIfSilent(self, &load.0.connection);
+        let _others = CloseOthers {
+            all: self,
+            connection,
+            session: &session,
+        };
         let pending = connection.pending_reply(&session, Moment::now());
         let answer = self.spawn(request(Arc::clone(&session))).output().await;
         pending.finish();
-        std::mem::forget(others);
         answer
     }
 
@@ -181,16 +184,22 @@ async fn close_when_idle(all: Weak<Connections>, index: usize, session: Weak<Ope
     }
 }
 
-/// Is dropped with a request that has no answer. If its connection then counts as silent, the
-/// further ones are closed too. They take the same way, and each would cost another request.
-struct OthersIfSilent<'a>(&'a Connections, &'a Reconnecting<Server>);
+/// Is dropped at the end of a request. If its connection is then lost, the others are closed too.
+/// They take the same way, and each would cost another request.
+struct CloseOthers<'a> {
+    all: &'a Connections,
+    connection: &'a Reconnecting<Server>,
+    session: &'a Session,
+}
 
-impl Drop for OthersIfSilent<'_> {
+impl Drop for CloseOthers<'_> {
     fn drop(&mut self) {
-        if self.1.current().is_some() {
+        if self.connection.current().is_some() {
             return;
         }
-        for slot in &self.0.further {
+        // A server that seems silent may only be overloaded, and renewals need a connection then.
+        let keeps_first = !self.session.connection.is_closed();
+        for slot in self.all.slots().skip(usize::from(keeps_first)) {
             if let Some(session) = slot.connection.current() {
                 slot.connection.discard(&session);
             }
