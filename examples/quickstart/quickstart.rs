@@ -46,7 +46,7 @@ async fn work(directory: &Path) -> Result<()> {
 
 /// Starts the processes, and ends each holder in turn.
 fn direct(directory: &Path) -> Result<()> {
-    println!("1. Three processes want the lock \"order:7\". One gets it, and two wait.");
+    println!("1. Three processes want the lock \"order:7\" on files. One gets it, and two wait.");
     let (sender, holders) = mpsc::channel();
     for _ in 0..3 {
         start(directory, sender.clone())?;
@@ -54,7 +54,7 @@ fn direct(directory: &Path) -> Result<()> {
     drop(sender);
     let (mut first, token) = next_holder(&holders, 0)?;
 
-    println!("2. It works for longer than the ttl of {TTL:?}. Its lock is renewed meanwhile.");
+    println!("2. It works longer than the time to live (ttl) of {TTL:?}, and renews the lock.");
     thread::sleep(TTL.mul_f32(1.25));
 
     println!("3. It is killed. After the ttl, the next one takes over with a greater token.");
@@ -67,6 +67,8 @@ fn direct(directory: &Path) -> Result<()> {
     second.wait()?;
     let (mut third, _) = next_holder(&holders, token)?;
     third.wait()?;
+
+    println!("Each holder had a greater token, so a database can refuse an old one's late write.");
     Ok(())
 }
 
