@@ -6,3 +6,4 @@ pub(crate) mod shield;
 pub(crate) mod spawner;
 pub(crate) mod threads;
 pub(crate) mod timer;
+pub(crate) mod yielding;

@@ -1,9 +1,7 @@
 //! The end of a lease: released by its holder or a shutdown, left to expire, or moved to another
 //! process. Retries of a release run in `engine/release/cleanup.rs`.
 
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use super::state::EntryState;
@@ -16,6 +14,7 @@ use crate::policy::validity;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::shield::Shield;
 use crate::runtime::timer;
+use crate::runtime::yielding::let_ready_tasks_run;
 use crate::telemetry;
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::released::Released;
@@ -47,23 +46,6 @@ pub(super) enum Successor {
     /// The lease had no head position, as that of a shared lock. Single attempts wait for this
     /// marker.
     Anyone { _pending: PendingRelease },
-}
-
-/// Yields once, so that the tasks that were woken before run first.
-///
-/// tokio's `yield_now` would resume the caller only after no other task is ready. By then all
-/// waiters could have had their hand-offs, and the lock would be released at the store before the
-/// caller asks for it again.
-async fn yield_to_woken_tasks() {
-    let mut has_yielded = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 impl Lease {
@@ -133,8 +115,9 @@ impl Lease {
     pub(crate) async fn release(self: &Arc<Self>) -> Result<Released, LockError> {
         if self.try_hand_off() {
             // Let the next holder start now, because the caller may go on computing without another
-            // await.
-            yield_to_woken_tasks().await;
+            // await. After tokio's `yield_now`, all waiters could have had their hand-offs, and the
+            // lock would be released at the store before the caller asks for it again.
+            let_ready_tasks_run().await;
             return Ok(Released::Released);
         }
         let (now, latest_expiry, successor, call) = match self.close(LossReason::Released) {

@@ -12,6 +12,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::lock;
+use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
 
 /// How often a batch lets ready tasks run while it grows. On a runtime with several threads, one
@@ -240,20 +241,6 @@ impl<R, A> Batch<R, A> {
             let _ = caller.send(answer);
         }
     }
-}
-
-/// Goes to the end of the queue of ready tasks. `yield_now` would also wait until this thread has
-/// run out of them, although another thread may be free.
-async fn let_ready_tasks_run() {
-    let mut has_yielded = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 impl<G, R, A> fmt::Debug for Batches<G, R, A> {
