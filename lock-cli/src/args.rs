@@ -75,7 +75,9 @@ pub(crate) struct StoreArgs {
         value_name = "URL",
         env = "LOCK_URL",
         hide_env_values = true,
-        help = "The server: redis://[user:password@]host[:port][/db], rediss://.. with TLS, redis+unix:///path, postgres://[user[:password]@]host[:port][/database], file:///directory",
+        help = "The server: redis://[user:password@]host[:port][/db], rediss://.. with TLS, \
+                redis+unix:///path, postgres://[user[:password]@]host[:port][/database], \
+                file:///directory",
         long_help = "The Redis or Valkey server:
   redis://[user:password@]host[:port][/db]
   rediss://..                                   with TLS
