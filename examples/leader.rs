@@ -1,55 +1,59 @@
-//! One scheduler among several processes: `cargo run --example leader`.
+//! A service of which one process leads: `cargo run --example leader`, then
+//! `curl -i localhost:3000/ready`. Ctrl-C lets it finish its step, resign, and exit with 0.
+#![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
-use std::cell::RefCell;
 use std::time::Duration;
 
-use fencelock::{Fence, LockError, Locks, Term};
-use tokio::time::sleep;
+use axum::{Router, extract::State, http::StatusCode, routing::get};
+use fencelock::{Candidate, LockError};
+use tokio::sync::watch;
 
-/// What the leader writes to, such as a database. It refuses the writes of earlier leaders, which
-/// can still arrive if a process was paused.
-#[derive(Debug, Default)]
-pub struct Jobs {
-    newest_term: Fence,
-    /// All jobs so far.
-    pub scheduled: Vec<String>,
+/// The readiness route: only the leader gets requests.
+pub async fn ready(State(candidate): State<Candidate>) -> StatusCode {
+    match candidate.is_leader() {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    }
 }
 
-impl Jobs {
-    fn schedule(&mut self, term: &Term, job: String) {
-        match self.newest_term.admit(term.token()) {
-            Ok(()) => self.scheduled.push(job),
-            Err(refused) => eprintln!("{job}: {refused}"),
+/// Schedules jobs whenever this process leads, until `stop` is true.
+pub async fn lead(
+    mut candidate: Candidate,
+    mut stop: watch::Receiver<bool>,
+    jobs: &mut Vec<String>,
+) -> Result<(), LockError> {
+    while let Some(term) = tokio::select! {
+        term = candidate.next_term() => term,
+        _ = stop.wait_for(|stop| *stop) => None,
+    } {
+        let work = async {
+            while !*stop.borrow() {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                // Send the token with each write, and let the resource refuse smaller ones.
+                jobs.push(format!("a job of term {}", term.token()));
+            }
+        };
+        if let Err(lost) = term.run(work).await {
+            eprintln!("{lost}");
         }
     }
+    // Resigns, so that the next process leads at once.
+    candidate.stop().await
 }
 
-/// Schedules a job each second, whenever no other process does. Runs until it is dropped.
-pub async fn campaign(locks: &Locks, name: &str, jobs: &RefCell<Jobs>) -> Result<(), LockError> {
-    // A leader that dies is replaced after this time.
-    let election = locks.election("scheduler").with_ttl(Duration::from_secs(3));
-    let lead = async |term: Term| loop {
-        jobs.borrow_mut().schedule(&term, format!("by {name}"));
-        sleep(Duration::from_secs(1)).await;
-    };
-    election.run(lead).await
-}
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    // Or "redis://127.0.0.1:6379", for several processes.
+    let locks = fencelock::connect("memory://").await?.with_process_label();
+    let candidate = locks.election("scheduler").spawn();
+    let routes = Router::new().route("/ready", get(ready));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
+    tokio::spawn(axum::serve(listener, routes.with_state(candidate.clone())).into_future());
 
-/// Two processes, the first of which is cut off from the store after 3 s.
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), LockError> {
-    let (store, jobs) = (fencelock::MemoryBackend::new(), RefCell::<Jobs>::default());
-    let (first, second) = (Locks::new(store.clone()), Locks::new(store.client()));
-    let cut_off = async {
-        sleep(Duration::from_secs(3)).await;
-        store.partition();
-        sleep(Duration::from_secs(5)).await;
-        println!("{:?}", jobs.borrow().scheduled);
-        Ok(())
-    };
-    tokio::select! {
-        result = campaign(&first, "the first process", &jobs) => result,
-        result = campaign(&second, "the second process", &jobs) => result,
-        result = cut_off => result,
-    }
+    let (stop, stopped) = watch::channel(false);
+    tokio::spawn(async move { tokio::signal::ctrl_c().await.map(|()| stop.send(true)) });
+    let mut jobs = Vec::new();
+    lead(candidate, stopped, &mut jobs).await?;
+    println!("{} jobs were scheduled", jobs.len());
+    Ok(())
 }

@@ -8,8 +8,8 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! // Or "redis://127.0.0.1:6379", or "postgres://app@127.0.0.1/shop".
 //! let locks = fencelock::connect("memory://").await?;
-//! // Others see this label while a lock is held.
-//! let locks = locks.with_label("web-1");
+//! // Others see this label while a lock is held: `host:pid`.
+//! let locks = locks.with_process_label();
 //!
 //! match locks.lock("invoice:7").try_acquire().await {
 //!     Ok(guard) => {
@@ -53,6 +53,7 @@
 //! | `memory` | `MemoryBackend`, for tests and for a single process |
 //! | `tls` | TLS for all stores that are enabled, with the crypto provider ring |
 //! | `macros` | the attribute `#[locked]` |
+//! | `calendar` | `once_per`: jobs that run once for each day, or another period of the calendar |
 //! | `blocking` | the same locks for threads without a runtime |
 //! | `mock` | `MockLock`, `MockLockBackend` and `mock::guard` |
 //! | `test-util` | makes the system's time virtual too, in a paused tokio test |
@@ -66,8 +67,9 @@ pub use lock_core::*;
 
 #[doc(inline)]
 pub use lock_core::{
-    DistributedLock, Election, FencingToken, Holder, Lock, LockError, LockGuard, LockOptions,
-    LockSet, Locks, LossReason, Quorum, Released, RenewalPolicy, RetryPolicy, with_lock,
+    Candidate, DistributedLock, Election, FencingToken, Holder, Lock, LockError, LockGuard,
+    LockOptions, LockSet, Locks, LossReason, Quorum, Released, RenewalPolicy, RetryPolicy, Term,
+    process_label, with_lock,
 };
 
 pub mod backend;
@@ -120,6 +122,10 @@ const POSTGRES_URLS: &[&str] = &[
 #[cfg(feature = "blocking")]
 #[doc(inline)]
 pub use lock_core::blocking;
+
+#[cfg(feature = "calendar")]
+#[doc(inline)]
+pub use lock_core::{JobRun, JobState, OncePer, Per, Period, PeriodGuard};
 
 #[cfg(feature = "mock")]
 #[doc(inline)]

@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{ArgGroup, Args, Parser, Subcommand};
+use fencelock::Per;
 
-use crate::help;
+use crate::{help, times};
 
 /// Runs a command while it holds a distributed lock.
 #[derive(Debug, Parser)]
@@ -14,11 +15,16 @@ use crate::help;
     name = "fencelock",
     version,
     about = "Runs a command while it holds a distributed lock, and ends the command in time if the lock is lost",
-    after_help = help::EXAMPLES
+    after_help = "`fencelock --help` has examples, and the URLs of all stores.",
+    after_long_help = format!("{}\n\n{}", help::EXAMPLES, help::URLS)
 )]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) task: Task,
+
+    /// Tell each step on standard error
+    #[arg(short, long, global = true, display_order = 100)]
+    pub(crate) verbose: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -41,13 +47,24 @@ pub(crate) enum Task {
     /// Create what the store needs: on PostgreSQL the table, or its migration
     #[command(after_long_help = help::INIT)]
     Init(StoreArgs),
-    /// Internal, started by `run`: ends the command in time
-    #[cfg(unix)]
-    #[command(name = "enforce", hide = true)]
+    /// Print the script with which a shell completes commands and options
+    #[command(after_long_help = help::COMPLETIONS)]
+    Completions { shell: clap_complete::Shell },
+    /// Print the manual page, or write the pages of all commands into a directory
+    Man {
+        /// Such as /usr/local/share/man/man1
+        directory: Option<PathBuf>,
+    },
+}
+
+/// The child processes of `run`. They are no [`Task`], so that no help, suggestion or completion
+/// names them.
+#[cfg(unix)]
+#[derive(Debug, Parser)]
+pub(crate) enum Internal {
+    /// Ends the command in time.
     Enforce(Enforce),
-    /// Internal, started by `run`: becomes the command
-    #[cfg(unix)]
-    #[command(name = "start", hide = true)]
+    /// Becomes the command.
     Start(Start),
 }
 
@@ -55,7 +72,7 @@ pub(crate) enum Task {
 #[derive(Debug, Args)]
 pub(crate) struct LockArgs {
     /// The name of the lock
-    #[arg(long, value_name = "KEY")]
+    #[arg(short, long, value_name = "KEY")]
     pub(crate) key: String,
 
     #[command(flatten)]
@@ -66,83 +83,56 @@ pub(crate) struct LockArgs {
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
     /// The prefix of the key. Use the one that the services with the same lock use
-    #[arg(long, value_name = "PREFIX", default_value = "")]
+    #[arg(
+        short,
+        long,
+        value_name = "PREFIX",
+        default_value = "",
+        hide_default_value = true
+    )]
     pub(crate) prefix: String,
 
-    /// The store's URL.
+    /// The store, such as redis://host or postgres://user@host/database
+    ///
+    /// `fencelock --help` lists all URLs. Three or five times --url makes a lock over so many
+    /// servers.
     #[arg(
+        short,
         long,
         value_name = "URL",
         env = "LOCK_URL",
-        hide_env_values = true,
-        help = "The server: redis://[user:password@]host[:port][/db], rediss://.. with TLS, \
-                redis+unix:///path, postgres://[user[:password]@]host[:port][/database], \
-                file:///directory",
-        long_help = "The Redis or Valkey server:
-  redis://[user:password@]host[:port][/db]
-  rediss://..                                   with TLS
-  redis+unix:///path[?db=..&user=..&pass=..]    over a Unix socket
-
-A cluster, by some of its nodes, and the server that sentinels call NAME:
-  redis-cluster://[user:password@]host[:port],host[:port]
-  redis-sentinel://[user:password@]host[:port],host[:port][/db]?sentinelServiceName=NAME
-A password of the sentinels themselves is another parameter: &sentinelPassword=..
-Unknown parameters have no effect, and cause no warning.
-
-`rediss-cluster` and `rediss-sentinel` use TLS, and `valkey` can replace `redis`. A build with the
-feature `fred` also accepts fred+redis:// and so on, and then connects with the client library fred.
-
-PostgreSQL, after `fencelock init`. The URLs of psql, sqlx and JDBC work, and so do PGPASSWORD,
-PGSSLMODE and ~/.pgpass. With sslmode=require, the server's certificate is checked:
-  postgres://[user[:password]@]host[:port][/database][?schema=..&sslmode=require&sslrootcert=FILE]
-  host=.. port=.. dbname=.. user=..
-
-Files in a directory, for the processes of this machine only:
-  file:///directory
-
-If the scheme is unknown, the error lists the schemes of all stores in this build.
-
-Three or five times --url makes a lock over so many independent servers, which works while most of
-them answer. They can be of different kinds. In LOCK_URL, put spaces between the URLs.
-
-In a password, write %2F for /, %3F for ?, %23 for #, %40 for @ and %25 for %.
-
-Other users of this machine can read arguments. Set a URL with a password as LOCK_URL instead."
+        hide_env_values = true
     )]
     pub(crate) url: Vec<String>,
 
-    /// Use locks of this user on this machine, which need no server. Not with --url, and LOCK_URL
-    /// is ignored
+    /// Use locks of this user on this machine, which need no server
     ///
-    /// They are files in .local/state/fencelock, in the home directory of the password database. No
-    /// variable changes that, so cron and a shell agree. Root and each other user have different
-    /// locks. Several users share a directory of their group with --url file:///directory.
+    /// Not with --url, and LOCK_URL is ignored. `fencelock --help` says where they are.
     #[arg(long)]
     pub(crate) local: bool,
 
-    /// A file with the password, which is read again for each connection. Its user is in the URL,
-    /// or on a line before the password
+    /// A file with the password
+    ///
+    /// It is read again for each connection. The user is in the URL, or on a line before the
+    /// password.
     #[arg(long, value_name = "FILE", env = "LOCK_PASSWORD_FILE")]
     pub(crate) password_file: Option<PathBuf>,
 
-    /// Do not use the server's clock, for servers that allow no TIME in scripts. All programs with
-    /// the same locks must do this, or none. Fencing tokens then begin at 1 again if the server
-    /// loses its data, and --shared and --at-most are not supported
-    #[arg(long)]
+    /// For servers that allow no TIME in scripts: see `fencelock --help`
+    #[arg(long, hide_short_help = true)]
     pub(crate) without_server_clock: bool,
 
-    /// Neither send nor expect messages when a lock is free, for servers and users without PUBLISH
-    /// or SUBSCRIBE. Waiting commands then try again from time to time, and are served in no order
-    #[arg(long)]
+    /// For servers and users without PUBLISH or SUBSCRIBE: see `fencelock --help`
+    #[arg(long, hide_short_help = true)]
     pub(crate) without_wakeups: bool,
 
-    /// The URL of the PostgreSQL server itself, if --url leads to a pooler. Without it, waiting
-    /// commands behind a pooler try again from time to time, and are served in no order
+    /// The PostgreSQL server itself, if --url leads to a pooler: see `fencelock --help`
     #[arg(
         long,
         value_name = "URL",
         env = "LOCK_WAKEUP_URL",
-        hide_env_values = true
+        hide_env_values = true,
+        hide_short_help = true
     )]
     pub(crate) wakeup_url: Option<String>,
 }
@@ -182,9 +172,10 @@ pub(crate) struct List {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("period").args(["once_per", "every", "leave_to_expire"]))]
 pub(crate) struct Run {
     /// The name of the lock. Several `--key` take all of these locks or none
-    #[arg(long = "key", value_name = "KEY", required = true)]
+    #[arg(short, long = "key", value_name = "KEY", required = true)]
     pub(crate) keys: Vec<String>,
 
     #[command(flatten)]
@@ -193,38 +184,79 @@ pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) hold: Hold,
 
-    /// How long to wait for the lock, and for a server that is not reachable yet
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = humantime::parse_duration)]
+    /// How long to wait for the lock and for its server, such as 90, 10m or forever
+    #[arg(short, long, value_name = "TIME", default_value = "30s", value_parser = times::wait)]
     pub(crate) wait: Duration,
 
     /// Make one attempt instead of waiting
-    #[arg(long = "try", conflicts_with = "wait")]
+    #[arg(short = 'n', long = "try", conflicts_with = "wait")]
     pub(crate) one_attempt: bool,
 
-    /// Hold the lock together with any number of other commands that use --shared, but never with
-    /// one that does not: many readers and one writer
-    #[arg(long, conflicts_with_all = ["at_most", "every", "leave_to_expire"])]
+    /// Hold the lock as one of many readers
+    ///
+    /// Any number of commands with --shared run together, but never with one without it.
+    #[arg(short, long, conflicts_with_all = ["at_most", "period"])]
     pub(crate) shared: bool,
 
-    /// Let N commands hold the lock at the same time. Use the same N for all of them, because the
-    /// smallest one applies. With --every, N commands can succeed in that time
+    /// Let N commands hold the lock at the same time
+    ///
+    /// Use the same N for all of them, because the smallest one applies. With --every, N commands
+    /// can succeed in that time.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) at_most: Option<u32>,
 
-    /// Let the command succeed at most once in this time, such as 1h or 7days, on all machines
-    /// together. If it succeeds, the lock stays busy until 99 % of this time has passed since the
-    /// start, so that the next start on schedule finds it free. A day can have 23 hours, so use 22h
-    /// for a nightly job
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    /// Succeed once for each minute, hour, day, week or month of the calendar
+    ///
+    /// On all machines together: see "Scheduled jobs" below.
+    #[arg(long, value_name = "PERIOD", value_parser = times::per(), ignore_case = true)]
+    #[arg(conflicts_with = "at_most", hide_possible_values = true)]
+    pub(crate) once_per: Option<Per>,
+
+    /// The time zone of --once-per, such as Europe/Berlin
+    ///
+    /// Default: that of CRON_TZ, of TZ, or of the system.
+    #[arg(conflicts_with_all = ["every", "leave_to_expire", "shared", "at_most"])]
+    #[arg(
+        long,
+        value_name = "ZONE",
+        requires = "once_per",
+        hide_short_help = true
+    )]
+    pub(crate) time_zone: Option<String>,
+
+    /// Succeed at most once in this time, such as 1h or 7days
+    ///
+    /// On all machines together. If the command succeeds, the lock stays busy until 99 % of this
+    /// time has passed since the start. For a job that cron starts, use --once-per.
+    #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) every: Option<Duration>,
 
     /// The same as --every with the time of --ttl
-    #[arg(long, conflicts_with = "every")]
+    #[arg(long, hide_short_help = true)]
     pub(crate) leave_to_expire: bool,
 
-    /// The exit code if another client holds the lock. With 0, nothing is printed either
-    #[arg(long, value_name = "CODE", default_value_t = crate::exit::BUSY)]
+    /// Do not run again in this period, even if the command fails
+    ///
+    /// With --once-per, the period is used up before the command starts. With --every, it is used
+    /// up when the command ends, but not if its machine dies.
+    #[arg(long, requires = "period")]
+    pub(crate) any_result: bool,
+
+    /// The exit code if the lock is busy. Use 0 for cron, which prints nothing then
+    ///
+    /// With 0, warnings about the store need --verbose too.
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::BUSY)]
     pub(crate) busy_code: u8,
+
+    /// The exit code if the period of --once-per is done. Default: that of --busy-code
+    #[arg(conflicts_with_all = ["every", "leave_to_expire", "shared", "at_most"])]
+    #[arg(
+        long,
+        value_name = "CODE",
+        requires = "once_per",
+        hide_short_help = true
+    )]
+    pub(crate) done_code: Option<u8>,
 
     /// Whether the command starts again after a loss of the lock.
     #[arg(skip)]
@@ -251,9 +283,13 @@ impl From<Lead> for Run {
             one_attempt: false,
             shared: false,
             at_most: None,
+            once_per: None,
+            time_zone: None,
             every: None,
             leave_to_expire: false,
+            any_result: false,
             busy_code: crate::exit::BUSY,
+            done_code: None,
             leads: true,
         }
     }
@@ -262,28 +298,33 @@ impl From<Lead> for Run {
 /// A command, and how it runs while its lock is held.
 #[derive(Debug, Args)]
 pub(crate) struct Hold {
-    /// How long the lock lasts without renewal, 1s to 24h. If this machine dies, others wait for
-    /// this long
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = ttl)]
+    /// How long the lock lasts without renewal, 1s to 24h
+    ///
+    /// If this machine dies, others wait for this long.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = times::ttl)]
     pub(crate) ttl: Duration,
 
-    /// How long before the lock's deadline the command gets SIGTERM if the lock cannot be renewed.
-    /// Default: a third of the ttl, at most 10s
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    /// How long the command has after SIGTERM if the lock cannot be renewed
+    ///
+    /// It gets the signal this long before the lock's deadline. Default: a third of the ttl, at
+    /// most 10s.
+    #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) grace: Option<Duration>,
 
-    /// End the command when it has held the lock for this long, as if the lock were lost. It gets
-    /// SIGTERM one grace earlier
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    /// End the command when it has held the lock for this long
+    ///
+    /// As if the lock were lost. It gets SIGTERM one grace earlier.
+    #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) hold_at_most: Option<Duration>,
 
-    /// Forward signals to the command only, and not to its child processes, for a worker that
-    /// finishes its running jobs after SIGTERM. If the lock is lost, all of them are ended
-    #[arg(long)]
+    /// Forward signals to the command only, and not to its child processes
+    ///
+    /// For a worker that finishes its running jobs after SIGTERM. If the lock is lost, all of them
+    /// are ended.
+    #[arg(long, hide_short_help = true)]
     pub(crate) signal_command_only: bool,
 
-    /// A label that others see while this command holds the lock, at most 128 bytes. Default:
-    /// host:pid
+    /// What others see of this holder, at most 128 bytes. Default: host:pid
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
 
@@ -293,9 +334,17 @@ pub(crate) struct Hold {
 }
 
 impl Run {
-    /// The time within which the command may succeed once.
-    pub(crate) fn period(&self) -> Option<Duration> {
+    /// The time of `--every` or `--leave-to-expire`.
+    pub(crate) fn interval(&self) -> Option<Duration> {
         self.every.or(self.leave_to_expire.then_some(self.hold.ttl))
+    }
+
+    /// The label of the lock.
+    pub(crate) fn label(&self) -> String {
+        self.hold
+            .label
+            .clone()
+            .unwrap_or_else(fencelock::process_label)
     }
 }
 
@@ -344,15 +393,6 @@ pub(crate) struct Start {
     pub(crate) command: Vec<OsString>,
 }
 
-/// Parses a ttl that leaves time to end a command.
-fn ttl(text: &str) -> Result<Duration, String> {
-    let ttl = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    if ttl < Duration::from_secs(1) || ttl > fencelock::MAX_TTL {
-        return Err("the ttl must be 1s to 24h".into());
-    }
-    Ok(ttl)
-}
-
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;
@@ -378,7 +418,7 @@ mod tests {
             let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
             std::fs::read_to_string(path).unwrap()
         };
-        let examples = Arguments::command().get_after_help().unwrap().to_string();
+        let examples = help::EXAMPLES.to_owned();
         for (text, least) in [
             (examples, 8),
             (read("README.md"), 10),
@@ -424,11 +464,17 @@ mod tests {
             &["true"],
             &["--ttl", "900ms", "--", "true"],
             &["--ttl", "25h", "--", "true"],
-            &["--ttl", "30", "--", "true"],
-            &["--wait", "5", "--", "true"],
+            &["--ttl", "forever", "--", "true"],
             &["--try", "--wait", "5s", "--", "true"],
             &["--busy-code", "256", "--", "true"],
-            &["--every", "24", "--", "true"],
+            &["--once-per", "year", "--", "true"],
+            &["--once-per", "day", "--every", "1h", "--", "true"],
+            &["--once-per", "day", "--shared", "--", "true"],
+            &["--once-per", "day", "--at-most", "2", "--", "true"],
+            &["--any-result", "--", "true"],
+            &["--time-zone", "UTC", "--", "true"],
+            &["--every", "1h", "--time-zone", "UTC", "--", "true"],
+            &["--every", "1h", "--done-code", "0", "--", "true"],
             &["--every", "1h", "--leave-to-expire", "--", "true"],
             &["--at-most", "0", "--", "true"],
             &["--at-most", "-1", "--", "true"],

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::enforcer::{self, Message};
 use crate::exit;
 use crate::failure::Failure;
+use crate::report;
 use crate::starter;
 use crate::terminal::{Terminal, stop_this_process};
 
@@ -31,6 +32,8 @@ const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) struct Plan<'a> {
     pub(crate) command: &'a [OsString],
     pub(crate) environment: Vec<(&'static str, String)>,
+    /// What the enforcer needs to release the locks if this process is killed.
+    pub(crate) orphan: String,
     /// How long before the deadline the command gets SIGTERM.
     pub(crate) grace: Duration,
     /// How long before the deadline the command gets SIGKILL.
@@ -51,6 +54,7 @@ pub(crate) struct Running {
     margin: Duration,
     signal_command_only: bool,
     deadline: u64,
+    orphan: String,
 }
 
 impl Running {
@@ -81,6 +85,7 @@ impl Running {
             margin: plan.margin,
             signal_command_only: plan.signal_command_only,
             deadline,
+            orphan: plan.orphan,
         };
         running.send_all().await;
         // From then on the enforcer would end the command.
@@ -120,6 +125,7 @@ impl Running {
             }
             Signal::CONT => self.resume(),
             _ => {
+                report::step(&format_args!("forwarding signal {}", signal.as_raw()));
                 self.forward(signal);
                 if !matches!(signal, Signal::USR1 | Signal::USR2 | Signal::WINCH) {
                     // A stopped process handles the signal only after it continues.
@@ -220,6 +226,10 @@ impl Running {
         let group = Message::Group(self.command.as_raw_nonzero().get());
         self.enforcer.send(group).await;
         self.enforcer.send(Message::Deadline(self.deadline)).await;
+        // Without a time limit, because a part of this long line would spoil the next message. The
+        // enforcer has the deadline by now.
+        let line = format!("{}{}\n", enforcer::ORPHAN, self.orphan);
+        let _ = self.enforcer.pipe.write_all(line.as_bytes()).await;
     }
 }
 

@@ -5,16 +5,22 @@
 //!
 //! It reads one message per line from standard input: `group ID`, `deadline NANOSECONDS` (the
 //! lock's deadline on the clock of [`now`]) and `end`. The end of the input means `end` too,
-//! because the sender is gone.
+//! because the sender is gone. The enforcer then releases the locks of the message `orphan JSON`,
+//! once the group is gone too.
 
 use std::io::{self, BufRead as _};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use rustix::process::{self, Pid, Signal};
 
 use crate::args::Enforce;
+use crate::exit_order::ExitOrder;
+use crate::orphan;
+
+/// The start of the line with the message of [`orphan`].
+pub(crate) const ORPHAN: &str = "orphan ";
 
 /// Timers stop while the system is suspended, but the deadline does not. So no sleep is longer.
 const MAX_SLEEP: Duration = Duration::from_millis(200);
@@ -149,14 +155,24 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
         by_deadline: false,
         terminated: false,
     };
-    let messages = read_messages();
+    let mut order = ExitOrder::new();
+    let (messages, reader) = read_messages();
+    let mut is_orphan = false;
     let mut pause = Duration::ZERO;
     let mut killed = None;
     loop {
         match messages.recv_timeout(pause) {
-            Ok(message) => watchdog.receive(message, now()),
+            Ok(message) => {
+                if let Message::Group(id) = message
+                    && let Some(command) = Pid::from_raw(id)
+                {
+                    order.watch(command);
+                }
+                watchdog.receive(message, now());
+            }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
+                is_orphan = true;
                 if killed.is_some_and(|at| now() > KILL_TIMEOUT.saturating_add(at)) {
                     return BY_DEADLINE;
                 }
@@ -169,6 +185,9 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
         }
         let group = watchdog.group.and_then(Pid::from_raw);
         if watchdog.ending.is_some() && group.is_none_or(is_gone) {
+            if is_orphan && let Ok(Some(message)) = reader.join() {
+                orphan::release(&message, order.has_outlived_run());
+            }
             return if watchdog.by_deadline { BY_DEADLINE } else { 0 };
         }
         pause = match watchdog.next_action(now()) {
@@ -188,16 +207,20 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
     }
 }
 
-fn read_messages() -> Receiver<Message> {
+/// The thread returns the message of [`orphan`] at the end of the input.
+fn read_messages() -> (Receiver<Message>, JoinHandle<Option<String>>) {
     let (sender, messages) = mpsc::channel();
-    thread::spawn(move || {
+    let reader = thread::spawn(move || {
+        let mut orphan = None;
         for line in io::stdin().lock().lines().map_while(Result::ok) {
-            if sender.send(Message::parse(&line)).is_err() {
-                return;
+            match line.strip_prefix(ORPHAN) {
+                Some(message) => orphan = Some(message.to_owned()),
+                None => sender.send(Message::parse(&line)).ok()?,
             }
         }
+        orphan
     });
-    messages
+    (messages, reader)
 }
 
 fn is_gone(group: Pid) -> bool {

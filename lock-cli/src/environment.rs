@@ -3,10 +3,11 @@
 use std::env;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use fencelock::{DistributedLock, FencingToken, LockGuard, LockKey, LockSetGuard};
+use fencelock::{DistributedLock, FencingToken, LockGuard, LockKey};
 use tokio::time::sleep;
 
 use crate::args::Run;
+use crate::held::Held;
 use crate::store::Store;
 
 /// The variable with a [`mark`] for each lock that a process runs under.
@@ -15,12 +16,8 @@ const TOKENS: &str = "FENCELOCK_TOKENS";
 /// The variable with the prefix of the innermost of these locks.
 const PREFIX: &str = "FENCELOCK_PREFIX";
 
-/// The variables of the command, in addition to those of this process. `label` is that of the lock.
-pub(crate) fn environment(
-    run: &Run,
-    label: &str,
-    guard: &LockSetGuard,
-) -> Vec<(&'static str, String)> {
+/// The variables of the command, in addition to those of this process.
+pub(crate) fn environment(run: &Run, held: &Held) -> Vec<(&'static str, String)> {
     #[allow(
         clippy::disallowed_methods,
         reason = "only for the command; nothing here depends on it"
@@ -28,8 +25,8 @@ pub(crate) fn environment(
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    let deadline = now.saturating_add(guard.remaining()).as_millis();
-    let keys = guard.guards().iter().map(LockGuard::key);
+    let deadline = now.saturating_add(held.remaining()).as_millis();
+    let keys = held.guards().iter().map(LockGuard::key);
     let prefix = keys.clone().next().map(LockKey::prefix);
     let keys: Vec<_> = keys.map(LockKey::as_str).collect();
     let mut environment = vec![
@@ -37,9 +34,13 @@ pub(crate) fn environment(
         (PREFIX, prefix.unwrap_or_default().to_owned()),
         ("FENCELOCK_DEADLINE", deadline.to_string()),
     ];
-    let grants = guard.guards().iter().filter_map(|guard| {
+    if let Some(period) = held.period() {
+        environment.push(("FENCELOCK_PERIOD", period.name().to_owned()));
+    }
+    let label = run.label();
+    let grants = held.guards().iter().filter_map(|guard| {
         let token = guard.fencing_token()?;
-        Some((token.to_string(), mark(run, guard.key(), token, label)))
+        Some((token.to_string(), mark(run, guard.key(), token, &label)))
     });
     let (tokens, marks): (Vec<_>, Vec<_>) = grants.unzip();
     if !tokens.is_empty() {

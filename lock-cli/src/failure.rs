@@ -6,6 +6,7 @@ use std::io;
 use fencelock::{BackendError, BackendErrorKind, LockError};
 
 use crate::exit;
+use crate::password::PasswordFile;
 
 /// An error message with its exit code.
 #[derive(Debug)]
@@ -37,10 +38,18 @@ const TABLE: &str = fencelock::PostgresBackend::TABLE;
 #[cfg(not(feature = "postgres"))]
 const TABLE: &str = "";
 
+/// How the stores say that a password is wrong.
+const REFUSALS: [&str; 2] = ["refused the credentials", "authentication failed"];
+
 /// The text of an error of the library. Its advice names functions, in place of which this command
 /// has options and a statement.
 pub(crate) fn message(error: &impl fmt::Display) -> String {
-    let text = error.to_string();
+    let mut text = error.to_string();
+    if let Some(file) = PasswordFile::opened()
+        && REFUSALS.iter().any(|refusal| text.contains(refusal))
+    {
+        text = format!("{text}; the password is from {}", file.path.display());
+    }
     if let Some((what, advice)) = text.split_once("such a URL: enable the feature `")
         && let Some((feature, _)) = advice.split_once('`')
     {

@@ -15,7 +15,10 @@ Examples:
     fencelock run --key export --at-most 5 -- ./export.sh
 
   Start a nightly job on many machines, but run it once:
-    fencelock run --key nightly --every 22h -- ./backup.sh /srv
+    fencelock run --key nightly --once-per day --busy-code 0 -- ./backup.sh /srv
+
+  See whether that job is running, is done or has failed, and where:
+    fencelock status --all --key nightly
 
   Keep a service running on one of several machines, whichever of them fails:
     fencelock lead --key scheduler -- ./scheduler
@@ -27,6 +30,52 @@ Examples:
     fencelock release --force --key deploy
 
 `fencelock run --help` explains what happens if the lock is lost, and lists the exit codes.";
+
+pub(crate) const URLS: &str = "\
+URLs, for --url and LOCK_URL:
+  A Redis or Valkey server:
+    redis://[user:password@]host[:port][/db]
+    rediss://..                                   with TLS
+    redis+unix:///path[?db=..&user=..&pass=..]    over a Unix socket
+
+  A cluster, by some of its nodes, and the server that sentinels call NAME:
+    redis-cluster://[user:password@]host[:port],host[:port]
+    redis-sentinel://[user:password@]host[:port],host[:port][/db]?sentinelServiceName=NAME
+  A password of the sentinels themselves is another parameter: &sentinelPassword=.. Unknown
+  parameters have no effect, and cause a warning.
+
+  `rediss-cluster` and `rediss-sentinel` use TLS, and `valkey` can replace `redis`. A build with the
+  feature `fred` also accepts fred+redis:// and so on, and then connects with the client library
+  fred.
+
+  PostgreSQL, after `fencelock init`. The URLs of psql, sqlx and JDBC work, and so do PGPASSWORD,
+  PGSSLMODE and ~/.pgpass. With sslmode=require, the server's certificate is checked:
+    postgres://[user[:password]@]host[:port][/database][?schema=..&sslmode=require&sslrootcert=FILE]
+    host=.. port=.. dbname=.. user=..
+
+  Files in a directory, for the processes of this machine only:
+    file:///directory
+  With --local, they are in .local/state/fencelock, in the home directory of the password database.
+  No variable changes that, so cron and a shell agree. Root and each other user have different
+  locks. Several users share a directory of their group with file:///directory.
+
+  If the scheme is unknown, the error lists the schemes of all stores in this build.
+
+  Three or five times --url makes a lock over so many independent servers, which works while most of
+  them answer. They can be of different kinds. In LOCK_URL, put spaces between the URLs.
+
+  In a password, write %2F for /, %3F for ?, %23 for #, %40 for @ and %25 for %.
+
+  Other users of this machine can read arguments. Set a URL with a password as LOCK_URL instead.
+
+Servers with limits:
+  --without-server-clock does not use the server's clock. All programs with the same locks must do
+  this, or none. Fencing tokens then begin at 1 again if the server loses its data, and --shared and
+  --at-most are not supported.
+
+  --without-wakeups neither sends nor expects messages when a lock is free. Waiting commands then
+  try again from time to time, and are served in no order. So they are behind a pooler of
+  PostgreSQL, unless --wakeup-url names the server itself.";
 
 pub(crate) const RUN: &str = "\
 How it works:
@@ -41,7 +90,9 @@ If the lock is lost:
   command has about 10 seconds to exit after SIGTERM: see --grace.
 
   A second process enforces this even if fencelock itself is stopped or killed. If both are killed
-  at the same time, the command gets SIGTERM on Linux, and keeps running on other systems.
+  at the same time, the command gets SIGTERM on Linux, and keeps running on other systems. If only
+  fencelock is killed, the second process releases the lock when the command is gone, unless the
+  command may have used up a period of --once-per or --every.
 
   fencelock cannot end processes that leave the command's group, such as daemons (setsid), or that
   run as another user, such as with sudo. They may outlive the lock. A fencelock that runs inside
@@ -53,6 +104,19 @@ Waiting for the lock:
   and on PostgreSQL before its table is migrated, the first command that finds the lock free gets
   it. Inside a command that has the same lock, fencelock makes a single attempt, because it could
   wait for the command around it.
+
+Scheduled jobs:
+  With --once-per, a start belongs to the minute, hour, day, week or month that this machine's clock
+  shows. A week begins on Monday. Use the time zone of the schedule, and do not schedule a job just
+  before the end of its period: a late start would use up the next one.
+
+  If the period is done, fencelock exits at once. Otherwise it waits for the lock, in case the job
+  fails on another machine. If a job of another period or another client still has the lock then,
+  fencelock says so, even with --busy-code 0. `fencelock status --all` shows the last runs.
+
+  The exit code 0 uses up the period, but not after a forwarded SIGTERM, SIGINT or SIGQUIT, except
+  with --signal-command-only. A job that has succeeded runs again only if its machine or the store
+  failed before that was recorded. To repeat a job by hand, leave out --once-per.
 
 Several servers:
   With three or five times --url, a command has the lock while most of these servers say so. So one
@@ -77,6 +141,7 @@ Environment of the command, in addition to that of fencelock, which includes LOC
                       smaller numbers. Not set if the store has no fencing tokens
   FENCELOCK_DEADLINE  the lock's deadline when the command started, in milliseconds since
                       1970-01-01 UTC. Each renewal moves the deadline
+  FENCELOCK_PERIOD    the period of --once-per, such as 2027-03-28
   FENCELOCK_TOKENS    the tokens of this lock and of the locks around it, each with a hash. With
                       them, a fencelock inside the command notices that it would wait for the
                       command itself
@@ -87,8 +152,8 @@ Exit codes:
    64  the arguments are invalid
    69  the store is down, refused the request, or did not answer
    71  the operating system reported an error
-   75  another client holds the lock (--busy-code changes this code), or fencelock already
-       runs under it and would wait for itself
+   75  another client holds the lock (--busy-code changes this code), the period is done
+       (--done-code), or fencelock already runs under the lock and would wait for itself
    79  the lock was lost while the command ran, and the command was ended
   126  the command cannot be executed
   127  the command was not found";
@@ -100,6 +165,10 @@ How it works:
   ended as with `fencelock run`, and starts again when this machine leads again. After SIGINT,
   SIGTERM or SIGQUIT it does not start again.
 
+  Each change is a line on standard error: waiting, leading, lost, and that the store fails or works
+  again. SIGHUP, SIGUSR1 and SIGUSR2 are forwarded to the leader's command, and ignored while
+  waiting. So a reload on all machines ends no standby.
+
   When the command exits by itself, fencelock releases the lock and exits with the same code, and
   another machine leads at once. To lead again, start fencelock again, for example by systemd.
 
@@ -108,6 +177,12 @@ How it works:
   smaller ones. With several --url, terms have no numbers.
 
 `fencelock run --help` describes signals, the environment and the exit codes, which are the same.";
+
+pub(crate) const COMPLETIONS: &str = "\
+Examples:
+  fencelock completions bash > ~/.local/share/bash-completion/completions/fencelock
+  fencelock completions fish > ~/.config/fish/completions/fencelock.fish
+  fencelock completions zsh > /usr/local/share/zsh/site-functions/_fencelock";
 
 pub(crate) const INIT: &str = "\
 On PostgreSQL, creates the table `fencelock`. If the table exists, adds the columns that --shared,

@@ -2,19 +2,22 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `args`, `help` | arguments and help |
-//! | `run`, `signals`, `label` | `fencelock run` and `lead`: take the lock, and decide when the command must end |
+//! | `args`, `times`, `pitfalls` | arguments, and warnings about them |
+//! | `help`, `manual` | help, completions and manual pages |
+//! | `run`, `signals` | `fencelock run` and `lead`: decide when the command must end |
+//! | `held` | takes the locks of `run`, and releases or keeps them |
 //! | `environment` | what the command learns about its locks, and a `fencelock` inside it |
 //! | `command`, `terminal` | the two child processes of `run`, and the terminal that the command needs |
 //! | `starter` | the child process that becomes the command |
 //! | `enforcer` | the child process that ends the command in time |
+//! | `orphan`, `exit_order` | the enforcer releases the locks if `run` is killed |
 //! | `inspect` | `fencelock status`, `watch` and `list` |
 //! | `init` | `fencelock init` |
 //! | `release` | `fencelock release --force` |
 //! | `store`, `password` | connects to the store |
 //! | `local` | the directory of `--local` |
-//! | `renewals` | remembers why a renewal failed |
-//! | `exit`, `failure` | exit codes and errors |
+//! | `recorder` | remembers the owners of this process, and why a renewal failed |
+//! | `exit`, `failure`, `report` | exit codes, errors and all other messages |
 #![cfg_attr(
     not(unix),
     allow(dead_code, reason = "only `run` uses it, which needs Unix")
@@ -23,21 +26,29 @@
 mod args;
 #[cfg(unix)]
 mod command;
+mod duration;
 #[cfg(unix)]
 mod enforcer;
 #[cfg(unix)]
 mod environment;
 mod exit;
+#[cfg(unix)]
+mod exit_order;
 mod failure;
+#[cfg(unix)]
+mod held;
 mod help;
 mod init;
 mod inspect;
-#[cfg(unix)]
-mod label;
 mod local;
+mod manual;
+#[cfg(unix)]
+mod orphan;
 mod password;
+mod pitfalls;
+mod recorder;
 mod release;
-mod renewals;
+mod report;
 #[cfg(unix)]
 mod run;
 #[cfg(unix)]
@@ -47,62 +58,66 @@ mod starter;
 mod store;
 #[cfg(unix)]
 mod terminal;
+mod times;
 
-use std::fmt::Display;
-use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use args::{Arguments, Task};
 use clap::{CommandFactory as _, FromArgMatches as _};
 use failure::Failure;
+use report::print_error;
+use tracing::level_filters::LevelFilter;
 
 fn main() -> ExitCode {
-    let arguments = match parse() {
-        Ok(arguments) => arguments,
-        Err(error) => {
-            // For clap, `--help` and `--version` are errors that print to standard output.
-            let code = if error.use_stderr() { exit::USAGE } else { 0 };
-            let _ = error.print();
-            return ExitCode::from(code);
-        }
-    };
-    match start(arguments.task) {
-        Ok(code) => ExitCode::from(code),
-        Err(failure) => {
-            // With `--busy-code 0`, a busy lock is no error. Cron sends a mail for each output.
-            if failure.code != 0 {
-                print_error(&failure);
+    let result = match internal() {
+        Some(result) => result,
+        None => match parse() {
+            Ok(arguments) => start(arguments),
+            Err(error) => {
+                // For clap, `--help` and `--version` are errors that print to standard output.
+                let _ = error.print();
+                Ok(if error.use_stderr() { exit::USAGE } else { 0 })
             }
-            ExitCode::from(failure.code)
+        },
+    };
+    report::flush();
+    ExitCode::from(result.unwrap_or_else(|failure| {
+        // With `--busy-code 0`, a busy lock is no error. Cron sends a mail for each output.
+        if failure.code != 0 || report::is_verbose() {
+            print_error(&failure);
         }
+        failure.code
+    }))
+}
+
+/// Runs this process as a child of `run`, if its arguments say so.
+fn internal() -> Option<Result<u8, Failure>> {
+    #[cfg(unix)]
+    if let Ok(internal) = <args::Internal as clap::Parser>::try_parse() {
+        return Some(match internal {
+            args::Internal::Enforce(enforce) => Ok(enforcer::run(&enforce)),
+            args::Internal::Start(start) => Err(starter::run(&start)),
+        });
     }
+    None
 }
 
 fn parse() -> Result<Arguments, clap::Error> {
-    let matches = Arguments::command().try_get_matches()?;
+    let matches = Arguments::command().try_get_matches();
+    let matches = matches.map_err(pitfalls::with_suggestion)?;
     local::refuse_url(&matches)?;
-    Arguments::from_arg_matches(&matches)
+    let arguments = Arguments::from_arg_matches(&matches)?;
+    pitfalls::warn(&matches);
+    Ok(arguments)
 }
 
-/// Prints an error message. If standard error is closed, the message is lost: `eprintln!` would
-/// panic.
-pub(crate) fn print_error(message: &impl Display) {
-    let _ = writeln!(io::stderr(), "fencelock: {message}");
-}
-
-fn start(task: Task) -> Result<u8, Failure> {
-    #[cfg(unix)]
-    match &task {
-        Task::Enforce(enforce) => return Ok(enforcer::run(enforce)),
-        Task::Start(start) => return Err(starter::run(start)),
-        _ => {}
-    }
-    // One thread is enough: neither renewing the lock nor watching the command blocks it.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::system("start a runtime", &error))?;
-    let result = runtime.block_on(async {
+fn start(Arguments { task, verbose }: Arguments) -> Result<u8, Failure> {
+    report::install(match &task {
+        _ if verbose => LevelFilter::INFO,
+        Task::Run(run) if run.busy_code == 0 => LevelFilter::OFF,
+        _ => LevelFilter::WARN,
+    });
+    block_on(async {
         match task {
             #[cfg(unix)]
             Task::Run(run) => run::run(run).await,
@@ -118,10 +133,19 @@ fn start(task: Task) -> Result<u8, Failure> {
             Task::List(list) => inspect::list(&list).await,
             Task::Init(store) => init::init(&store).await,
             Task::Release(release) => release::release(&release).await,
-            #[cfg(unix)]
-            Task::Enforce(_) | Task::Start(_) => Ok(exit::USAGE),
+            Task::Completions { shell } => manual::completions(shell),
+            Task::Man { directory } => manual::man(directory.as_deref()),
         }
-    });
+    })
+}
+
+fn block_on<T>(task: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    // One thread is enough: neither renewing the lock nor watching the command blocks it.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::system("start a runtime", &error))?;
+    let result = runtime.block_on(task);
     // Does not wait for a password file that cannot be read now, such as a pipe without a writer.
     runtime.shutdown_background();
     result

@@ -3,31 +3,45 @@
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use crate::failure::Failure;
 
 /// User and password.
-type Credentials = (String, String);
+pub(crate) type Credentials = (String, String);
+
+/// The file of this process, once it was read.
+static OPENED: OnceLock<PasswordFile> = OnceLock::new();
 
 /// It is read again for each connection.
 #[derive(Clone)]
 pub(crate) struct PasswordFile {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The contents of a pipe, such as `<(pass show redis)`, which can be read only once.
-    piped: Option<Credentials>,
+    pub(crate) piped: Option<Credentials>,
 }
 
 impl PasswordFile {
-    /// Reads the file for the first time.
-    pub(crate) async fn open(path: PathBuf) -> Result<Self, Failure> {
+    /// Reads the file, unless this process has done so before.
+    pub(crate) async fn open(path: PathBuf) -> Result<&'static Self, Failure> {
+        if let Some(file) = Self::opened() {
+            return Ok(file);
+        }
         let is_file = path.is_file();
-        let file = Self { path, piped: None };
+        let mut file = Self { path, piped: None };
         let read = file.clone().read().await;
         let credentials = read.map_err(|error| Failure::usage(error.to_string()))?;
-        Ok(Self {
-            piped: (!is_file).then_some(credentials),
-            ..file
-        })
+        file.piped = (!is_file).then_some(credentials);
+        Ok(file.install())
+    }
+
+    /// Makes this the file of the process.
+    pub(crate) fn install(self) -> &'static Self {
+        OPENED.get_or_init(|| self)
+    }
+
+    pub(crate) fn opened() -> Option<&'static Self> {
+        OPENED.get()
     }
 
     pub(crate) async fn read(self) -> io::Result<Credentials> {
@@ -48,20 +62,17 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
     parse(&bytes).map_err(|why| failed(&why))
 }
 
-/// User and password, on a line each. One line is the password of the URL's user. Blanks and quotes
-/// are a part of the password.
+/// User and password, on a line each. One line is the password of the URL's user. Blank lines at
+/// the end do not count. Other blanks, and quotes, are a part of the password.
 fn parse(bytes: &[u8]) -> Result<Credentials, &'static str> {
     let text = decode(bytes).ok_or("it is no text: save it as UTF-8")?;
     let text = text.replace("\r\n", "\n");
-    let mut lines = text.split_terminator(['\n', '\r']).map(str::to_owned);
-    match (lines.next(), lines.next()) {
-        (Some(password), None) if !password.is_empty() => Ok((String::new(), password)),
-        // Otherwise the password would be sent as the user's name, which errors of servers repeat.
-        (Some(user), Some(password)) if !password.trim().is_empty() => Ok((user, password)),
-        (Some(user), Some(_)) if !user.is_empty() => {
-            Err("it has none on its second line: write the password there, or remove that line")
-        }
-        _ => Err("it has none"),
+    let mut lines = text.split(['\n', '\r']).map(str::to_owned);
+    let first = lines.next().unwrap_or_default();
+    match lines.find(|line| !line.trim().is_empty()) {
+        Some(password) => Ok((first, password)),
+        None if first.is_empty() => Err("it has none"),
+        None => Ok((String::new(), first)),
     }
 }
 
@@ -95,13 +106,17 @@ mod tests {
         assert_eq!(parse(b"user\r\npassword\r\n"), pair("user", "password"));
         assert_eq!(parse(b""), Err("it has none"));
         assert_eq!(parse(b"user\rpassword\r"), pair("user", "password"));
-        for ambiguous in ["word\n\n", "word\n  \n"] {
-            assert!(
-                parse(ambiguous.as_bytes())
-                    .unwrap_err()
-                    .contains("second line")
-            );
+        for file in [
+            "word\n\n",
+            "word\n  \n",
+            "word\r",
+            "word\r\r\n\r\n",
+            "\nword\n",
+        ] {
+            assert_eq!(parse(file.as_bytes()), pair("", "word"), "{file:?}");
         }
+        assert_eq!(parse(b"user\r\r\nword\n\n"), pair("user", "word"));
+        assert_eq!(parse(b"\n\n"), Err("it has none"));
     }
 
     #[test]

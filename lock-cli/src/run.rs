@@ -5,27 +5,22 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use fencelock::{LocalHandoff, LockError, LockSet, LockSetGuard, Locks, Moment, RenewalPolicy};
+use fencelock::{LockError, Moment};
 use rustix::process::Signal;
 use tokio::select;
 use tokio::time::{sleep, timeout};
 
 use crate::args::Run;
 use crate::command::{Plan, Running};
-use crate::enforcer;
-use crate::environment::{environment, runs_under};
-use crate::exit;
+use crate::environment::environment;
 use crate::failure::{Failure, message};
-use crate::label::default_label;
-use crate::print_error;
+use crate::held::{self, Held};
+use crate::report::{self, print_error};
 use crate::signals::Signals;
 use crate::store::{Connecting, Store};
 use crate::terminal::end_as_interrupted;
-
-/// How often the lock is renewed per ttl, and the longest time for one request. Two requests over a
-/// dead connection, and one over the next, must end before the command gets SIGTERM.
-const RENEWALS_PER_TTL: u32 = 10;
-const MAX_REQUEST_TIME: Duration = Duration::from_secs(2);
+use crate::times::divide;
+use crate::{enforcer, exit, orphan};
 
 /// How often the enforcer gets the current deadline: this often per ttl, with a pause between these
 /// bounds.
@@ -42,14 +37,17 @@ const MARGIN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 pub(crate) async fn run(run: Run) -> Result<u8, Failure> {
     let code = run_under_lock(&run).await?;
     if code == exit::of_signal(Signal::INT.as_raw()) {
+        report::flush();
         end_as_interrupted();
     }
     Ok(code)
 }
 
 async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::new(run.leads)?;
     check_times(run)?;
+    // Before connecting, which may take until the next period.
+    let period = held::period(run)?;
     // Waiting for a lock includes waiting for its store.
     let connecting = if run.one_attempt {
         Connecting::Now
@@ -63,9 +61,9 @@ async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
         Ok(store) => store?,
         Err(signal) => return Ok(exit::of_signal(signal.as_raw())),
     };
-    let locks = locks(&store.locks, run);
     let result = loop {
-        let result = match signals.unless_ended(acquire(&store, &locks, run)).await {
+        let acquire = Box::pin(held::acquire(&store, run, period.as_ref()));
+        let result = match signals.unless_ended(acquire).await {
             // The attempt may have taken the lock. The shutdown below releases it.
             Err(signal) => Ok(Ended::Exited(exit::of_signal(signal.as_raw()), Ok(()))),
             Ok(Err(failure)) => Err(failure),
@@ -87,7 +85,8 @@ async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
     };
     if let Some(error) = released.err().filter(|_| !is_free) {
         print_error(&format_args!(
-            "the command has ended, but its lock was not released: {error}"
+            "the command has ended, but its lock was not released, and stays busy until its ttl \
+             ends: {error}"
         ));
     }
     Ok(code)
@@ -111,69 +110,6 @@ fn check_times(run: &Run) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The locks with the names of `--key`. Most commands have one.
-fn locks(locks: &Locks, run: &Run) -> LockSet {
-    let mut renewal = RenewalPolicy::per_ttl(RENEWALS_PER_TTL);
-    let hold = &run.hold;
-    if let Some(limit) = hold.hold_at_most {
-        renewal = renewal.hold_at_most(limit);
-    }
-    let mut locks = locks.all(&run.keys).with_ttl(hold.ttl);
-    if run.shared {
-        locks = locks.shared();
-    } else if let Some(holders) = run.at_most {
-        locks = locks.at_most(holders);
-    }
-    let request_time = divide(hold.ttl.saturating_sub(hold.grace()), 4);
-    locks
-        .with_renewal(renewal)
-        .with_op_timeout(request_time.min(MAX_REQUEST_TIME))
-        // One process needs one fencing token, and `status` then shows exactly that one.
-        .with_local_handoff(LocalHandoff::never())
-        .with_label(label(run))
-        .with_wait(run.wait)
-}
-
-fn label(run: &Run) -> String {
-    run.hold.label.clone().unwrap_or_else(default_label)
-}
-
-async fn acquire(store: &Store, locks: &LockSet, run: &Run) -> Result<LockSetGuard, Failure> {
-    // The command around this one may have a lock together with others, and then there can be room
-    // for this one too.
-    let outer = async {
-        for key in &run.keys {
-            let lock = store.locks.lock(key);
-            if runs_under(store, &lock, run).await {
-                return Some(lock);
-            }
-        }
-        None
-    };
-    let outer = timeout(run.wait.max(MAX_REQUEST_TIME), outer).await;
-    let outer = outer.unwrap_or_default();
-    let guard = if run.one_attempt || outer.is_some() {
-        locks.try_acquire().await
-    } else {
-        locks.acquire().await
-    };
-    guard.map_err(|error| {
-        if let Some(lock) = outer.filter(|_| error.is_busy()) {
-            let message = format!(
-                "fencelock already runs under the lock {}, so it would wait for itself",
-                lock.key()
-            );
-            // Not `--busy-code`: with 0, the command around this one would take it for a success.
-            return Failure::new(exit::BUSY, message);
-        }
-        let mut failure = Failure::from(error);
-        if failure.code == exit::BUSY {
-            failure.code = run.busy_code;
-        }
-        failure
-    })
-}
-
 /// Why the command's group must be ended.
 enum Outcome {
     /// The command itself has exited.
@@ -194,18 +130,20 @@ enum Ended {
 async fn hold(
     run: &Run,
     store: &Store,
-    guard: LockSetGuard,
+    guard: Held,
     signals: &mut Signals,
 ) -> Result<Ended, Failure> {
     let (start, grace) = (Moment::now(), run.hold.grace());
     let plan = Plan {
         command: &run.hold.command,
-        environment: environment(run, &label(run), &guard),
+        environment: environment(run, &guard),
+        orphan: orphan::message(run, store),
         grace,
         margin: divide(grace, 4).clamp(MARGIN.0, MARGIN.1),
         signal_command_only: run.hold.signal_command_only,
     };
     let mut running = Running::start(plan, deadline(&guard)).await?;
+    report::step(&"the command has started");
     let interval =
         divide(run.hold.ttl, UPDATES_PER_TTL).clamp(UPDATE_INTERVAL.0, UPDATE_INTERVAL.1);
     let outcome = loop {
@@ -243,9 +181,18 @@ async fn hold(
         }
     };
     let (reason, result) = match outcome {
-        Outcome::Exited(status) if in_time && guard.is_held() => {
+        Outcome::Exited(status) if in_time && guard.check().is_ok() => {
             let code = code_of(status);
-            return Ok(Ended::Exited(code, release(run, guard, code).await));
+            report::step(&format_args!(
+                "the command has ended with the exit code {code}"
+            ));
+            // After SIGTERM, many programs exit with 0 although their work is not done.
+            let was_stopped = signals.must_end && !run.hold.signal_command_only;
+            let has_succeeded = code == 0 && !was_stopped;
+            return Ok(Ended::Exited(
+                code,
+                guard.end(store, run, has_succeeded).await,
+            ));
         }
         Outcome::Exited(_) if in_time => (
             loss_reason(run, &guard, &start),
@@ -265,7 +212,7 @@ async fn hold(
 }
 
 /// Why the lock of a command that has run since `start` is lost, or will be soon.
-fn loss_reason(run: &Run, guard: &LockSetGuard, start: &Moment) -> String {
+fn loss_reason(run: &Run, guard: &Held, start: &Moment) -> String {
     // The command gets SIGTERM one grace before the limit, when the guard does not report it yet.
     // The enforcer does not know the limit, and can be one update ahead.
     let early = run.hold.grace().saturating_add(UPDATE_INTERVAL.1);
@@ -279,27 +226,9 @@ fn loss_reason(run: &Run, guard: &LockSetGuard, start: &Moment) -> String {
     }
 }
 
-/// Releases the lock, or keeps it for the rest of the period if the command has succeeded.
-async fn release(run: &Run, guard: LockSetGuard, code: u8) -> Result<(), LockError> {
-    let Some(period) = run.period().filter(|_| code == 0) else {
-        return guard.release().await.map(drop);
-    };
-    // A schedule does not start each run at exactly the same time of the day or hour.
-    if let Err(error) = guard.keep_for(period.mul_f64(0.99)).await {
-        print_error(&format_args!(
-            "the command has succeeded, but may run again too early: {error}"
-        ));
-    }
-    Ok(())
-}
-
-fn divide(whole: Duration, by: u32) -> Duration {
-    whole.checked_div(by).unwrap_or_default()
-}
-
 /// The guard's deadline on the enforcer's clock. That clock is read first, so that the result is
 /// never too late.
-fn deadline(guard: &LockSetGuard) -> u64 {
+fn deadline(guard: &Held) -> u64 {
     let now = enforcer::now();
     let remaining = u64::try_from(guard.remaining().as_nanos()).unwrap_or(u64::MAX);
     now.saturating_add(remaining)
@@ -310,41 +239,4 @@ fn code_of(status: ExitStatus) -> u8 {
     status
         .code()
         .map_or_else(signal, |code| u8::try_from(code).unwrap_or(u8::MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser as _;
-    use lock_testkit::{Effect, Op, Scripted};
-
-    use super::*;
-    use crate::args::{Arguments, Task};
-
-    /// The clock is virtual.
-    #[tokio::test(start_paused = true)]
-    async fn one_lost_connection_leaves_time_to_renew_the_lock() {
-        for ttl in ["1s", "3s", "15s"] {
-            let arguments = ["fencelock", "run", "--key", "k", "--ttl", ttl, "--", "true"];
-            let Task::Run(run) = Arguments::try_parse_from(arguments).unwrap().task else {
-                panic!("it is another task");
-            };
-            let store = Scripted::honest();
-            let locks = locks(&Locks::new(store.clone()), &run);
-            let guard = locks.acquire().await.unwrap();
-            // Two requests are lost with the connection. The next one waits for another connection.
-            store
-                .on(Op::Renew)
-                .next(Effect::Honest)
-                .next(Effect::HangBefore)
-                .next(Effect::HangBefore)
-                .next(Effect::DelayAfter(divide(run.hold.ttl, 8)));
-            while store.calls_of(Op::Renew).len() < 5 {
-                assert!(
-                    guard.remaining() > run.hold.grace(),
-                    "{ttl}: it gets SIGTERM"
-                );
-                sleep(Duration::from_millis(5)).await;
-            }
-        }
-    }
 }

@@ -18,10 +18,12 @@ pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// Whether a signal has told this process to end.
     pub(crate) must_end: bool,
+    /// Whether this process is a candidate, for which a reload of the service is no reason to end.
+    leads: bool,
 }
 
 impl Signals {
-    pub(crate) fn new() -> Result<Self, Failure> {
+    pub(crate) fn new(leads: bool) -> Result<Self, Failure> {
         let ignored = ignored();
         let listen = |signal: Signal| {
             let stream = unix::signal(SignalKind::from_raw(signal.as_raw()));
@@ -49,6 +51,7 @@ impl Signals {
         Ok(Self {
             streams,
             must_end: false,
+            leads,
         })
     }
 
@@ -66,6 +69,7 @@ impl Signals {
                 signal = self.next() => match signal {
                     // A terminal sends SIGWINCH when its size changes.
                     Signal::CHILD | Signal::CONT | Signal::WINCH => {}
+                    Signal::HUP | Signal::USR1 | Signal::USR2 if self.leads => {}
                     Signal::TSTP => stop_this_process(),
                     _ => return Err(signal),
                 }

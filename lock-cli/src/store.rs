@@ -12,7 +12,8 @@ use crate::exit;
 use crate::failure::Failure;
 use crate::local;
 use crate::password::PasswordFile;
-use crate::renewals::Renewals;
+use crate::recorder::Recorder;
+use crate::report;
 
 /// When attempts to connect start, in seconds, while none has an answer. After 5 s without an
 /// answer, the system asks the next name server.
@@ -26,7 +27,7 @@ const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// A store, and the locks in it.
 pub(crate) struct Store {
-    pub(crate) backend: Renewals,
+    pub(crate) backend: Recorder,
     pub(crate) locks: Locks,
 }
 
@@ -44,7 +45,7 @@ impl Store {
     }
 
     pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<Self, Failure> {
-        let backend = Renewals::of(open(args, when).await?.backend());
+        let backend = Recorder::of(open(args, when).await?.backend());
         let locks = Locks::new(backend.clone()).with_prefix(&args.prefix);
         Ok(Self { backend, locks })
     }
@@ -67,6 +68,15 @@ pub(crate) async fn connect_to_one(args: &StoreArgs) -> Result<Arc<dyn ForceRele
 }
 
 pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
+    report::step(&"connecting to the store");
+    let store = connect(args, when).await?;
+    let addresses = store.members().into_iter().filter_map(|it| it.address());
+    let addresses: Vec<_> = addresses.collect();
+    report::step(&format_args!("the store is at {}", addresses.join(", ")));
+    Ok(store)
+}
+
+async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
     let connector = connector(args).await?;
     if connector.url_count() > 1 {
         // Without a majority, the command's own request reports what each store has answered.

@@ -48,10 +48,11 @@
 //! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `types/error/mod.rs` decides. `engine/acquire/wait.rs` gives up if it is false. For Redis, see `errors/server_error.rs` in `lock-redis-core`. |
 //! | How does a waiter learn that the lock is free? | From the previous holder in the same process: `engine/queue/`. From the store: `engine/acquire/wait.rs` waits for a wake-up, and also tries again on a timer. `engine/subscription.rs` keeps the subscription and the place in the store's queue, which the next waiter of this process inherits. |
 //! | Why does no process starve on a store without a queue? | An overtaken waiter claims the next turn (`engine/acquire/claim.rs`), and a process that takes the lock again and again checks for claims (`engine/queue/claim_check.rs`). |
+//! | How does a job know that its day is done? | `api/once/` notes each run in a helper entry beside the lock. |
 //! | How is one attempt sent? | `engine/acquire/attempt.rs` |
 //! | What do all locks on one backend have in common? | `engine/context.rs`: the handle of the store, the wait queues, and a schedule per runtime |
 //! | How does a lock over several stores work? | `quorum/` is a backend made of backends. |
-//! | Where are traces and metrics? | `telemetry/`. There, `loss_log.rs` decides when to warn of lost locks, and `misuse.rs` of wrong calls |
+//! | Where are traces and metrics? | `telemetry/`. There, `loss_log.rs` decides when to warn of lost locks, `outage_log.rs` of a store that fails, and `misuse.rs` of wrong calls |
 //!
 //! A folder imports only folders further down:
 //!
@@ -83,6 +84,7 @@
 //! | Feature | Effect |
 //! |---|---|
 //! | `blocking` | locks for threads without a runtime |
+//! | `calendar` | jobs that run once for each day, or another period of the calendar |
 //! | `mock` | mocks for tests |
 //! | `test-util` | all time in a paused test is virtual |
 //! | `tracing` | spans and events |
@@ -110,6 +112,7 @@ pub use api::mock;
 pub use backend::{force, observed, plaintext_password as __plaintext_password, threaded};
 pub use types::{fencing, name};
 
+pub use api::candidate::Candidate;
 pub use api::election::{Election, Leader, LeaderWatch, Term};
 pub use api::global::with_lock;
 pub use api::guard::LockGuard;
@@ -117,12 +120,15 @@ pub use api::lock::{DistributedLock, Lock};
 pub use api::lock_set::{LockSet, LockSetGuard};
 pub use api::locks::Locks;
 pub use api::loss_handle::LossHandle;
+#[cfg(feature = "calendar")]
+pub use api::once::{JobRun, JobState, OncePer, Per, Period, PeriodGuard};
 pub use api::ticket::Ticket;
 #[doc(inline)]
 pub use policy::{LockOptions, RenewalPolicy, RetryPolicy};
 pub use quorum::Quorum;
 pub use types::error::{LockError, LossReason};
 pub use types::holder::Holder;
+pub use types::label::process_label;
 pub use types::released::Released;
 
 // These names have their documentation in a module, so that this page stays short.

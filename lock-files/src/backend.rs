@@ -193,10 +193,12 @@ fn list(
         let Some(holder) = content.state.holder() else {
             continue;
         };
-        match content.key.and_then(|key| LockKey::new(key).ok()) {
+        match content.key.map(LockKey::new) {
+            // The key is reserved for a helper.
+            Some(Err(_)) => {}
             // A copy under another name is no lock.
-            Some(key) if client.directory.file_of(&key) != path => {}
-            Some(key) if key.as_str().starts_with(prefix) => held.push((key, holder)),
+            Some(Ok(key)) if client.directory.file_of(&key) != path => {}
+            Some(Ok(key)) if key.as_str().starts_with(prefix) => held.push((key, holder)),
             Some(_) => {}
             None => left_out(&format_args!(
                 "{}, which is held and damaged",

@@ -15,7 +15,7 @@ use crate::template::Template;
 const TTL_BOUNDS: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_secs(24 * 60 * 60));
 
-const OPTIONS: &str = "ttl, wait, renew, shared, at_most, every, on_busy, locks, guard or crate";
+const OPTIONS: &str = "ttl, wait, renew, shared, at_most, every, once_per, any_result, on_busy, locks, guard or crate";
 
 pub(crate) struct Arguments {
     /// One for each lock.
@@ -29,6 +29,10 @@ pub(crate) struct Arguments {
     pub(crate) at_most: Option<u32>,
     /// How long the lock is kept, counted from the grant.
     pub(crate) every: Option<Duration>,
+    /// The variant of `Per`, at the position of the option's value.
+    pub(crate) once_per: Option<Ident>,
+    /// Whether a call uses up its period even if it fails.
+    pub(crate) any_result: bool,
     /// The position of `on_busy = "skip"`, if it is there.
     pub(crate) skip: Option<Span>,
     pub(crate) locks: Option<Expr>,
@@ -48,6 +52,8 @@ impl Parse for Arguments {
             shared: false,
             at_most: None,
             every: None,
+            once_per: None,
+            any_result: false,
             skip: None,
             locks: None,
             guard: None,
@@ -87,11 +93,30 @@ impl Parse for Arguments {
                 format!("`{limit}` contradicts `shared`: any number of readers run together"),
             ));
         }
+        arguments.check_once_per(&seen)?;
         Ok(arguments)
     }
 }
 
 impl Arguments {
+    /// Refuses what does not go with `once_per`, or needs it. `seen` are the names of the options.
+    fn check_once_per(&self, seen: &[Ident]) -> Result<()> {
+        let find = |names: &[&str]| seen.iter().find(|it| names.iter().any(|name| *it == name));
+        let Some(per) = &self.once_per else {
+            let alone = |it: &Ident| Err(Error::new(it.span(), "`any_result` needs `once_per`"));
+            return find(&["any_result"]).map_or(Ok(()), alone);
+        };
+        if let Some(other) = find(&["shared", "at_most", "every"]) {
+            let message = format!("`{other}` contradicts `once_per`: remove one of them");
+            return Err(Error::new(other.span(), message));
+        }
+        if self.templates.len() > 1 {
+            let message = "`once_per` takes one key, which names the job: take others in the body";
+            return Err(Error::new(per.span(), message));
+        }
+        Ok(())
+    }
+
     fn option(&mut self, option: &Ident, input: ParseStream<'_>) -> Result<()> {
         let name = option.to_string();
         match &*name {
@@ -99,15 +124,22 @@ impl Arguments {
                 self.guard = Some(option.clone());
                 return Ok(());
             }
-            "shared" if input.peek(Token![=]) => {
-                return Err(Error::new(option.span(), "`shared` takes no value"));
+            "shared" | "any_result" if input.peek(Token![=]) => {
+                return Err(Error::new(
+                    option.span(),
+                    format!("`{name}` takes no value"),
+                ));
+            }
+            "any_result" => {
+                self.any_result = true;
+                return Ok(());
             }
             "shared" => {
                 self.shared = true;
                 return Ok(());
             }
-            "ttl" | "wait" | "renew" | "at_most" | "every" | "on_busy" | "locks" | "guard"
-            | "crate" => {}
+            "ttl" | "wait" | "renew" | "at_most" | "every" | "once_per" | "on_busy" | "locks"
+            | "guard" | "crate" => {}
             _ => {
                 return Err(Error::new(
                     option.span(),
@@ -124,7 +156,8 @@ impl Arguments {
         }
         match &*name {
             "ttl" => self.ttl = Some(ttl(input)?),
-            "wait" => self.wait = Some(duration(input, "wait = \"10s\"")?.0),
+            "wait" => self.wait = Some(wait(input)?),
+            "once_per" => self.once_per = Some(per(input)?),
             "every" => self.every = Some(duration(input, "every = \"24h\"")?.0),
             "renew" => {
                 const ADVICE: &str = "`renew` must be `true` or `false`, without quotation marks";
@@ -192,6 +225,26 @@ fn ttl(input: ParseStream<'_>) -> Result<Duration> {
         return Err(Error::new(span, "the ttl must be 10ms to 24h"));
     }
     Ok(ttl)
+}
+
+fn wait(input: ParseStream<'_>) -> Result<Duration> {
+    if input
+        .fork()
+        .parse::<LitStr>()
+        .is_ok_and(|text| text.value() == "forever")
+    {
+        return input.parse::<LitStr>().map(|_| Duration::MAX);
+    }
+    Ok(duration(input, "wait = \"10s\"")?.0)
+}
+
+fn per(input: ParseStream<'_>) -> Result<Ident> {
+    const ADVICE: &str = "`once_per` must be \"minute\", \"hour\", \"day\", \"week\" or \"month\"";
+    let text: LitStr = literal(input, ADVICE)?;
+    let mut variants = ["Minute", "Hour", "Day", "Week", "Month"].into_iter();
+    let variant = variants.find(|it| it.eq_ignore_ascii_case(&text.value()));
+    let variant = variant.ok_or_else(|| Error::new(text.span(), ADVICE))?;
+    Ok(Ident::new(variant, text.span()))
 }
 
 fn duration(input: ParseStream<'_>, example: &str) -> Result<(Duration, Span)> {

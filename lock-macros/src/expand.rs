@@ -76,16 +76,27 @@ fn under_lock(
         .map(|name| quote!(let #name = #guard;));
     let lock_or_error = lock_expression(arguments, &known)?;
     let output = inferred(&function.output);
-    let skip = skip(arguments, function)?.map(
-        |none| quote!(::core::result::Result::Err(#error) if #error.is_busy() => return #none,),
-    );
-    let (acquire, run, finish) = match &*arguments.templates {
-        [_] => (quote!(acquire), quote!(run), quote!(finish)),
-        _ => (quote!(acquire_all), quote!(run_all), quote!(finish_all)),
+    check_skipping(arguments, function)?;
+    let none = quote!(::core::result::Result::Ok(::core::option::Option::None));
+    let skip = arguments
+        .skip
+        .map(|_| quote!(::core::result::Result::Err(#error) if #error.is_busy() => return #none,));
+    let (acquire, run, finish) = match (&arguments.once_per, &*arguments.templates) {
+        (Some(_), _) => (quote!(acquire_once), quote!(run), quote!(finish_once)),
+        (None, [_]) => (quote!(acquire), quote!(run), quote!(finish)),
+        (None, _) => (quote!(acquire_all), quote!(run_all), quote!(finish_all)),
     };
-    let period = match arguments.every.map(duration) {
-        Some(period) => quote!(::core::option::Option::Some(#period)),
-        None => quote!(::core::option::Option::None),
+    let period = match (&arguments.once_per, arguments.every.map(duration)) {
+        (Some(_), _) => quote!(),
+        (None, Some(period)) => quote!(::core::option::Option::Some(#period)),
+        (None, None) => quote!(::core::option::Option::None),
+    };
+    let granted = match arguments.once_per {
+        Some(_) => quote! {
+            ::core::result::Result::Ok(::core::option::Option::Some(#guard)) => #guard,
+            #none => return #none,
+        },
+        None => quote!(::core::result::Result::Ok(#guard) => #guard,),
     };
     // The body keeps its braces because it may begin with attributes. The compiler would call the
     // braces of a body on one line unnecessary.
@@ -93,7 +104,7 @@ fn under_lock(
         let #returns = #support::returns::<#output>();
         let #lock = #lock_or_error;
         let #guard = match #support::#acquire(#lock).await {
-            ::core::result::Result::Ok(#guard) => #guard,
+            #granted
             #skip
             ::core::result::Result::Err(#error) => return #returns.refused(#error),
         };
@@ -113,7 +124,7 @@ fn under_lock(
 }
 
 /// An expression of type `Result<DistributedLock, LockError>`, or `Result<LockSet, LockError>` for
-/// several keys.
+/// several keys, or `Result<OncePer, LockError>`.
 fn lock_expression(arguments: &Arguments, known: &[Ident]) -> Result<TokenStream> {
     let krate = &arguments.krate;
     let support = support(arguments);
@@ -153,7 +164,10 @@ fn options(arguments: &Arguments) -> TokenStream {
         .every
         .map(duration)
         .map(|period| quote!(.keep_for(#period)));
-    quote!(#ttl #wait #renewal #shared #at_most #every)
+    let once = arguments.once_per.as_ref();
+    let once = once.map(|per| quote!(.once_per(#krate::Per::#per)));
+    let any_result = arguments.any_result.then(|| quote!(.any_result()));
+    quote!(#ttl #wait #renewal #shared #at_most #every #once #any_result)
 }
 
 fn duration(duration: std::time::Duration) -> TokenStream {
@@ -161,10 +175,11 @@ fn duration(duration: std::time::Duration) -> TokenStream {
     quote!(::core::time::Duration::new(#secs, #nanos))
 }
 
-/// The return value for a busy lock, if that is not an error.
-fn skip(arguments: &Arguments, function: &Function) -> Result<Option<TokenStream>> {
-    let Some(span) = arguments.skip else {
-        return Ok(None);
+/// Refuses an option that skips calls, unless the function can return `Ok(None)`.
+fn check_skipping(arguments: &Arguments, function: &Function) -> Result<()> {
+    let once = arguments.once_per.as_ref().map(Ident::span);
+    let Some(span) = arguments.skip.or(once) else {
+        return Ok(());
     };
     if !function.returns_an_option() {
         let mut error = Error::new_spanned(
@@ -174,9 +189,7 @@ fn skip(arguments: &Arguments, function: &Function) -> Result<Option<TokenStream
         error.combine(Error::new(span, "this option skips calls"));
         return Err(error);
     }
-    Ok(Some(quote!(::core::result::Result::Ok(
-        ::core::option::Option::None
-    ))))
+    Ok(())
 }
 
 /// The name of a lock.

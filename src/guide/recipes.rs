@@ -31,21 +31,20 @@
 //!
 //! # Run a job once a night
 //!
-//! A lock that is released lets the next machine run the job again. So a job that succeeds keeps
-//! its lock: [`LockGuard::keep_for`] counts from the start of the job. If the job fails, the lock
-//! is released. If its machine dies, the lock ends after a ttl. A machine that still waits then
-//! runs the job.
+//! A lock that is released lets the next machine run the job again. So `once_per` (feature
+//! `calendar`) records the success of each day beside the lock. A machine that finds its day done
+//! leaves at once. If the job fails or its machine dies, a machine that still waits runs it. So
+//! wait for as long as the job can take.
 //!
-//! - *Wait*: longer than the ttl. If the job can fail later, wait for as long as it can take.
-//! - *Period*: longer than the difference between the machines' start times plus the wait, and
-//!   shorter than the time until the next run. A day can have 23 hours, so a nightly job uses 22 h.
+//! A job that has succeeded runs again only if its machine or the store failed before the success
+//! was recorded. `any_result` excludes that too, but then nobody repeats a job that fails.
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/nightly.rs")]
 #![doc = "```"]
 //!
-//! The attribute `#[locked]` does the same with `wait = "40s", every = "22h", on_busy = "skip"`.
-//! For a command, use `fencelock run --every 22h`.
+//! The attribute `#[locked]` does the same with `once_per = "day", wait = "1h"`. For a command, use
+//! `fencelock run --once-per day`.
 //!
 //! # Skip work that is under way
 //!
@@ -84,9 +83,9 @@
 //!
 //! # Elect a leader
 //!
-//! [`Election::run`] waits until this process is the leader, and then runs your code. If the
-//! process loses its leadership, the code is dropped, and runs again in the next term. If the code
-//! returns, the process resigns, and the next one leads at once.
+//! [`Election::spawn`] returns a handle that says whether this process leads, and waits for its next
+//! term. [`Term::run`] drops your code if the term ends. Where nothing else needs the handle,
+//! [`Election::run`] does all of this with one closure.
 //!
 //! A process can be paused at any point, and continue after its term has ended. So the leader sends
 //! the number of its term with each write, and the resource refuses smaller ones.

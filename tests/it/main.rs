@@ -16,6 +16,7 @@ mod account;
 mod bank;
 #[cfg(all(feature = "blocking", feature = "redis", unix))]
 mod blocking;
+mod candidate;
 #[cfg(all(feature = "redis", unix))]
 #[allow(unreachable_pub, reason = "it is a part of `support`")]
 mod client;
@@ -27,6 +28,7 @@ mod deployments;
 mod election;
 #[cfg(all(feature = "fred", feature = "redis", unix))]
 mod foreign;
+mod once;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod quorum;
 mod readme;

@@ -5,7 +5,7 @@
     reason = "the tests call functions of programs"
 )]
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::future::pending;
 use std::io;
 use std::sync::Mutex;
@@ -77,8 +77,6 @@ async fn a_nightly_job_runs_on_one_machine() {
     sleep(SECOND * 3600 * 2).await;
     assert!(!start(0, false).await.unwrap(), "two hours late");
     assert_eq!(runs.load(Ordering::Relaxed), 2);
-    sleep(SECOND * 3600 * 20).await;
-    assert!(start(0, false).await.unwrap(), "the next night");
 }
 
 #[tokio::test(start_paused = true)]
@@ -117,7 +115,7 @@ fn a_nightly_job_that_fails_leaves_no_lock_when_its_program_ends() {
     let job = async { Err(io::Error::other("disk full")) };
     runtime.block_on(nightly::nightly(&locks, job)).unwrap_err();
     drop(runtime);
-    assert!(store.is_empty());
+    assert!(!store.evict("nightly"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,24 +137,24 @@ async fn a_shutdown_leaves_no_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_cut_off_is_replaced() {
-    let (store, jobs) = (MemoryBackend::new(), RefCell::default());
-    let (first, second) = (Locks::new(store.clone()), Locks::new(store.client()));
-    let cut_off = async {
-        sleep(SECOND * 10).await;
-        store.partition();
-        sleep(SECOND * 10).await;
+async fn a_leader_is_ready_and_finishes_its_step_before_the_next_one_leads() {
+    let store = MemoryBackend::new();
+    let candidate = || Locks::new(store.client()).election("scheduler").spawn();
+    let (stop, stopped) = tokio::sync::watch::channel(false);
+    let (first, mut jobs) = (candidate(), Vec::new());
+    let observe = async {
+        sleep(SECOND * 5 / 2).await;
+        let mut second = candidate();
+        assert_eq!(leader::ready(State(first.clone())).await, 200);
+        assert_eq!(leader::ready(State(second.clone())).await, 503);
+        stop.send_replace(true);
+        let next = tokio::time::timeout(SECOND, second.next_term()).await;
+        assert!(next.unwrap().is_some());
+        assert_eq!(leader::ready(State(first.clone())).await, 503);
     };
-    tokio::select! {
-        biased;
-        _ = leader::campaign(&first, "first", &jobs) => panic!("it leads until it is dropped"),
-        _ = leader::campaign(&second, "second", &jobs) => panic!("it leads until it is dropped"),
-        () = cut_off => {}
-    }
-    let scheduled = &jobs.borrow().scheduled;
-    let (before, after) = scheduled.split_at(scheduled.partition_point(|job| job == "by first"));
-    assert!((10..=13).contains(&before.len()), "{scheduled:?}");
-    assert!(after.len() >= 6 && after.iter().all(|job| job == "by second"));
+    let (result, ()) = tokio::join!(leader::lead(first.clone(), stopped, &mut jobs), observe);
+    result.unwrap();
+    assert_eq!(jobs.len(), 3, "the third step was under way");
 }
 
 #[tokio::test(start_paused = true)]

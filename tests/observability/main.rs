@@ -14,6 +14,7 @@
 mod counts;
 mod logs;
 mod observers;
+mod outages;
 mod warnings;
 
 use std::io::Write;

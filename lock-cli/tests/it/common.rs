@@ -19,6 +19,8 @@ pub(crate) const TABLE: &str = include_str!("../../../lock-postgres/src/sql/tabl
 pub(crate) struct Stage {
     pub(crate) server: RedisServer,
     directory: PathBuf,
+    /// The store of the commands.
+    url: String,
 }
 
 impl Stage {
@@ -28,7 +30,28 @@ impl Stage {
         let name = format!("fencelock-cli-{}-{}", std::process::id(), server.port());
         let directory = std::env::temp_dir().join(name);
         fs::create_dir_all(&directory).unwrap();
-        Self { server, directory }
+        let url = server.url();
+        Self {
+            server,
+            directory,
+            url,
+        }
+    }
+
+    /// A stage with its locks on Redis, and one with its locks in files.
+    pub(crate) fn of_each_store() -> Vec<Self> {
+        let mut stages = vec![Self::new()];
+        if cfg!(feature = "files") {
+            let mut stage = Self::new();
+            stage.url = format!("file://{}", stage.path("locks").display());
+            stages.push(stage);
+        }
+        stages
+    }
+
+    /// Whether `fencelock status` finds the lock `k` free.
+    pub(crate) fn is_free(&self) -> bool {
+        printed(self.tool(["status", "--key", "k"])) == "free\n"
     }
 
     /// `fencelock` with these arguments. It runs in the directory, with the server's URL as
@@ -37,7 +60,7 @@ impl Stage {
         let mut command = Command::new(env!("CARGO_BIN_EXE_fencelock"));
         command
             .args(arguments)
-            .env("LOCK_URL", self.server.url())
+            .env("LOCK_URL", &self.url)
             .env("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"))
             .current_dir(&self.directory)
             .stdin(Stdio::null())
@@ -186,6 +209,21 @@ pub(crate) fn printed(command: Command) -> String {
     let output = output(command);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// Runs `fencelock` to its end, and returns the exit code and standard error.
+pub(crate) fn told(command: Command) -> (i32, String) {
+    let output = output(command);
+    (
+        exit_code(&output),
+        String::from_utf8(output.stderr).unwrap(),
+    )
+}
+
+/// The options of a daily job, in a time zone where it is about noon. So no test sees a midnight.
+pub(crate) fn daily() -> String {
+    let hour = i32::try_from(now() / 3_600_000 % 24).unwrap();
+    format!("--once-per day --time-zone Etc/GMT{:+}", hour - 12)
 }
 
 /// Asserts that the `fencelock` inside `tool` does not wait for the lock `key`, which is around it,

@@ -182,7 +182,7 @@ fn a_process_that_cannot_read_its_clock_offset_goes_by_the_wall_clock_and_warns(
 #[test]
 fn a_list_warns_of_a_file_that_it_leaves_out_and_has_no_copy() {
     let script = r#"
-        "$FENCELOCK" run --key k --every 1h -- true
+        "$FENCELOCK" run --key k --every 1h --at-most 2 -- true
         cp locks/*.lock copy && mv copy "locks/$(printf %040d 0).lock"
         "$FENCELOCK" list
         rm locks/0000*.lock && ln locks/*.lock link

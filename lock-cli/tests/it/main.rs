@@ -14,8 +14,11 @@ mod files;
 #[cfg(all(feature = "fred", feature = "redis"))]
 mod fred;
 mod inspect;
+mod killed;
 mod lead;
 mod loss;
+mod messages;
+mod once_per;
 mod periods;
 mod postgres;
 mod quorum;
@@ -23,4 +26,5 @@ mod run;
 mod shared;
 #[cfg(target_os = "linux")]
 mod terminal;
+mod typing;
 mod urls;

@@ -438,7 +438,7 @@ fn a_store_that_is_down_has_its_own_exit_code_and_runs_nothing() {
 fn invalid_arguments_have_their_own_exit_code() {
     let stage = Stage::new();
     for wrong in [
-        &["run", "--key", "k", "--ttl", "1", "--", "true"][..],
+        &["run", "--key", "k", "--ttl", "0.5", "--", "true"][..],
         &["run", "--key", "", "--try", "--", "true"],
         &["run", "--key", "k", "--grace", "29s", "--", "true"],
         &["run", "--key", "k", "--label", "a\nb", "--", "true"],

@@ -3,11 +3,14 @@
 use std::ops::AsyncFnOnce;
 use std::time::Duration;
 
+use crate::api::body::run_while_held;
+use crate::api::candidate::Candidate;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::api::loss_handle::LossHandle;
 use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
 use crate::runtime::timer;
+use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
 use crate::types::fencing::FencingToken;
 use crate::types::holder::Holder;
@@ -22,7 +25,9 @@ use crate::types::key::LockKey;
 /// A leader that dies is replaced when its ttl ends. So is one that hangs, if it has to report its
 /// progress ([`RenewalPolicy::while_progressing`]).
 ///
-/// The store must have fencing tokens ([`LockError::Unsupported`]).
+/// [`run`](Self::run) calls a closure in each term. [`spawn`](Self::spawn) returns a handle that
+/// says whether this process leads. The store must have fencing tokens
+/// ([`LockError::Unsupported`]).
 ///
 /// ```
 /// # use lock_core::{Locks, LockError, Term};
@@ -34,7 +39,7 @@ use crate::types::key::LockKey;
 /// ```
 #[derive(Debug, Clone)]
 pub struct Election {
-    lock: DistributedLock,
+    pub(super) lock: DistributedLock,
 }
 
 impl Election {
@@ -77,7 +82,8 @@ impl Election {
     ///
     /// If the leadership is lost, `lead` is dropped at its current await point, before the lease
     /// ends. The candidate then waits for its next term. `lead` is an async closure, and is cloned
-    /// for each term: it can use variables by reference, and move values that can be cloned.
+    /// for each term: it can use variables by reference, and move values that can be cloned. For
+    /// work with `&mut` state, use [`spawn`](Self::spawn).
     ///
     /// **Warning:** A process can be paused between any two instructions, and write after its term
     /// has ended. Send the [token](Term::token) of the term with each write, and let the resource
@@ -97,11 +103,9 @@ impl Election {
     where
         F: Clone + AsyncFnOnce(Term) -> T,
     {
-        self.check()?;
         loop {
-            let guard = self.lock.acquire().await?;
-            let term = Term::new(&guard).ok_or_else(|| self.unsupported())?;
-            let lead = lead.clone();
+            let (guard, term) = self.win().await?;
+            let (lead, number) = (lead.clone(), term.token());
             let ended = guard.run_until_lost(lead(term)).await;
             match ended {
                 Ok(output) => {
@@ -109,16 +113,38 @@ impl Election {
                     let _ = guard.release().await;
                     return Ok(output);
                 }
-                // This candidate hangs. It learns first that the lock is free, so it must wait.
-                Err(LockError::Lost {
-                    reason: LossReason::NoProgress | LossReason::HeldTooLong,
-                    ..
-                }) => {
+                Err(_) => {
+                    let reason = guard.lost().await;
                     drop(guard);
-                    self.pause().await;
+                    self.step_back(number, reason).await;
                 }
-                Err(_) => {}
             }
+        }
+    }
+
+    /// Takes part in the election in a task of the current runtime, and returns its handle. An
+    /// error that a retry cannot fix ends the task: see [`Candidate::stop`].
+    #[must_use = "dropping the handle ends the candidacy"]
+    pub fn spawn(&self) -> Candidate {
+        Candidate::spawn(self.clone())
+    }
+
+    /// Waits until this candidate is the leader.
+    pub(super) async fn win(&self) -> Result<(LockGuard, Term), LockError> {
+        self.check()?;
+        let guard = self.lock.acquire().await?;
+        let term = Term::new(&guard).ok_or_else(|| self.unsupported())?;
+        telemetry::leadership("this candidate leads", term.token().into());
+        Ok((guard, term))
+    }
+
+    /// Lets the others go first after a term that this candidate has ended, or in which it hung. It
+    /// would learn before them that the lock is free.
+    pub(super) async fn step_back(&self, term: FencingToken, reason: LossReason) {
+        use LossReason::{HeldTooLong, NoProgress, Released};
+        telemetry::leadership("this candidate no longer leads", term.into());
+        if matches!(reason, NoProgress | HeldTooLong | Released) {
+            self.pause().await;
         }
     }
 
@@ -174,7 +200,7 @@ pub struct Term {
 }
 
 impl Term {
-    fn new(guard: &LockGuard) -> Option<Self> {
+    pub(super) fn new(guard: &LockGuard) -> Option<Self> {
         Some(Self {
             token: guard.fencing_token()?,
             loss: guard.loss(),
@@ -214,6 +240,21 @@ impl Term {
     /// Dropping the future has no effect.
     pub async fn lost(&self) -> LossReason {
         self.loss.lost().await
+    }
+
+    /// Runs `future` while the term goes on: see [`LockGuard::run`].
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] if the term ended before `future` was done. In that case `future` is
+    /// dropped at its current await point.
+    ///
+    /// # Cancel safety
+    ///
+    /// As cancel safe as `future`.
+    pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
+        let output = run_while_held(future, self.lost(), || self.loss.check()).await?;
+        self.loss.check().map(|()| output)
     }
 
     /// Reports progress: see [`RenewalPolicy::while_progressing`].
@@ -268,16 +309,18 @@ impl LeaderWatch {
     pub async fn changed(&mut self) -> Result<Option<Leader>, LockError> {
         self.election.check()?;
         let lock = &self.election.lock;
+        let mut outage = lock.store().outages.retrying();
         loop {
             match lock.status().await {
                 Ok(holder) => {
+                    outage.answered();
                     let leader = holder.and_then(Leader::new);
                     if self.last.as_ref() != Some(&leader) {
                         self.last = Some(leader.clone());
                         return Ok(leader);
                     }
                 }
-                Err(error) if error.is_retryable() => {}
+                Err(error) if error.is_retryable() => outage.failed(&error),
                 Err(error) => return Err(error),
             }
             self.election.pause().await;

@@ -8,6 +8,8 @@ use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::api::lock_set::{LockSet, LockSetGuard};
 use crate::api::locks::Locks;
+#[cfg(feature = "calendar")]
+use crate::api::once::{OncePer, PeriodGuard};
 use crate::types::error::LockError;
 use crate::types::name::{LockName, NameWriter};
 
@@ -33,11 +35,11 @@ impl<const N: usize> LockName for [Piece<'_>; N] {
 }
 
 /// Creates the lock of a function.
-pub fn lock<const N: usize>(
+pub fn lock<const N: usize, L>(
     locks: Result<&Locks, LockError>,
     name: [Piece<'_>; N],
-    options: impl FnOnce(DistributedLock) -> DistributedLock,
-) -> Result<DistributedLock, LockError> {
+    options: impl FnOnce(DistributedLock) -> L,
+) -> Result<L, LockError> {
     Ok(options(locks?.lock(name)))
 }
 
@@ -62,6 +64,14 @@ pub async fn acquire_all(locks: Result<LockSet, LockError>) -> Result<LockSetGua
     let locks = locks?;
     locks.check_period()?;
     locks.take(true).await
+}
+
+/// Acquires the lock of a function with `once_per`. `None` if its period is done.
+#[cfg(feature = "calendar")]
+pub async fn acquire_once(
+    job: Result<OncePer, LockError>,
+) -> Result<Option<PeriodGuard>, LockError> {
+    job?.acquire().await
 }
 
 /// Runs the body until it is done or the lock is lost.
@@ -90,6 +100,12 @@ pub async fn finish_all(
     period: Option<Duration>,
 ) -> Result<(), LockError> {
     guard.finish(failed, period).await
+}
+
+/// Releases the lock, and records the success if the body has not failed.
+#[cfg(feature = "calendar")]
+pub async fn finish_once(guard: PeriodGuard, failed: bool) -> Result<(), LockError> {
+    Box::pin(guard.finish(failed)).await
 }
 
 /// The return type of a `#[locked]` function.

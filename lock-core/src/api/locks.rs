@@ -18,6 +18,7 @@ use crate::policy::{
 };
 use crate::runtime::timer;
 use crate::types::error::LockError;
+use crate::types::label::process_label;
 use crate::types::name::LockName;
 
 /// The time limit of [`Locks::shutdown`].
@@ -73,6 +74,13 @@ impl Locks {
         self
     }
 
+    /// Sets the [label](Self::with_label) to the host name and the ID of this process, as in
+    /// `web-1:4711`.
+    #[must_use]
+    pub fn with_process_label(self) -> Self {
+        self.with_label(process_label())
+    }
+
     option_setters!();
 
     fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
@@ -111,7 +119,8 @@ impl Locks {
     }
 
     /// Takes the lock called `name`, runs `body` with its guard, and releases it: see
-    /// [`DistributedLock::with`].
+    /// [`DistributedLock::with`]. For an error type without `From<LockError>`, such as
+    /// `sqlx::Error`, use [`run`](Self::run).
     ///
     /// # Errors
     ///

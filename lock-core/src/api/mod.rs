@@ -6,6 +6,8 @@ mod allocation_tests;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod body;
+pub(crate) mod candidate;
+pub(crate) mod concurrent;
 pub(crate) mod election;
 pub(crate) mod global;
 pub(crate) mod guard;
@@ -17,4 +19,6 @@ pub(crate) mod locks;
 pub(crate) mod loss_handle;
 #[cfg(feature = "mock")]
 pub mod mock;
+#[cfg(feature = "calendar")]
+pub(crate) mod once;
 pub(crate) mod ticket;

@@ -11,6 +11,7 @@ use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
 use crate::engine::release::pending::PendingReleases;
 use crate::engine::shutdown::{Call, InFlight};
 use crate::telemetry::loss_log::LossLog;
+use crate::telemetry::outage_log::OutageLog;
 use crate::types::error::{BackendError, LockError};
 use crate::types::key::LockKey;
 use crate::types::released::Released;
@@ -24,6 +25,7 @@ pub(crate) struct StoreHandle {
     pub(crate) capabilities: Capabilities,
     pub(crate) wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
+    pub(crate) outages: OutageLog,
     /// The unanswered releases of locks without a position in a wait queue, and of places in the
     /// store's queue.
     pub(crate) pending_releases: Arc<PendingReleases>,
@@ -37,6 +39,7 @@ impl StoreHandle {
             wakeups: backend.wakeups(),
             backend,
             losses: LossLog::default(),
+            outages: OutageLog::default(),
             pending_releases: Arc::default(),
             in_flight: InFlight::default(),
         }

@@ -1,5 +1,5 @@
 //! The only module that reads the clock. Elapsed time is never underestimated, and the wall clock
-//! is never used.
+//! decides no deadline.
 
 use std::sync::LazyLock;
 use std::time::Duration;

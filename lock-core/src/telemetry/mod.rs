@@ -23,6 +23,7 @@
 
 pub(crate) mod loss_log;
 pub(crate) mod misuse;
+pub(crate) mod outage_log;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -235,13 +236,7 @@ pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
         #[cfg(feature = "tracing")]
         {
             if warns {
-                // Stores put keys in quotes.
-                let text = error.to_string();
-                let reason = text
-                    .split(['"', '\''])
-                    .next()
-                    .unwrap_or_default()
-                    .trim_end();
+                let reason = without_keys(error);
                 tracing::warn!(target: "fencelock", member, reason, "a store of the quorum fails");
             }
             tracing::debug!(target: "fencelock", member, %error, "a store of the quorum failed");
@@ -250,6 +245,79 @@ pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
         metrics::counter!("fencelock_quorum_failures_total", "member" => member.to_owned())
             .increment(1);
     });
+}
+
+/// The store has begun to fail, and a caller goes on trying.
+pub(crate) fn store_fails(error: &LockError) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", reason = reason_of(error), "the store fails; trying again");
+    });
+}
+
+/// The store answers again, after [`store_fails`]. At the same level, so that nobody sees only the
+/// beginning of an outage.
+pub(crate) fn store_works_again() {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", "the store works again");
+    });
+}
+
+/// A candidate has become the leader, or is no longer.
+pub(crate) fn leadership(change: &'static str, term: u64) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::info!(target: "fencelock", term, "{change}");
+    });
+}
+
+/// A candidate in the background has met an error that a retry cannot fix.
+pub(crate) fn candidacy_failed(error: &LockError) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::error!(target: "fencelock", reason = reason_of(error), "a candidate gives up");
+    });
+}
+
+/// The job of `period` does not start, because that of the period `running` still has the lock.
+#[cfg(feature = "calendar")]
+pub(crate) fn overdue(period: &str, running: &str) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(
+            target: "fencelock",
+            period,
+            running,
+            "a job does not start, because that of another period still runs"
+        );
+    });
+}
+
+/// The cause of an error, without the key.
+#[cfg(feature = "tracing")]
+fn reason_of(error: &LockError) -> String {
+    match error {
+        LockError::Backend { source, .. } | LockError::Unknown { source, .. } => {
+            without_keys(source)
+        }
+        LockError::Late { .. } => "it grants locks too late for their ttl".to_owned(),
+        _ => outcome_of(error).to_owned(),
+    }
+}
+
+/// The text of an error up to its first quote, because stores put keys in quotes.
+#[cfg(feature = "tracing")]
+fn without_keys(error: &BackendError) -> String {
+    let text = error.to_string();
+    let is_in_word = |at| {
+        text.get(..at)
+            .is_some_and(|it| it.ends_with(char::is_alphanumeric))
+    };
+    let mut quotes = text.match_indices(['"', '\'']);
+    let end = quotes.find(|(at, quote)| *quote == "\"" || !is_in_word(*at));
+    let start = end.and_then(|(at, _)| text.get(..at));
+    start.unwrap_or(&text).trim_end().to_owned()
 }
 
 fn outcome_of(error: &LockError) -> &'static str {

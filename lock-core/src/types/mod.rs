@@ -4,6 +4,7 @@ pub(crate) mod error;
 pub mod fencing;
 pub(crate) mod holder;
 pub(crate) mod key;
+pub(crate) mod label;
 pub mod name;
 pub(crate) mod owner;
 pub(crate) mod released;

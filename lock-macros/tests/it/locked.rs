@@ -409,3 +409,29 @@ async fn an_invalid_key_is_an_error() {
     ));
     named(&locks, "x").await.unwrap();
 }
+
+#[locked("job:{name}", once_per = "month", wait = "forever", locks = locks, guard)]
+async fn monthly(locks: &Locks, name: &str, fails: bool) -> std::io::Result<Option<String>> {
+    if fails {
+        return Err(std::io::Error::other("disk full"));
+    }
+    Ok(Some(guard.period().to_string()))
+}
+
+#[locked("mail", once_per = "month", any_result, wait = "0", on_busy = "skip", locks = locks)]
+async fn mail(locks: &Locks) -> std::io::Result<Option<()>> {
+    Err(std::io::Error::other("no such address"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn once_per_runs_the_body_until_it_succeeds_or_once_with_any_result() {
+    let (_, locks) = memory();
+    monthly(&locks, "a", true).await.unwrap_err();
+    for name in ["a", "b"] {
+        let period = monthly(&locks, name, false).await.unwrap().unwrap();
+        assert!(period.starts_with("month 2"), "{period}");
+        assert_eq!(monthly(&locks, name, true).await.unwrap(), None);
+    }
+    mail(&locks).await.unwrap_err();
+    assert_eq!(mail(&locks).await.unwrap(), None);
+}

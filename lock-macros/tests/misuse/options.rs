@@ -43,17 +43,17 @@ async fn an_expression() -> Result<(), LockError> {
     Ok(())
 }
 
-#[locked("a", ttl = "5")]
-async fn without_unit() -> Result<(), LockError> {
+#[locked("a", ttl = "PT5S")]
+async fn another_syntax() -> Result<(), LockError> {
     Ok(())
 }
 
-#[locked("a", wait = "1.5s")]
-async fn a_fraction() -> Result<(), LockError> {
+#[locked("a", wait = "10M")]
+async fn months_or_minutes() -> Result<(), LockError> {
     Ok(())
 }
 
-#[locked("a", wait = "5 minutes")]
+#[locked("a", wait = "5 moments")]
 async fn another_unit() -> Result<(), LockError> {
     Ok(())
 }
@@ -130,6 +130,31 @@ async fn both() -> Result<(), LockError> {
 
 #[locked("a", every = "1h", shared)]
 async fn readers_once_per_period() -> Result<(), LockError> {
+    Ok(())
+}
+
+#[locked("a", once_per = "year")]
+async fn another_period() -> Result<Option<()>, LockError> {
+    Ok(None)
+}
+
+#[locked("a", once_per = "day")]
+async fn a_period_without_an_option() -> Result<(), LockError> {
+    Ok(())
+}
+
+#[locked("a", once_per = "day", every = "1h")]
+async fn two_periods() -> Result<Option<()>, LockError> {
+    Ok(None)
+}
+
+#[locked("a", "b", once_per = "day")]
+async fn a_period_of_two_keys() -> Result<Option<()>, LockError> {
+    Ok(None)
+}
+
+#[locked("a", any_result)]
+async fn any_result_without_a_period() -> Result<(), LockError> {
     Ok(())
 }
 

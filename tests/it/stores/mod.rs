@@ -5,6 +5,8 @@ use lock_testkit::server::PostgresServer;
 
 use crate::support::*;
 
+mod errors;
+mod jobs;
 mod runtime_end;
 mod sets;
 

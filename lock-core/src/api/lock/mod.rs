@@ -53,15 +53,15 @@ pub trait Lock: Debug + Send + Sync {
 /// itself.
 #[derive(Debug, Clone)]
 pub struct DistributedLock {
-    context: Arc<Context>,
-    key: LockKey,
+    pub(super) context: Arc<Context>,
+    pub(super) key: LockKey,
     /// Why the key is invalid. Every use of the lock returns this error.
     key_error: Option<LockError>,
     options: LockOptions,
     /// How many may hold the lock together with this holder, itself included.
-    at_most: u32,
+    pub(super) at_most: u32,
     /// How long the lock is kept after work that was done, counted from the grant.
-    period: Option<Duration>,
+    pub(super) period: Option<Duration>,
 }
 
 impl DistributedLock {

@@ -18,6 +18,10 @@ impl DistributedLock {
     /// `Result`: if it cannot fail, use [`run`](Self::run). If the compiler cannot infer the error
     /// type, end the body with `Ok::<_, LockError>(())`.
     ///
+    /// The error type must implement `From<LockError>`. If it belongs to another crate, as
+    /// `sqlx::Error` does, use [`run`](Self::run) too: it returns the body's `Result` inside its
+    /// own.
+    ///
     /// # Errors
     ///
     /// - The errors of [`acquire`](Self::acquire), and those of the body.
@@ -109,7 +113,8 @@ impl DistributedLock {
 
     /// Keeps the lock after [`with`](Self::with), [`try_with`](Self::try_with) and
     /// [`run`](Self::run) until `period` after it was granted, so that work runs once per period on
-    /// all machines. If the body returns an error, the lock is released.
+    /// all machines. If the body returns an error, the lock is released. For a job that runs once
+    /// for each day or hour of the calendar, use `once_per` (feature `calendar`).
     ///
     /// If the store fails after the work, the result of the body counts, and the lock ends with its
     /// ttl.

@@ -6,9 +6,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use super::concurrent::{BATCH_SIZE, join_all};
 use super::watch::LossWatch;
 use super::{LockSet, LockSetGuard};
+use crate::api::concurrent::{BATCH_SIZE, join_all};
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::{LockOptions, MIN_DELAY, RetryCounter, RetryPolicy};

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use super::concurrent::join_in_batches;
 use super::watch::LossWatch;
+use crate::api::concurrent::join_in_batches;
 use crate::api::guard::{LockGuard, after_work};
 use crate::types::error::{LockError, LossReason};
 use crate::types::released::Released;

@@ -1,7 +1,6 @@
 //! Several locks at once: [`LockSet`] takes all of them or none.
 
 mod acquire;
-mod concurrent;
 mod guard;
 mod watch;
 

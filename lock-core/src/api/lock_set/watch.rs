@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::coop::unconstrained;
 
-use super::concurrent::FutureSet;
+use crate::api::concurrent::FutureSet;
 use crate::api::guard::LockGuard;
 use crate::engine::lease::Lease;
 use crate::runtime::clock::{Deadline, Moment};

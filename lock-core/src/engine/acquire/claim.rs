@@ -96,7 +96,7 @@ struct ClaimTask {
 impl ClaimTask {
     fn start(acquirer: &Acquirer<'_>) -> Option<watch::Sender<()>> {
         let task = Self {
-            key: acquirer.key.claim_key()?,
+            key: acquirer.key.__helper("next")?,
             call: InFlightCall::begin(Arc::clone(&acquirer.context.store))?,
             schedule: Arc::clone(&acquirer.schedule),
             timeout: acquirer.resolved.op_timeout(),
@@ -167,7 +167,7 @@ impl Acquirer<'_> {
     /// Waits for the end of the claim that exists now. Waiting for later claims too would starve
     /// this process.
     async fn wait_for_end_of_claim(&self, head: &mut QueueHead) {
-        let Some(key) = self.key.claim_key() else {
+        let Some(key) = self.key.__helper("next") else {
             return head.reset_claim_timer(Duration::MAX);
         };
         let (mut awaited, mut pause) = (None, MIN_DELAY);

@@ -269,7 +269,10 @@ impl<'a> Acquirer<'a> {
                     let now = ready_at.take().unwrap_or_else(Moment::now);
                     if !is_new_head || !head.is_claim_check_due(now) {
                         match self.attempt(Some(head), None, now, true).await {
-                            Ok(lease) => return Ok(lease),
+                            Ok(lease) => {
+                                retries.outage.answered();
+                                return Ok(lease);
+                            }
                             Err(failed) => next = NextStep::Wait(failed),
                         }
                         continue;

@@ -17,6 +17,7 @@ use crate::runtime::clock::Moment;
 use crate::runtime::duration::scale;
 use crate::runtime::timer;
 use crate::telemetry;
+use crate::telemetry::outage_log::Retrying;
 use crate::types::error::LockError;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
@@ -32,6 +33,10 @@ const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A store's preferred pause grows to this part of the time waited, and at most of the ttl.
 const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
+
+/// A wait that may last longer than this logs the failures of the store. A shorter one soon returns
+/// the error to its caller.
+const LONGEST_SILENT_WAIT: Duration = Duration::from_secs(60);
 
 /// The state of one wait, from the first attempt to the last.
 pub(super) struct RetryLoop<'a> {
@@ -49,6 +54,7 @@ pub(super) struct RetryLoop<'a> {
     /// The last attempt followed a wake-up, and found the lock busy.
     woken_in_vain: bool,
     claimant: Claimant,
+    pub(super) outage: Retrying<'a>,
 }
 
 /// What ends a pause, unless a wake-up comes first.
@@ -77,6 +83,7 @@ impl<'a> RetryLoop<'a> {
             last_attempt: start,
             woken_in_vain: false,
             claimant: Claimant::default(),
+            outage: acquirer.context.store.outages.retrying(),
         }
     }
 
@@ -170,6 +177,7 @@ impl<'a> RetryLoop<'a> {
         if self.is_time_over() {
             return Err(self.give_up(failure));
         }
+        self.report(&failure);
         let op_timeout = self.acquirer.resolved.op_timeout();
         // Enough for the release of the last attempt and for a subscription.
         let timeout = op_timeout.saturating_mul(2).saturating_add(MIN_DELAY);
@@ -244,6 +252,16 @@ impl<'a> RetryLoop<'a> {
             WakeReason::Recheck => {}
         }
         Ok(head)
+    }
+
+    /// Tells the log whether the store works, after an attempt that will be repeated.
+    fn report(&mut self, failure: &AttemptFailure) {
+        let is_long = self.time_limit.is_none_or(|it| it > LONGEST_SILENT_WAIT);
+        match failure {
+            AttemptFailure::Error(error) if is_long => self.outage.failed(error),
+            AttemptFailure::Error(_) => {}
+            AttemptFailure::Busy { .. } => self.outage.answered(),
+        }
     }
 
     /// Claims the next turn after a busy answer, if the store keeps no queue and other processes

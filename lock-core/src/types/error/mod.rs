@@ -1,25 +1,40 @@
 //! Errors, sorted by what the caller can do about them. The error of the client library is the
 //! `source`.
 
+mod backend;
 mod io;
+mod text;
 
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::types::holder::{HeldBy, Holder};
+pub use self::backend::{BackendError, BackendErrorKind};
+use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
 /// Why a lock was not taken, kept or released. After an error, do not start the work that the lock
 /// protects.
 ///
-/// No variant contains an owner, a password or a URL.
-#[derive(Debug, Clone, thiserror::Error)]
+/// No variant contains an owner, a password or a URL. The text includes the cause, and
+/// [`source`](Error::source) leads through a [`BackendError`] to the error of the client library.
+///
+/// Tests of your own error handling can build errors:
+///
+/// ```
+/// use lock_core::{BackendError, Holder, LockError, LockKey, LossReason};
+///
+/// let key = LockKey::new("order:7")?;
+/// assert!(LockError::busy(&key, Holder::new()).is_busy());
+/// assert!(LockError::lost(&key, LossReason::Taken).is_lost());
+/// assert!(LockError::from_backend(&key, BackendError::transient("down")).is_retryable());
+/// # Ok::<(), LockError>(())
+/// ```
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum LockError {
     /// An argument is invalid. Nothing was sent. Change the argument.
-    #[error("invalid {what}: {advice}")]
     #[non_exhaustive]
     Invalid {
         /// The invalid argument: `"ttl"`, `"key"`, `"label"` ...
@@ -28,7 +43,6 @@ pub enum LockError {
         advice: String,
     },
     /// The lock has a holder. One attempt was made.
-    #[error("lock {key} is busy: {}", HeldBy(.holder, *.in_this_process))]
     #[non_exhaustive]
     Busy {
         /// The lock.
@@ -41,10 +55,6 @@ pub enum LockError {
         in_this_process: bool,
     },
     /// The lock still had a holder when the time limit or the number of retries was reached.
-    #[error(
-        "lock {key} is still busy after {waited:.1?}: {}",
-        HeldBy(.holder, *.in_this_process)
-    )]
     #[non_exhaustive]
     TimedOut {
         /// The lock.
@@ -62,7 +72,6 @@ pub enum LockError {
     /// `acquire` retries on its own if `transient` is true. If it is false, the cause needs a
     /// change first, such as other credentials, and `acquire` returns at once. Renewals and
     /// background releases are retried in both cases.
-    #[error("lock {key}: the store failed, and nothing was changed: {source}")]
     #[non_exhaustive]
     Backend {
         /// The lock.
@@ -74,7 +83,6 @@ pub enum LockError {
     },
     /// The request may have been applied, because there is no definite answer. If it left an entry
     /// behind, that entry is released in the background.
-    #[error("lock {key}: unknown outcome, the store may or may not have done it: {source}")]
     #[non_exhaustive]
     Unknown {
         /// The lock.
@@ -83,10 +91,6 @@ pub enum LockError {
         source: BackendError,
     },
     /// The lock was granted with too little validity left, and was released.
-    #[error(
-        "lock {key} was granted too late, with {remaining:.1?} of validity left; \
-         the store is slow for this ttl, so use a longer one"
-    )]
     #[non_exhaustive]
     Late {
         /// The lock.
@@ -95,7 +99,6 @@ pub enum LockError {
         remaining: Duration,
     },
     /// The lock was held, and is lost.
-    #[error("lock {key} is lost: {reason}")]
     #[non_exhaustive]
     Lost {
         /// The lock.
@@ -104,10 +107,6 @@ pub enum LockError {
         reason: LossReason,
     },
     /// The store has a value at the lock's key that is not a lock. It was not changed.
-    #[error(
-        "lock {key}: the store has {found} at this key, which is not a lock; \
-         choose another name, or delete the value"
-    )]
     #[non_exhaustive]
     Conflict {
         /// The lock.
@@ -116,7 +115,6 @@ pub enum LockError {
         found: String,
     },
     /// The store does not support this operation.
-    #[error("lock {key}: this store does not support {what}")]
     #[non_exhaustive]
     Unsupported {
         /// The lock.
@@ -125,24 +123,18 @@ pub enum LockError {
         what: String,
     },
     /// The locks, or the backend's client, were shut down.
-    #[error("lock {key}: the locks were shut down")]
     #[non_exhaustive]
     Closed {
         /// The lock.
         key: LockKey,
     },
     /// The call was made outside a tokio runtime with timers.
-    #[error(
-        "lock {key}: call this inside a tokio runtime that has its time driver enabled, \
-         or use the blocking locks"
-    )]
     #[non_exhaustive]
     NoRuntime {
         /// The lock.
         key: LockKey,
     },
     /// The random source of the operating system failed, so no owner can be created.
-    #[error("the operating system's random source failed: {source}")]
     #[non_exhaustive]
     Entropy {
         /// The operating system's error.
@@ -151,11 +143,41 @@ pub enum LockError {
 }
 
 impl LockError {
-    pub(crate) fn invalid(what: impl Into<String>, advice: impl Into<String>) -> Self {
+    /// An [`Invalid`](Self::Invalid) error.
+    #[must_use]
+    pub fn invalid(what: impl Into<String>, advice: impl Into<String>) -> Self {
         Self::Invalid {
             what: what.into(),
             advice: advice.into(),
         }
+    }
+
+    /// A [`Busy`](Self::Busy) error, with a holder in another process.
+    #[must_use]
+    pub fn busy(key: &LockKey, holder: Holder) -> Self {
+        Self::Busy {
+            key: key.clone(),
+            holder,
+            in_this_process: false,
+        }
+    }
+
+    /// A [`TimedOut`](Self::TimedOut) error, with a holder in another process.
+    #[must_use]
+    pub fn timed_out(key: &LockKey, waited: Duration, holder: Holder) -> Self {
+        Self::TimedOut {
+            key: key.clone(),
+            waited,
+            holder,
+            in_this_process: false,
+        }
+    }
+
+    /// A [`Late`](Self::Late) error.
+    #[must_use]
+    pub fn late(key: &LockKey, remaining: Duration) -> Self {
+        let key = key.clone();
+        Self::Late { key, remaining }
     }
 
     /// The error for a lock that a store has found to be lost.
@@ -169,7 +191,7 @@ impl LockError {
     #[must_use]
     pub fn from_backend(key: &LockKey, error: BackendError) -> Self {
         let key = key.clone();
-        match error.kind {
+        match error.kind() {
             BackendErrorKind::Transient => Self::Backend {
                 key,
                 source: error,
@@ -183,15 +205,15 @@ impl LockError {
             BackendErrorKind::Unknown => Self::Unknown { key, source: error },
             BackendErrorKind::Conflict => Self::Conflict {
                 key,
-                found: error.message,
+                found: error.to_string(),
             },
             BackendErrorKind::Unsupported => Self::Unsupported {
                 key,
-                what: error.message,
+                what: error.to_string(),
             },
             BackendErrorKind::Invalid => Self::Invalid {
                 what: format!("request for {key}"),
-                advice: error.message,
+                advice: error.to_string(),
             },
             BackendErrorKind::Closed => Self::Closed { key },
         }
@@ -228,6 +250,12 @@ impl LockError {
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.holder().is_some()
+    }
+
+    /// Whether the lock was held, and is [`Lost`](Self::Lost).
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        matches!(self, Self::Lost { .. })
     }
 
     /// Whether the same call may succeed later, without a change to the program, the store or its
@@ -277,121 +305,5 @@ impl fmt::Display for LossReason {
             Self::ShutDown => "the locks were shut down",
             Self::Released => "its guard was released",
         })
-    }
-}
-
-/// The error of a [`LockBackend`](crate::LockBackend).
-///
-/// The kind decides how lock-core reacts. The [`source`](Error::source) is the error of the client
-/// library. Neither may contain a secret.
-///
-/// ```
-/// use lock_core::{BackendError, BackendErrorKind};
-///
-/// let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
-/// let error = BackendError::transient("cannot connect to 127.0.0.1:6379").with_source(refused);
-/// assert_eq!(error.kind(), BackendErrorKind::Transient);
-/// ```
-#[derive(Debug, Clone)]
-pub struct BackendError {
-    kind: BackendErrorKind,
-    message: String,
-    source: Option<Arc<dyn Error + Send + Sync>>,
-}
-
-/// What a backend knows about a request that failed, and what lock-core does about it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum BackendErrorKind {
-    /// Not applied, and may succeed later: connection refused, failover, a store that is loading.
-    /// `acquire` retries.
-    Transient,
-    /// Not applied, and needs a change first: wrong credentials, missing permission. `acquire` does
-    /// not retry. A held lock is renewed again until its deadline.
-    Permanent,
-    /// May have been applied: no answer, or a connection that broke after sending. `acquire`
-    /// retries, and releases a grant that may exist.
-    Unknown,
-    /// Not applied: the value at the key is not a lock. The message describes it.
-    Conflict,
-    /// Not applied: the store does not support the operation. The message names it.
-    Unsupported,
-    /// Not applied: the store does not accept such a request. The message says how to correct it.
-    Invalid,
-    /// Not applied: the client was closed by the application.
-    Closed,
-}
-
-impl BackendError {
-    /// A [`Transient`](BackendErrorKind::Transient) error.
-    #[must_use]
-    pub fn transient(message: impl Into<String>) -> Self {
-        Self::new(BackendErrorKind::Transient, message)
-    }
-
-    /// A [`Permanent`](BackendErrorKind::Permanent) error.
-    #[must_use]
-    pub fn permanent(message: impl Into<String>) -> Self {
-        Self::new(BackendErrorKind::Permanent, message)
-    }
-
-    /// An [`Unknown`](BackendErrorKind::Unknown) error.
-    #[must_use]
-    pub fn unknown(message: impl Into<String>) -> Self {
-        Self::new(BackendErrorKind::Unknown, message)
-    }
-
-    /// The error of a request that was not answered within `timeout`.
-    pub(crate) fn no_answer(request: &str, timeout: Duration) -> Self {
-        Self::unknown(format!("no answer to {request} within {timeout:?}"))
-    }
-
-    /// An error of `kind`. `message` is one line for people, without secrets.
-    #[must_use]
-    pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
-        Self {
-            kind,
-            message: message.into(),
-            source: None,
-        }
-    }
-
-    /// Adds the error of the client library, which must not print secrets either.
-    #[must_use]
-    pub fn with_source(self, source: impl Error + Send + Sync + 'static) -> Self {
-        self.with_shared_source(Arc::new(source))
-    }
-
-    /// Adds an error that is shared already, such as the cause of several failed requests.
-    #[must_use]
-    pub fn with_shared_source(mut self, source: Arc<dyn Error + Send + Sync>) -> Self {
-        self.source = Some(source);
-        self
-    }
-
-    /// The kind of the error.
-    #[must_use]
-    pub const fn kind(&self) -> BackendErrorKind {
-        self.kind
-    }
-
-    /// Whether the request may have been applied.
-    #[must_use]
-    pub const fn may_have_been_applied(&self) -> bool {
-        matches!(self.kind, BackendErrorKind::Unknown)
-    }
-}
-
-impl fmt::Display for BackendError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl Error for BackendError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.source
-            .as_deref()
-            .map(|source| source as &(dyn Error + 'static))
     }
 }

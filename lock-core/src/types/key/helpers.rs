@@ -18,12 +18,23 @@ enum Reserved {
 }
 
 /// All kinds of helpers. A new kind is [`Reserved::Name`].
-const KINDS: [(&str, Reserved); 5] = [
+const KINDS: [(&str, Reserved); 15] = [
     ("fence", Reserved::Ending),
     ("line", Reserved::Ending),
     ("wake", Reserved::Ending),
     ("queue", Reserved::Name),
     ("next", Reserved::Name),
+    // The notes about the runs of a job.
+    ("running", Reserved::Name),
+    ("kept", Reserved::Name),
+    ("failed1", Reserved::Name),
+    ("failed2", Reserved::Name),
+    ("done1", Reserved::Name),
+    ("done2", Reserved::Name),
+    ("done3", Reserved::Name),
+    ("done4", Reserved::Name),
+    ("done5", Reserved::Name),
+    ("done6", Reserved::Name),
 ];
 
 /// For the stores of this project. These methods are no part of the public API.
@@ -46,6 +57,19 @@ impl LockKey {
         }
     }
 
+    /// The key of a helper that is a lock itself. `None` if that key would be longer than stores
+    /// must accept.
+    #[must_use]
+    pub fn __helper(&self, kind: &str) -> Option<Self> {
+        let mut full = String::new();
+        self.__push_helper(&mut full, kind);
+        (full.len() <= MAX_KEY_BYTES).then(|| Self {
+            hash: hash_of(&full),
+            prefix_bytes: self.prefix_bytes,
+            full: full.into(),
+        })
+    }
+
     /// The part of `key` that a cluster hashes instead of all of it: the text between the first `{`
     /// and the next `}`, if that is not empty.
     #[must_use]
@@ -53,20 +77,6 @@ impl LockKey {
         let (_, rest) = key.split_once('{')?;
         let (tag, _) = rest.split_once('}')?;
         (!tag.is_empty()).then_some(tag)
-    }
-}
-
-impl LockKey {
-    /// The key under which a waiter claims the next turn of this lock. `None` if that key would be
-    /// longer than stores must accept.
-    pub(crate) fn claim_key(&self) -> Option<Self> {
-        let mut full = String::new();
-        self.__push_helper(&mut full, "next");
-        (full.len() <= MAX_KEY_BYTES).then(|| Self {
-            hash: hash_of(&full),
-            prefix_bytes: self.prefix_bytes,
-            full: full.into(),
-        })
     }
 }
 

@@ -54,8 +54,8 @@ impl LockKey {
     ///
     /// - It ends in `:fencelock:fence`, `:fencelock:line`, `:fencelock:wake`, or one of these with
     ///   `:tag` in the middle.
-    /// - It is the key of another lock's wait queue or claim, such as `{job}:fencelock:queue` and
-    ///   `{job}:fencelock:next`.
+    /// - It is the key of another lock's wait queue, claim or notes, such as
+    ///   `{job}:fencelock:queue`, `{job}:fencelock:next` and `{job}:fencelock:done1`.
     pub fn new(name: impl LockName) -> Result<Self, LockError> {
         Self::with_prefix("", name)
     }

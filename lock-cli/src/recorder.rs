@@ -1,5 +1,7 @@
-//! Remembers why the latest renewal failed, for the message of a lost lock.
+//! Remembers what only the backend sees: the owners of this process, with which the enforcer can
+//! release, and why the latest renewal failed, for the message of a lost lock.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
@@ -9,52 +11,74 @@ use fencelock::{
     Ownership, RenewRequest, Wakeups,
 };
 
+use crate::report;
+
 /// A backend that passes all calls on to another one.
 #[derive(Debug, Clone)]
-pub(crate) struct Renewals {
+pub(crate) struct Recorder {
     backend: Arc<dyn LockBackend>,
-    last_error: Arc<Mutex<Option<BackendError>>>,
+    record: Arc<Mutex<Record>>,
 }
 
-impl Renewals {
+#[derive(Debug, Default)]
+struct Record {
+    /// The owner of the latest grant of each key.
+    owners: HashMap<LockKey, Owner>,
+    last_error: Option<BackendError>,
+}
+
+impl Recorder {
     pub(crate) fn of(backend: Arc<dyn LockBackend>) -> Self {
-        let last_error = Arc::default();
-        Self {
-            backend,
-            last_error,
-        }
+        let record = Arc::default();
+        Self { backend, record }
     }
 
     /// `None` if the store has answered the latest renewal.
     pub(crate) fn last_error(&self) -> Option<BackendError> {
-        self.slot().clone()
+        self.record().last_error.clone()
     }
 
-    fn slot(&self) -> MutexGuard<'_, Option<BackendError>> {
-        let slot = self.last_error.lock();
-        slot.unwrap_or_else(PoisonError::into_inner)
+    /// The owner of the latest grant of `key`.
+    pub(crate) fn owner_of(&self, key: &LockKey) -> Option<Owner> {
+        self.record().owners.get(key).cloned()
+    }
+
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
-impl LockBackend for Renewals {
+impl LockBackend for Recorder {
     async fn renew<'a>(
         &self,
         renewals: &'a [RenewRequest<'a>],
     ) -> Vec<Result<Ownership, BackendError>> {
+        let earlier = self.last_error();
         // This stays if the call is dropped at its time limit. An earlier error says more.
         let silence = || BackendError::unknown("no answer to a renewal");
-        self.slot().get_or_insert_with(silence);
+        self.record().last_error.get_or_insert_with(silence);
         let answers = self.backend.renew(renewals).await;
-        *self.slot() = answers.iter().find_map(|answer| answer.clone().err());
+        let error = answers.iter().find_map(|answer| answer.clone().err());
+        match (earlier, &error) {
+            (None, Some(error)) => report::step(&format_args!("a renewal has failed: {error}")),
+            (Some(_), None) => report::step(&"the store answers renewals again"),
+            _ => {}
+        }
+        self.record().last_error = error;
         answers
     }
 
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
         // A leader takes its lock again after a loss.
-        *self.slot() = None;
-        self.backend.try_acquire(request).await
+        self.record().last_error = None;
+        let (key, owner) = (request.key, request.owner);
+        let answer = self.backend.try_acquire(request).await;
+        if let Ok(Attempt::Granted(_)) = answer {
+            self.record().owners.insert(key.clone(), owner.clone());
+        }
+        answer
     }
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {

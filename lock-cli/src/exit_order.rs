@@ -1,0 +1,98 @@
+//! Tells the enforcer whether `fencelock run` has ended before its command.
+//!
+//! The enforcer cannot learn the command's exit code, and cannot look in time either: Linux sends
+//! the command SIGTERM when `run` ends. So it lets the kernel record both ends in an epoll set,
+//! which returns its events in the order in which they came.
+
+use rustix::process::Pid;
+
+#[cfg(target_os = "linux")]
+pub(crate) use linux::ExitOrder;
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::os::fd::OwnedFd;
+
+    use nix::sys::signal::{self, SigSet};
+    use nix::sys::signalfd::{SfdFlags, SignalFd};
+    use rustix::event::Timespec;
+    use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+    use rustix::process::{PidfdFlags, Signal, pidfd_open, set_parent_process_death_signal};
+
+    use super::Pid;
+
+    const COMMAND: u64 = 0;
+    const RUN: u64 = 1;
+
+    /// Watches both processes. Whatever fails here, the command counts as having ended first.
+    pub(crate) struct ExitOrder {
+        /// The signal for the end of `run`. The enforcer is its older child, so it gets this signal
+        /// before the command gets SIGTERM.
+        run: Option<SignalFd>,
+        /// The epoll set, and the command's process.
+        events: Option<(OwnedFd, OwnedFd)>,
+    }
+
+    impl ExitOrder {
+        /// Call it before any thread starts, because all of them must block the signal.
+        pub(crate) fn new() -> Self {
+            let signals = SigSet::from(signal::SIGURG);
+            let watch_run = || {
+                signals.thread_block().ok()?;
+                set_parent_process_death_signal(Some(Signal::URG)).ok()?;
+                SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).ok()
+            };
+            Self {
+                run: watch_run(),
+                events: None,
+            }
+        }
+
+        pub(crate) fn watch(&mut self, command: Pid) {
+            let watch = || {
+                let command = pidfd_open(command, PidfdFlags::empty()).ok()?;
+                let set = epoll::create(CreateFlags::CLOEXEC).ok()?;
+                epoll::add(&set, &command, EventData::new_u64(COMMAND), EventFlags::IN).ok()?;
+                epoll::add(
+                    &set,
+                    self.run.as_ref()?,
+                    EventData::new_u64(RUN),
+                    EventFlags::IN,
+                )
+                .ok()?;
+                Some((set, command))
+            };
+            self.events = watch();
+        }
+
+        /// Whether the command is known to have outlived `run`.
+        pub(crate) fn has_outlived_run(self) -> bool {
+            let mut first = [Event {
+                flags: EventFlags::empty(),
+                data: EventData::new_u64(COMMAND),
+            }];
+            if let Some((set, _)) = &self.events {
+                let _ = epoll::wait(set, &mut first, Some(&Timespec::default()));
+            }
+            let [Event { data, .. }] = first;
+            data.u64() == RUN
+        }
+    }
+}
+
+/// On other systems the order is never known.
+#[cfg(not(target_os = "linux"))]
+pub(crate) struct ExitOrder;
+
+#[cfg(not(target_os = "linux"))]
+impl ExitOrder {
+    pub(crate) const fn new() -> Self {
+        Self
+    }
+
+    pub(crate) const fn watch(&mut self, _command: Pid) {}
+
+    pub(crate) const fn has_outlived_run(self) -> bool {
+        false
+    }
+}

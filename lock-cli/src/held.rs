@@ -1,0 +1,340 @@
+//! Takes the locks of `fencelock run`, and releases them or uses up their period at the end.
+
+use std::slice;
+use std::time::Duration;
+
+use fencelock::{
+    DistributedLock, JobState, LocalHandoff, LockError, LockGuard, LockOptions, LockSetGuard,
+    LossReason, Period, PeriodGuard, RenewalPolicy,
+};
+use tokio::time::timeout;
+
+use crate::args::Run;
+use crate::duration::for_people;
+use crate::environment::runs_under;
+use crate::exit;
+use crate::failure::{Failure, message};
+use crate::report::{self, print_error};
+use crate::store::Store;
+use crate::times::divide;
+
+/// How often the lock is renewed per ttl, and the longest time for one request. Two requests over a
+/// dead connection, and one over the next, must end before the command gets SIGTERM.
+const RENEWALS_PER_TTL: u32 = 10;
+const MAX_REQUEST_TIME: Duration = Duration::from_secs(2);
+
+/// The locks under which the command runs.
+pub(crate) enum Held {
+    /// Those of `--key`. Most commands have one.
+    Locks(LockSetGuard),
+    /// That of a job with `--once-per`.
+    Job(Box<PeriodGuard>),
+}
+
+/// The present period of `--once-per`.
+pub(crate) fn period(run: &Run) -> Result<Option<Period>, Failure> {
+    let Some(per) = run.once_per else {
+        return Ok(None);
+    };
+    if run.keys.len() > 1 {
+        return Err(Failure::usage(
+            "--once-per takes one --key, which names the job: for further locks, \
+             run another fencelock as its command",
+        ));
+    }
+    let of_cron = std::env::var("CRON_TZ").ok().filter(|it| !it.is_empty());
+    let period = match run.time_zone.clone().or(of_cron) {
+        Some(zone) => Period::now_in(per, &zone)?,
+        None => Period::now(per)?,
+    };
+    report::step(&format_args!("this start is for {period}"));
+    Ok(Some(period))
+}
+
+fn options(run: &Run) -> LockOptions {
+    let mut renewal = RenewalPolicy::per_ttl(RENEWALS_PER_TTL);
+    let hold = &run.hold;
+    if let Some(limit) = hold.hold_at_most {
+        renewal = renewal.hold_at_most(limit);
+    }
+    let request_time = divide(hold.ttl.saturating_sub(hold.grace()), 4);
+    LockOptions::default()
+        .with_ttl(hold.ttl)
+        .with_renewal(renewal)
+        .with_op_timeout(request_time.min(MAX_REQUEST_TIME))
+        // One process needs one fencing token, and `status` then shows exactly that one.
+        .with_local_handoff(LocalHandoff::never())
+        .with_label(run.label())
+        .with_wait(run.wait)
+}
+
+pub(crate) async fn acquire(
+    store: &Store,
+    run: &Run,
+    period: Option<&Period>,
+) -> Result<Held, Failure> {
+    // The command around this one may have a lock together with others, and then there can be room
+    // for this one too.
+    let outer = timeout(run.wait.max(MAX_REQUEST_TIME), outer_lock(store, run)).await;
+    let outer = outer.unwrap_or_default();
+    let waits = !run.one_attempt && outer.is_none();
+    // A leader tells each change of its state, also without `--verbose`.
+    let tell = |text: String| match run.leads {
+        true => report::say(&text),
+        false => report::step(&text),
+    };
+    let mut result = None;
+    if waits && (run.leads || report::is_verbose()) {
+        match take(store, run, period, false).await {
+            Err(error) if error.is_retryable() => tell(match error.holder() {
+                Some(holder) => format!("waiting for the lock, which is {holder}"),
+                None => "waiting for the store".to_owned(),
+            }),
+            first => result = Some(first),
+        }
+    }
+    let result = match result {
+        Some(first) => first,
+        None => take(store, run, period, waits).await,
+    };
+    match (result, outer, period) {
+        (Ok(Some(held)), ..) => {
+            report::stop_waiting();
+            for guard in held.guards() {
+                let state = if run.leads { "leading with" } else { "holding" };
+                let token = guard
+                    .fencing_token()
+                    .map(|it| format!(", fencing token {it}"));
+                tell(format!(
+                    "{state} the lock {}{}",
+                    guard.key(),
+                    token.unwrap_or_default()
+                ));
+            }
+            Ok(held)
+        }
+        (Ok(None), _, period) => {
+            let period = period.map(ToString::to_string).unwrap_or_default();
+            let message = format!("nothing to do: the job has run for {period}");
+            Err(Failure::new(
+                run.done_code.unwrap_or(run.busy_code),
+                message,
+            ))
+        }
+        (Err(error), ..) if !error.is_busy() => Err(error.into()),
+        // Not `--busy-code`: with 0, the command around this one would take it for a success.
+        (Err(_), Some(lock), _) => Err(Failure::new(
+            exit::BUSY,
+            format!(
+                "fencelock already runs under the lock {}, so it would wait for itself",
+                lock.key()
+            ),
+        )),
+        (Err(busy), None, Some(period)) => Err(busy_job(store, run, period, &busy).await),
+        (Err(busy), None, None) => Err(Failure::new(run.busy_code, message(&busy))),
+    }
+}
+
+/// One of the locks that a `fencelock` around this one holds.
+async fn outer_lock(store: &Store, run: &Run) -> Option<DistributedLock> {
+    for key in &run.keys {
+        let lock = store.locks.lock(key);
+        if runs_under(store, &lock, run).await {
+            return Some(lock);
+        }
+    }
+    None
+}
+
+/// The lock of the first `--key`.
+fn first_lock(store: &Store, run: &Run) -> DistributedLock {
+    let name = run.keys.first().map_or("", String::as_str);
+    store.locks.lock(name).with_options(options(run))
+}
+
+/// `None` if the period is done.
+async fn take(
+    store: &Store,
+    run: &Run,
+    period: Option<&Period>,
+    waits: bool,
+) -> Result<Option<Held>, LockError> {
+    if let Some(period) = period {
+        let mut job = first_lock(store, run).once_in(period.clone());
+        if run.any_result {
+            job = job.any_result();
+        }
+        let guard = match waits {
+            true => job.acquire().await?,
+            false => job.try_acquire().await?,
+        };
+        return Ok(guard.map(|guard| Held::Job(Box::new(guard))));
+    }
+    let mut locks = store.locks.all(&run.keys).with_options(options(run));
+    if run.shared {
+        locks = locks.shared();
+    } else if let Some(holders) = run.at_most {
+        locks = locks.at_most(holders);
+    }
+    let guard = match waits {
+        true => locks.acquire().await?,
+        false => locks.try_acquire().await?,
+    };
+    Ok(Some(Held::Locks(guard)))
+}
+
+/// The failure of a job whose period is not done, and whose lock is `busy`. Unless another machine
+/// is doing that period, it is reported even with `--busy-code 0`: the period may be skipped.
+async fn busy_job(store: &Store, run: &Run, period: &Period, busy: &LockError) -> Failure {
+    let runs = first_lock(store, run).job_runs().await.unwrap_or_default();
+    // The job may have ended just now.
+    let is_covered = runs
+        .iter()
+        .any(|it| it.is_of(period) && it.state != JobState::Failed);
+    let busy = message(busy);
+    let message = match runs.iter().find(|it| it.state == JobState::Running) {
+        _ if is_covered => format!("the job for {period} is running: {busy}"),
+        Some(other) => format!(
+            "the job for {period} does not start, because that for {} still runs since {}: {busy}",
+            other.period, other.since
+        ),
+        None => format!("the job for {period} does not start: {busy}"),
+    };
+    if !is_covered && run.busy_code == 0 && !report::is_verbose() {
+        report::say(&message);
+    }
+    Failure::new(run.busy_code, message)
+}
+
+impl Held {
+    pub(crate) fn guards(&self) -> &[LockGuard] {
+        match self {
+            Self::Locks(locks) => locks.guards(),
+            Self::Job(job) => slice::from_ref(job),
+        }
+    }
+
+    pub(crate) fn period(&self) -> Option<&Period> {
+        match self {
+            Self::Locks(_) => None,
+            Self::Job(job) => Some(job.period()),
+        }
+    }
+
+    pub(crate) fn remaining(&self) -> Duration {
+        let remaining = self.guards().iter().map(LockGuard::remaining);
+        remaining.min().unwrap_or_default()
+    }
+
+    pub(crate) fn check(&self) -> Result<(), LockError> {
+        self.guards().iter().try_for_each(LockGuard::check)
+    }
+
+    pub(crate) async fn lost(&self) -> LossReason {
+        match self {
+            Self::Locks(locks) => locks.lost().await,
+            Self::Job(job) => job.lost().await,
+        }
+    }
+
+    /// Releases the locks, or uses up the period. The error is that of a release.
+    pub(crate) async fn end(
+        self,
+        store: &Store,
+        run: &Run,
+        has_succeeded: bool,
+    ) -> Result<(), LockError> {
+        let interval = run.interval().filter(|_| has_succeeded || run.any_result);
+        let used_up = match (self, interval) {
+            (Self::Locks(locks), None) => {
+                report::step(&"releasing the lock");
+                return locks.release().await.map(drop);
+            }
+            (Self::Locks(locks), Some(interval)) => keep(store, run, locks, interval).await,
+            (Self::Job(job), _) if has_succeeded => {
+                let period = job.period();
+                report::step(&format_args!(
+                    "recording {period} as done, and releasing the lock"
+                ));
+                job.done().await
+            }
+            (Self::Job(job), _) => {
+                report::step(&"recording the failure, and releasing the lock");
+                job.failed().await;
+                Ok(())
+            }
+        };
+        if let Err(error) = used_up {
+            let result = if has_succeeded { "succeeded" } else { "failed" };
+            print_error(&format_args!(
+                "the command has {result}, but may run again too early: {error}"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Keeps the locks for the rest of the time of `--every`.
+async fn keep(
+    store: &Store,
+    run: &Run,
+    locks: LockSetGuard,
+    interval: Duration,
+) -> Result<(), LockError> {
+    // A schedule does not start each run at exactly the same time of the day or hour.
+    let time = interval.saturating_sub(divide(interval, 100));
+    report::step(&format_args!(
+        "keeping the lock until {} after its grant",
+        for_people(time)
+    ));
+    locks.keep_for(time).await?;
+    // Other holders of a semaphore may still run.
+    if run.at_most.is_none_or(|holders| holders == 1) {
+        for key in &run.keys {
+            // The note is only for `status --all`, and the user may lack the right to write it.
+            if store.locks.lock(key).note_as_kept().await.is_err() {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+    use fencelock::Locks;
+    use lock_testkit::{Effect, Op, Scripted};
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::args::{Arguments, Task};
+
+    /// The clock is virtual.
+    #[tokio::test(start_paused = true)]
+    async fn one_lost_connection_leaves_time_to_renew_the_lock() {
+        for ttl in ["1s", "3s", "15s"] {
+            let arguments = ["fencelock", "run", "--key", "k", "--ttl", ttl, "--", "true"];
+            let Task::Run(run) = Arguments::try_parse_from(arguments).unwrap().task else {
+                panic!("it is another task");
+            };
+            let store = Scripted::honest();
+            let locks = Locks::new(store.clone()).with_options(options(&run));
+            let guard = locks.lock("k").acquire().await.unwrap();
+            // Two requests are lost with the connection. The next one waits for another connection.
+            store
+                .on(Op::Renew)
+                .next(Effect::Honest)
+                .next(Effect::HangBefore)
+                .next(Effect::HangBefore)
+                .next(Effect::DelayAfter(divide(run.hold.ttl, 8)));
+            while store.calls_of(Op::Renew).len() < 5 {
+                assert!(
+                    guard.remaining() > run.hold.grace(),
+                    "{ttl}: it gets SIGTERM"
+                );
+                sleep(Duration::from_millis(5)).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Arguments that most likely mean something else than was intended: warnings, and suggestions.
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, CommandFactory as _};
+
+use crate::args::Arguments;
+use crate::report;
+
+/// Warns even with `--busy-code 0`: such a job would otherwise go wrong in silence.
+pub(crate) fn warn(matches: &ArgMatches) {
+    let Some((_, task)) = matches.subcommand() else {
+        return;
+    };
+    let values = |id: &'static str| {
+        let values = task.try_get_raw(id).ok().flatten().into_iter().flatten();
+        values.map(|value| value.to_string_lossy())
+    };
+    for time in ["every", "wait", "hold_at_most"]
+        .into_iter()
+        .flat_map(values)
+    {
+        if time.contains('M') {
+            report::say(&format_args!(
+                "warning: in {time}, M means months: write m for minutes, or months to say so"
+            ));
+        }
+    }
+    for key in ["prefix", "key", "keys"].into_iter().flat_map(values) {
+        if key.ends_with(['\r', '\n']) || key.starts_with('\u{feff}') {
+            report::say(&format_args!(
+                "warning: {key:?} has a line end or a byte order mark, \
+                 so it names another lock than the text without it"
+            ));
+        }
+    }
+}
+
+/// Suggests an option whose letters were swapped. In short names, such as `--kye`, clap finds none.
+pub(crate) fn with_suggestion(mut error: clap::Error) -> clap::Error {
+    let sorted = |name: &str| {
+        let mut letters: Vec<_> = name.trim_start_matches('-').chars().collect();
+        letters.sort_unstable();
+        letters
+    };
+    let command = Arguments::command();
+    let task = std::env::args_os().find_map(|word| command.find_subcommand(word));
+    if let (Some(task), Some(ContextValue::String(typed))) =
+        (task, error.get(ContextKind::InvalidArg))
+        && error.kind() == ErrorKind::UnknownArgument
+    {
+        let mut options = task.get_arguments().filter_map(clap::Arg::get_long);
+        if let Some(option) = options.find(|option| sorted(option) == sorted(typed)) {
+            error.insert(
+                ContextKind::SuggestedArg,
+                ContextValue::String(format!("--{option}")),
+            );
+        }
+    }
+    error
+}

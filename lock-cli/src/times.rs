@@ -1,0 +1,72 @@
+//! Reads durations and periods as people type them.
+
+use std::time::Duration;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use fencelock::Per;
+
+const EXAMPLES: &str =
+    "write seconds, such as 90, or numbers with units, such as 10m, 1h30m or 7days";
+
+/// A number alone is seconds, as for flock.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
+    let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
+    let unit = if is_number { "s" } else { "" };
+    humantime::parse_duration(&format!("{text}{unit}")).map_err(|error| match error {
+        humantime::DurationError::NumberOverflow => "this time is too long".to_owned(),
+        _ => EXAMPLES.to_owned(),
+    })
+}
+
+pub(crate) fn wait(text: &str) -> Result<Duration, String> {
+    if text.trim().eq_ignore_ascii_case("forever") {
+        return Ok(Duration::MAX);
+    }
+    duration(text).map_err(|advice| format!("{advice}; or write forever"))
+}
+
+/// A ttl that leaves time to end a command.
+pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
+    let ttl = duration(text)?;
+    if ttl < Duration::from_secs(1) || ttl > fencelock::MAX_TTL {
+        return Err("the ttl must be 1s to 24h".into());
+    }
+    Ok(ttl)
+}
+
+/// With a list of the values, for suggestions and completions.
+pub(crate) fn per() -> impl TypedValueParser<Value = Per> {
+    let names = PossibleValuesParser::new(["minute", "hour", "day", "week", "month"]);
+    names.try_map(|name| name.parse::<Per>())
+}
+
+pub(crate) fn divide(whole: Duration, by: u32) -> Duration {
+    whole.checked_div(by).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_alone_is_seconds() {
+        for (text, millis) in [("90", 90_000), ("0.5", 500), ("0", 0), (" 2\r", 2000)] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        assert_eq!(duration("21h 46m"), Ok(Duration::from_secs(78_360)));
+    }
+
+    #[test]
+    fn only_a_wait_can_last_for_ever() {
+        assert_eq!(wait("forever"), Ok(Duration::MAX));
+        assert!(duration("forever").is_err());
+    }
+
+    #[test]
+    fn an_error_shows_examples() {
+        for text in ["", "PT10M", "00:10:00", "-1", "1m30", "ten"] {
+            assert_eq!(duration(text), Err(EXAMPLES.to_owned()), "{text}");
+        }
+    }
+}

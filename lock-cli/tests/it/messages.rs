@@ -1,0 +1,153 @@
+//! What the command tells on standard error: warnings, changes of a leader, and `--verbose`.
+
+use std::fs::{self, File};
+
+use lock_testkit::server::{PostgresServer, RedisServer};
+use rustix::process::Signal;
+
+use crate::common::{Stage, TABLE, Tool, eventually, told};
+
+/// Starts a candidate whose standard error is the file `log`.
+fn lead(stage: &Stage, url: &str) -> Tool {
+    let mut tool = stage.tool(["lead", "--key", "k", "--ttl", "9", "--", "sleep", "1000"]);
+    tool.env("LOCK_URL", url)
+        .stderr(File::create(stage.path("log")).unwrap());
+    Tool::start(tool)
+}
+
+fn times(stage: &Stage, text: &str) -> usize {
+    fs::read_to_string(stage.path("log"))
+        .unwrap()
+        .matches(text)
+        .count()
+}
+
+fn wait_for(stage: &Stage, text: &str, count: usize) {
+    eventually(text, || times(stage, text) >= count);
+}
+
+#[test]
+fn a_candidate_tells_once_that_its_store_fails_and_that_it_works_again() {
+    let (mut redis, mut postgres) = (RedisServer::start(), PostgresServer::start());
+    postgres.sql(TABLE);
+    redis.stop();
+    postgres.stop();
+    let stages = [redis.url(), postgres.url()].map(|url| {
+        let stage = Stage::new();
+        let tool = lead(&stage, &url);
+        wait_for(
+            &stage,
+            "the store fails; trying again (reason: cannot connect to",
+            1,
+        );
+        (tool, stage)
+    });
+    redis.restart();
+    postgres.restart();
+    for (_, stage) in &stages {
+        wait_for(stage, "leading", 1);
+        assert_eq!([times(stage, "fails"), times(stage, "works again")], [1, 1]);
+    }
+}
+
+#[test]
+fn a_candidate_tells_each_change_and_a_reload_does_not_end_its_wait() {
+    for stage in Stage::of_each_store() {
+        let holder =
+            Tool::start(stage.run("--label first", "echo $LOCK_URL > url; exec sleep 1000"));
+        let candidate = lead(&stage, &stage.read("url"));
+        wait_for(
+            &stage,
+            "waiting for the lock, which is held by \"first\"",
+            1,
+        );
+        for signal in [Signal::HUP, Signal::USR1, Signal::USR2] {
+            candidate.signal(signal);
+        }
+        holder.signal(Signal::TERM);
+        wait_for(&stage, "leading with the lock \"k\", fencing token", 1);
+        crate::common::printed(stage.tool(["release", "--force", "--key", "k"]));
+        wait_for(&stage, "leading", 2);
+        assert_eq!([times(&stage, "waiting"), times(&stage, "lost")], [1, 1]);
+    }
+}
+
+#[test]
+fn a_warning_of_the_library_is_printed_but_not_to_cron() {
+    let stage = Stage::new();
+    stage.server.cli(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    stage
+        .server
+        .cli(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    let postgres = PostgresServer::start();
+    postgres.sql(TABLE);
+    // Others can read this password file.
+    fs::write(stage.path("pgpass"), "*:*:*:*:word\n").unwrap();
+    for (url, warning) in [
+        (stage.server.url(), "allkeys-lru"),
+        (postgres.url(), "pgpass"),
+    ] {
+        let said = |options| {
+            let mut tool = stage.run(options, "true");
+            tool.env("LOCK_URL", &url)
+                .env("PGPASSFILE", stage.path("pgpass"));
+            told(tool).1
+        };
+        for options in ["--try", "--try --busy-code 0 --verbose"] {
+            let said = said(options);
+            assert!(
+                said.contains("warning: ") && said.contains(warning),
+                "{said}"
+            );
+        }
+        assert_eq!(said("--try --busy-code 0"), "");
+    }
+}
+
+#[test]
+fn verbose_tells_each_step() {
+    for stage in Stage::of_each_store() {
+        let (code, said) = told(stage.run("-v --every 22h", "true"));
+        let steps = [
+            "connecting",
+            "store is at",
+            "holding",
+            "started",
+            "code 0",
+            "21h 46m",
+        ];
+        let mut lines = said.lines();
+        assert!(
+            code == 0 && steps.iter().all(|step| lines.any(|it| it.contains(step))),
+            "{said}"
+        );
+        let (code, said) = told(stage.run("-v --wait 0.1 --busy-code 0", "true"));
+        assert!(
+            code == 0 && said.contains("waiting") && said.contains("still busy"),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn a_refused_password_names_its_file() {
+    let (stage, postgres) = (Stage::new(), PostgresServer::start());
+    stage.server.add_user("user", "right", "~* &* +@all");
+    let status = |url: &str, file: &str| {
+        fs::write(stage.path("secret"), file).unwrap();
+        told(stage.tool(["status", "-k", "k", "-u", url, "--password-file", "secret"]))
+    };
+    let redis = stage.server.url().replace("//", "//user@");
+    for file in ["right\n\n", "\u{feff}right\r\n\r\n", "right\r"] {
+        assert_eq!(status(&redis, file), (0, String::new()), "{file:?}");
+    }
+    postgres.set_password("app", "right");
+    for url in [redis, postgres.url_for("app", "postgres")] {
+        let (code, said) = status(&url, "wrong\n");
+        assert!(
+            code == 69 && said.contains("the password is from secret"),
+            "{said}"
+        );
+        assert!(!said.contains("wrong"), "{said}");
+    }
+}

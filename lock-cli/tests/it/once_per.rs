@@ -1,0 +1,157 @@
+//! `fencelock run --once-per`, and which ends of a command use up a period.
+
+use std::fs;
+
+use rustix::process::Signal;
+
+use crate::common::{Stage, Tool, code, daily, printed, told};
+
+const HANGS: &str = "echo $FENCELOCK_PERIOD > period; exec sleep 1000";
+
+#[test]
+fn a_job_runs_until_it_has_succeeded_today() {
+    for stage in Stage::of_each_store() {
+        let daily = daily();
+        let job = |options: &str, script| stage.run(&format!("{daily} {options}"), script);
+        assert_eq!(code(job("", "exit 3")), 3);
+        assert_eq!(
+            told(job("", "echo $FENCELOCK_PERIOD > period")),
+            (0, String::new())
+        );
+        assert!(stage.is_free());
+
+        // A repeat by hand holds the plain key.
+        let _by_hand = Tool::start(stage.run("", "echo > held; exec sleep 1000"));
+        stage.read("held");
+        let (code, said) = told(job("--wait forever", "touch ran"));
+        let day = stage.read("period");
+        assert!(
+            code == 75 && said.contains(&format!("has run for day {day}")),
+            "{said}"
+        );
+        assert_eq!(told(job("--busy-code 0", "touch ran")), (0, String::new()));
+        assert_eq!(told(job("--done-code 0", "touch ran")), (0, String::new()));
+        assert!(!stage.path("ran").exists());
+
+        let status = printed(stage.tool(["status", "--all", "--key", "k"]));
+        for state in ["failed", "done"] {
+            assert!(status.contains(&format!("day {day}: {state}")), "{status}");
+        }
+    }
+}
+
+#[test]
+fn a_job_that_still_runs_after_its_period_is_reported_even_to_cron() {
+    for stage in Stage::of_each_store() {
+        // These time zones are 26 hours apart.
+        let job = |zone: &str, script| {
+            let options = format!("--once-per day --time-zone Etc/GMT{zone} --try --busy-code 0");
+            stage.run(&options, script)
+        };
+        let _hangs = Tool::start(job("+12", HANGS));
+        let day = stage.read("period");
+        let (code, said) = told(job("-14", "touch ran"));
+        assert!(
+            code == 0 && said.contains(&format!("day {day} still runs")),
+            "{said}"
+        );
+        assert_eq!(said.lines().count(), 1, "{said}");
+        let status = printed(stage.tool(["status", "--all", "--key", "k"]));
+        assert!(status.contains(&format!("day {day}: running")), "{status}");
+    }
+}
+
+#[test]
+fn cron_hears_nothing_of_a_job_that_another_machine_runs_but_of_another_holder() {
+    for (holder, is_silent) in [(daily(), true), (String::new(), false)] {
+        for stage in Stage::of_each_store() {
+            let _holder = Tool::start(stage.run(&holder, HANGS));
+            stage.read("period");
+            let (code, said) = told(stage.run(&format!("{} -n -E 0", daily()), "touch ran"));
+            assert_eq!((code, said.is_empty()), (0, is_silent), "{said}");
+            assert!(!stage.path("ran").exists());
+        }
+    }
+}
+
+#[test]
+fn a_job_that_exits_with_0_after_sigterm_is_done_only_if_it_is_a_worker() {
+    let script = "trap 'exit 0' TERM; echo > started; while :; do sleep 0.02; done";
+    for period in [daily(), "--every 1h".to_owned()] {
+        for stage in Stage::of_each_store() {
+            for (option, next) in [("", 5), ("--signal-command-only", 75)] {
+                let tool = Tool::start(stage.run(&format!("{period} {option}"), script));
+                stage.read("started");
+                tool.signal(Signal::TERM);
+                assert_eq!(tool.code(), 0);
+                assert_eq!(code(stage.run(&format!("{period} --try"), "exit 5")), next);
+                fs::remove_file(stage.path("started")).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn with_any_result_a_job_that_fails_does_not_run_again() {
+    for period in [daily(), "--every 1h".to_owned()] {
+        for stage in Stage::of_each_store() {
+            let job = || stage.run(&format!("{period} --any-result --try"), "exit 3");
+            assert_eq!([code(job()), code(job())], [3, 75], "{period}");
+        }
+    }
+}
+
+#[test]
+fn status_tells_a_lock_that_is_kept_from_a_job_that_runs() {
+    for stage in Stage::of_each_store() {
+        let status = || printed(stage.tool(["status", "--all", "--key", "k"]));
+        let script = "echo > started; while ! [ -e go ]; do sleep 0.02; done";
+        let tool = Tool::start(stage.run("--every 1h", script));
+        stage.read("started");
+        assert!(!status().contains("done"), "{}", status());
+        fs::write(stage.path("go"), "").unwrap();
+        assert_eq!(tool.code(), 0);
+        assert!(status().contains("done"), "{}", status());
+    }
+}
+
+#[test]
+fn the_time_zone_is_that_of_cron_and_must_be_known() {
+    let stage = Stage::new();
+    let day = |variables: &[(&str, &str)]| {
+        let mut tool = stage.run("--once-per day", "echo $FENCELOCK_PERIOD; exit 1");
+        tool.envs(variables.iter().copied());
+        let output = crate::common::output(tool);
+        (output.status.code().unwrap(), output.stdout)
+    };
+    let (west, east) = (("TZ", "Etc/GMT+12"), ("TZ", "Etc/GMT-14"));
+    assert!(day(&[west]) < day(&[east]));
+    assert!(day(&[west]) < day(&[west, ("CRON_TZ", east.1)]));
+    for variable in ["TZ", "CRON_TZ"] {
+        assert_eq!(day(&[(variable, "Europe/Berlim")]), (64, Vec::new()));
+    }
+    let (code, said) = told(stage.run("--once-per day --key other", "true"));
+    assert!(code == 64 && said.contains("one --key"), "{said}");
+}
+
+#[test]
+fn the_rights_of_released_users_are_enough() {
+    let stage = Stage::new();
+    let keys = "~k ~{k}:fencelock:fence ~{k}:fencelock:line ~{k}:fencelock:queue";
+    stage.server.add_user("prefixed", "word", "~p:* &p:* +@all");
+    stage
+        .server
+        .add_user("exact", "word", &format!("{keys} &* +@all"));
+    for (user, options) in [
+        ("prefixed", daily() + " --prefix p:"),
+        ("exact", "--every 1h".into()),
+    ] {
+        let job = || {
+            let mut tool = stage.run(&format!("{options} --try"), "true");
+            tool.env("LOCK_URL", stage.server.url_for(user, "word"));
+            told(tool)
+        };
+        assert_eq!(job(), (0, String::new()));
+        assert_eq!(job().0, 75);
+    }
+}

@@ -1,0 +1,87 @@
+//! The command as people type it: help, completions, typos, and arguments that mislead.
+
+use std::process::Command;
+
+use crate::common::{Stage, printed, told};
+
+#[test]
+fn a_typo_gets_a_suggestion() {
+    let stage = Stage::new();
+    for (typed, suggestion) in [
+        ("stauts", "'status'"),
+        ("status --kye k", "'--key'"),
+        ("run -k k --once-per dai -- true", "'day'"),
+        ("run -k k --wait PT10M -- true", "1h30m"),
+    ] {
+        let (code, said) = told(stage.tool(typed.split(' ')));
+        assert!(code == 64 && said.contains(suggestion), "{said}");
+    }
+}
+
+#[test]
+fn the_short_help_is_short() {
+    let stage = Stage::new();
+    for (typed, most) in [
+        ("-h", 25),
+        ("status -h", 20),
+        ("run -h", 30),
+        ("status --help", 60),
+    ] {
+        let help = printed(stage.tool(typed.split(' ')));
+        assert!(help.lines().count() <= most, "{help}");
+    }
+}
+
+#[test]
+fn bash_completes_commands_and_options_but_no_internal_ones() {
+    let stage = Stage::new();
+    for shell in ["zsh", "fish", "powershell"] {
+        assert!(printed(stage.tool(["completions", shell])).contains("once-per"));
+    }
+    let script = printed(stage.tool(["completions", "bash"]));
+    for (words, expected) in [
+        ("sta", "status"),
+        ("run --onc", "--once-per"),
+        ("run --once-per d", "day"),
+    ] {
+        let complete = format!(
+            "{script}\nCOMP_WORDS=(fencelock {words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))\n\
+             _fencelock fencelock \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"; echo ${{COMPREPLY[@]}}"
+        );
+        std::fs::write(stage.path("complete"), complete).unwrap();
+        let output = Command::new("bash")
+            .arg(stage.path("complete"))
+            .output()
+            .unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&output.stdout).trim(),
+            expected,
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn each_command_has_a_manual_page() {
+    let stage = Stage::new();
+    assert!(printed(stage.tool(["man"])).contains(".TH fencelock 1"));
+    printed(stage.tool(["man", "man1"]));
+    let page = stage.read("man1/fencelock-run.1");
+    assert!(
+        page.contains("once\\-per") && page.contains("Exit codes"),
+        "{page}"
+    );
+}
+
+#[test]
+fn months_and_line_ends_cause_a_warning_and_keep_their_meaning() {
+    for stage in Stage::of_each_store() {
+        let (code, said) = told(stage.run("--every 10M --busy-code 0", "true"));
+        assert!(code == 0 && said.contains("M means months"), "{said}");
+        assert!(printed(stage.tool(["status", "--all", "-k", "k"])).contains("301d"));
+        for key in ["k\r", "k\n", "\u{feff}k"] {
+            let (code, said) = told(stage.tool(["run", "-n", "-k", key, "--", "false"]));
+            assert!(code == 1 && said.contains("another lock"), "{said}");
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! A candidate of an election that runs in the background, and the handle with which to ask it.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+use crate::api::election::{Election, Term};
+use crate::api::guard::LockGuard;
+use crate::telemetry;
+use crate::types::error::LockError;
+use crate::types::fencing::FencingToken;
+
+/// A candidate that takes part in an election in the background. Created by [`Election::spawn`].
+///
+/// Clones are handles of the same candidate. When the last one is dropped, the candidacy ends, and
+/// a leader resigns in the background.
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn schedule(count: &mut u64) {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let mut candidate = locks.election("scheduler").spawn();
+/// let handle = candidate.clone(); // for a readiness route: `handle.is_leader()`
+///
+/// let mut count = 0;
+/// while let Some(term) = candidate.next_term().await {
+///     // The work is dropped if the term ends. If the work ends first, another candidate leads.
+///     if term.run(schedule(&mut count)).await.is_ok() {
+///         candidate.resign().await;
+///     }
+/// }
+/// candidate.stop().await
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Candidate {
+    state: watch::Sender<State>,
+    task: Arc<Task>,
+    /// The number of the last term that this handle has returned.
+    seen: Option<FencingToken>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The lock of the latest term. It may be lost.
+    guard: Option<LockGuard>,
+    /// How the candidacy has ended. There is no guard from then on.
+    end: Option<Result<(), LockError>>,
+}
+
+/// Ends the candidate's task when the last handle is dropped.
+struct Task(Option<AbortHandle>);
+
+/// Ends the candidacy when its task ends, also with its runtime.
+struct Campaign(watch::Sender<State>);
+
+impl Candidate {
+    pub(super) fn spawn(election: Election) -> Self {
+        let state = watch::Sender::new(State::default());
+        let campaign = Campaign(state.clone());
+        let task = match Handle::try_current() {
+            Ok(runtime) => Some(runtime.spawn(campaign.run(election)).abort_handle()),
+            Err(_) => {
+                let key = election.lock.key().clone();
+                campaign.fail(LockError::NoRuntime { key });
+                None
+            }
+        };
+        Self {
+            state,
+            task: Arc::new(Task(task)),
+            seen: None,
+        }
+    }
+
+    /// Whether this candidate leads now. It compares the deadline with the clock, without I/O.
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        self.term().is_some()
+    }
+
+    /// The term in which this candidate leads now.
+    #[must_use]
+    pub fn term(&self) -> Option<Term> {
+        let term = self.state.borrow().guard.as_ref().and_then(Term::new);
+        term.filter(Term::is_held)
+    }
+
+    /// Waits until this candidate leads in a term that this handle has not returned yet. Returns
+    /// `None` when the candidacy has ended: [`stop`](Self::stop) then says why.
+    ///
+    /// **Warning:** The candidate goes on leading after its work has returned. Call
+    /// [`resign`](Self::resign) then, or no other process does the work.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect: the next call returns the term.
+    pub async fn next_term(&mut self) -> Option<Term> {
+        let mut changes = self.state.subscribe();
+        while changes.borrow_and_update().end.is_none() {
+            if let Some(term) = self.term().filter(|term| Some(term.token()) != self.seen) {
+                self.seen = Some(term.token());
+                return Some(term);
+            }
+            changes.changed().await.ok()?;
+        }
+        None
+    }
+
+    /// Ends the present term, if there is one, and waits for the release of its lock. The next
+    /// candidate leads at once. This one takes part again after a second, or after the time of
+    /// [`with_recheck`](crate::LockOptions::with_recheck).
+    ///
+    /// Takes at most one operation timeout. A release that fails is retried in the background.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after its first poll, the release continues in the background.
+    pub async fn resign(&self) {
+        release(take_guard(&self.state, None)).await;
+    }
+
+    /// Ends the candidacy for all handles, and resigns. Work in [`Term::run`] is dropped, so let it
+    /// finish its step before.
+    ///
+    /// # Errors
+    ///
+    /// The error that has ended the candidacy before: see [`Election::run`]. A
+    /// [shutdown](crate::Locks::shutdown) is no error.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`resign`](Self::resign).
+    pub async fn stop(&self) -> Result<(), LockError> {
+        let guard = take_guard(&self.state, Some(Ok(())));
+        self.task.abort();
+        release(guard).await;
+        self.state.borrow().end.clone().unwrap_or(Ok(()))
+    }
+}
+
+impl fmt::Debug for Candidate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Candidate")
+            .field("term", &self.term())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Task {
+    fn abort(&self) {
+        self.0.iter().for_each(AbortHandle::abort);
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.abort();
+    }
+}
+
+impl Campaign {
+    async fn run(self, election: Election) {
+        loop {
+            let (guard, term) = match election.win().await {
+                Ok(won) => won,
+                Err(LockError::Closed { .. }) => return,
+                Err(error) => return self.fail(error),
+            };
+            let mut guard = Some(guard);
+            self.0.send_modify(|state| {
+                if state.end.is_none() {
+                    state.guard = guard.take();
+                }
+            });
+            if guard.is_some() {
+                // The candidacy was stopped meanwhile.
+                return;
+            }
+            let reason = term.lost().await;
+            drop(take_guard(&self.0, None));
+            let pause = pin!(election.step_back(term.token(), reason));
+            election.lock.store().unless_closed(pause).await;
+        }
+    }
+
+    fn fail(&self, error: LockError) {
+        telemetry::candidacy_failed(&error);
+        drop(take_guard(&self.0, Some(Err(error))));
+    }
+}
+
+impl Drop for Campaign {
+    fn drop(&mut self) {
+        drop(take_guard(&self.0, Some(Ok(()))));
+    }
+}
+
+/// Takes the guard out, and records `end` unless the candidacy has ended before. The caller drops
+/// the guard, because that wakes other tasks.
+fn take_guard(
+    state: &watch::Sender<State>,
+    end: Option<Result<(), LockError>>,
+) -> Option<LockGuard> {
+    let mut guard = None;
+    state.send_modify(|state| {
+        state.end = state.end.take().or(end);
+        guard = state.guard.take();
+    });
+    guard
+}
+
+async fn release(guard: Option<LockGuard>) {
+    if let Some(guard) = guard {
+        let _ = guard.release().await;
+    }
+}

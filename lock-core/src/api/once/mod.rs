@@ -1,0 +1,305 @@
+//! Jobs that run once for each period of the calendar.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `period.rs` | which period it is |
+//! | `notes.rs` | what the store keeps about the runs of a job |
+//! | `guard.rs` | a run, and its end |
+
+mod guard;
+mod notes;
+mod period;
+
+use std::ops::AsyncFnOnce;
+use std::time::Duration;
+
+pub use self::guard::PeriodGuard;
+use self::notes::{Found, RUNNING, USED_UP};
+pub use self::notes::{JobRun, JobState};
+pub use self::period::{Per, Period};
+use crate::api::guard::LockGuard;
+use crate::api::lock::DistributedLock;
+use crate::policy::GuardPolicy;
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::telemetry;
+use crate::types::error::LockError;
+
+/// The pause before the notes are read again after a failure.
+const READ_AGAIN: Duration = Duration::from_millis(250);
+
+/// A job that succeeds once for each period of the calendar, on all machines together. Created by
+/// [`DistributedLock::once_per`], and cheap to clone.
+///
+/// The job holds its lock while it runs, so it excludes all other users of that lock, and runs of
+/// different periods never overlap. A success is recorded beside the lock, before that is released.
+///
+/// | A caller finds that | It |
+/// |---|---|
+/// | the period is done | returns `None` at once |
+/// | the lock is busy | waits as the lock's options say, in case the job fails, but at most until half a period after the end of its own |
+/// | the lock is free | runs the job |
+///
+/// A job runs again only if it has failed, or if its machine or the store failed before the success
+/// was recorded. A store that loses its data forgets the successes too. The clocks of the machines
+/// may differ by less than half a period.
+///
+/// **Warning:** A call belongs to the period in which it starts. So do not schedule a job just
+/// before the end of its period: a late start would use up the next one.
+///
+/// ```
+/// # use lock_core::{LockError, Locks, Per};
+/// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let nightly = locks.lock("backup").once_per(Per::Day);
+/// match nightly.with(async |guard| backup(guard.period().name()).await).await? {
+///     Some(()) => println!("done"),
+///     None => println!("today's backup was done before"),
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+#[must_use = "call with or acquire"]
+pub struct OncePer {
+    lock: DistributedLock,
+    when: When,
+    any_result: bool,
+}
+
+#[derive(Debug, Clone)]
+enum When {
+    /// The period in which each call starts.
+    Present(Per),
+    In(Period),
+}
+
+impl DistributedLock {
+    /// Makes this the lock of a job that succeeds once for each day, or another period of the
+    /// calendar. Each call of the result belongs to the period of [`Period::now`].
+    pub fn once_per(self, per: Per) -> OncePer {
+        OncePer::new(self, When::Present(per))
+    }
+
+    /// Like [`once_per`](Self::once_per), for one certain period, such as today in another time
+    /// zone.
+    pub fn once_in(self, period: Period) -> OncePer {
+        OncePer::new(self, When::In(period))
+    }
+}
+
+impl OncePer {
+    fn new(lock: DistributedLock, when: When) -> Self {
+        Self {
+            lock: lock.with_guard(GuardPolicy::Release),
+            when,
+            any_result: false,
+        }
+    }
+
+    /// Uses up the period before the job starts. So the job never runs twice, whether it fails or
+    /// its machine dies: for a job that sends mail, for example.
+    pub fn any_result(mut self) -> Self {
+        self.any_result = true;
+        self
+    }
+
+    /// Takes the lock, unless the period is done: then the result is `None`. Besides the wait, it
+    /// takes four round trips, or one if the period is done.
+    ///
+    /// # Errors
+    ///
+    /// - Those of [`DistributedLock::acquire`]. A busy lock means that the period is not done.
+    /// - [`LockError::Invalid`] for a shared lock, for one with
+    ///   [`keep_for`](DistributedLock::keep_for), for an unknown time zone, and if the period has
+    ///   ended more than half a period ago.
+    /// - [`LockError::Unsupported`] if the store cannot keep a lock for any time.
+    /// - [`LockError::Lost`] if the lock was lost before the job could start.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the lock is released in the background. With
+    /// [`any_result`](Self::any_result), the period may be used up.
+    pub async fn acquire(&self) -> Result<Option<PeriodGuard>, LockError> {
+        Box::pin(self.take(true)).await
+    }
+
+    /// Like [`acquire`](Self::acquire), but makes one attempt to take the lock.
+    ///
+    /// # Errors
+    ///
+    /// As for `acquire`, with those of [`DistributedLock::try_acquire`].
+    ///
+    /// # Cancel safety
+    ///
+    /// As for `acquire`.
+    pub async fn try_acquire(&self) -> Result<Option<PeriodGuard>, LockError> {
+        Box::pin(self.take(false)).await
+    }
+
+    /// Runs `body` under the lock, unless the period is done: then the result is `None`. If the
+    /// body returns `Ok`, the period is done. If the lock is lost, the body is dropped.
+    ///
+    /// If the store fails after the body, the result of the body counts, and the log warns that the
+    /// job may run again.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`acquire`](Self::acquire), those of the body, and [`LockError::Lost`] if the
+    /// lock was lost before the body was done.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped or the body panics, the lock is released in the background. A body
+    /// that has succeeded is still recorded.
+    pub async fn with<T, E, F>(&self, body: F) -> Result<Option<T>, E>
+    where
+        E: From<LockError>,
+        F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,
+    {
+        run(self.acquire().await?, body).await
+    }
+
+    /// Like [`with`](Self::with), but makes one attempt to take the lock.
+    ///
+    /// # Errors
+    ///
+    /// As for `with`, with those of [`try_acquire`](Self::try_acquire).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for `with`.
+    pub async fn try_with<T, E, F>(&self, body: F) -> Result<Option<T>, E>
+    where
+        E: From<LockError>,
+        F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,
+    {
+        run(self.try_acquire().await?, body).await
+    }
+
+    async fn take(&self, waits: bool) -> Result<Option<PeriodGuard>, LockError> {
+        let period = self.check()?;
+        let limit = self.lock.options().retry().wait_limit();
+        let wait = limit.unwrap_or(Duration::MAX).min(period.time_to_start());
+        let (start, lock) = (Moment::now(), self.lock.clone().with_wait(wait));
+        // If the store fails here, the attempt waits for it or reports it.
+        if self.is_used_up(&period).await {
+            return Ok(None);
+        }
+        let guard = if waits {
+            lock.acquire().await
+        } else {
+            lock.try_acquire().await
+        };
+        let guard = match guard {
+            Err(busy) if busy.is_busy() => return self.give_up(&period, busy).await,
+            guard => guard?,
+        };
+        // Only this reading counts: nobody else records a success while the lock is held.
+        let found = loop {
+            match guard.run(lock.find_note(USED_UP, &period)).await? {
+                Err(error) if waits && error.is_retryable() && start.elapsed() < wait => {
+                    timer::sleep(READ_AGAIN).await;
+                }
+                found => break found?,
+            }
+        };
+        match found {
+            Found::Noted => {
+                let _ = guard.release().await;
+                Ok(None)
+            }
+            Found::Room(key) => self.begin(guard, period, key).await.map(Some),
+            Found::NoRoom => Err(LockError::invalid(
+                "once_per",
+                "the lock has the notes of too many other periods; \
+                 check the clocks, and give each job its own lock",
+            )),
+        }
+    }
+
+    /// Checks everything that can be checked without I/O, and returns the period of this call.
+    fn check(&self) -> Result<Period, LockError> {
+        let lock = &self.lock;
+        lock.acquirer()?;
+        if lock.at_most != 1 || lock.period.is_some() {
+            let advice = "use it without shared, at_most and keep_for";
+            return Err(LockError::invalid("once_per", advice));
+        }
+        // No other note has a longer key.
+        lock.note(RUNNING)?;
+        lock.store().check_any_ttl(lock.key(), "once_per")?;
+        let period = match &self.when {
+            When::Present(per) => Period::now(*per)?,
+            When::In(period) => period.clone(),
+        };
+        check_not_over(&period).map(|()| period)
+    }
+
+    async fn is_used_up(&self, period: &Period) -> bool {
+        let found = self.lock.find_note(USED_UP, period).await;
+        matches!(found, Ok(Found::Noted))
+    }
+
+    /// Ends a call that has found the lock `busy`. Its holder may have come after the job.
+    async fn give_up(
+        &self,
+        period: &Period,
+        busy: LockError,
+    ) -> Result<Option<PeriodGuard>, LockError> {
+        if self.is_used_up(period).await {
+            return Ok(None);
+        }
+        if let Some(other) = self.lock.running_job().await.filter(|it| !it.is_of(period)) {
+            telemetry::overdue(&period.to_string(), &other.period);
+        }
+        Err(busy)
+    }
+
+    /// Begins the run of a period that is still to do. `room` is a free key for its note.
+    async fn begin(
+        &self,
+        guard: LockGuard,
+        period: Period,
+        room: &'static str,
+    ) -> Result<PeriodGuard, LockError> {
+        // If this process was paused for long, the note of a success may have ended.
+        check_not_over(&period)?;
+        let lock = self.lock.clone();
+        let running = guard.run(lock.note_as_running(&period)).await?;
+        if self.any_result {
+            lock.write_note(&guard, room, JobState::Started, &period)
+                .await?;
+            guard.check()?;
+        }
+        // The job gets the whole time between two checkpoints.
+        guard.checkpoint();
+        Ok(PeriodGuard {
+            running,
+            guard,
+            lock,
+            period,
+            room: (!self.any_result).then_some(room),
+        })
+    }
+}
+
+fn check_not_over(period: &Period) -> Result<(), LockError> {
+    if period.time_to_start().is_zero() {
+        let advice = format!("{period} has ended too long ago to know whether it is done");
+        return Err(LockError::invalid("period", advice));
+    }
+    Ok(())
+}
+
+async fn run<T, E, F>(guard: Option<PeriodGuard>, body: F) -> Result<Option<T>, E>
+where
+    E: From<LockError>,
+    F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,
+{
+    let Some(guard) = guard else {
+        return Ok(None);
+    };
+    let result = guard.run_until_lost(body(&guard)).await?;
+    Box::pin(guard.finish(result.is_err())).await?;
+    result.map(Some)
+}

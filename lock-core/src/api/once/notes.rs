@@ -1,0 +1,258 @@
+//! The notes about the runs of a job.
+//!
+//! A note is an ordinary lock under a helper key, so it works on every store. Its label is
+//! `STATE PER NAME TIME [LABEL]`, as in `done day 2027-03-28 2027-03-28T01:00:05Z web-1:4711`. A
+//! job has a fixed number of these keys, because some stores keep a record for each key for ever.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::period::Period;
+use crate::api::concurrent::join_all;
+use crate::api::guard::LockGuard;
+use crate::api::lock::DistributedLock;
+use crate::policy::{LockOptions, MAX_TTL, ResolvedOptions};
+use crate::telemetry;
+use crate::types::error::LockError;
+use crate::types::holder::Holder;
+use crate::types::label::shortened;
+use crate::types::owner::MAX_LABEL_BYTES;
+
+/// The keys for periods that are used up. A note lasts into the next period, and a clock may be
+/// early. So a job needs three, and two jobs with different kinds of periods can share a lock.
+pub(super) const USED_UP: &[&str] = &["done1", "done2", "done3", "done4", "done5", "done6"];
+/// The keys for the first failure of this period and of the one before.
+pub(super) const FAILED: &[&str] = &["failed1", "failed2"];
+/// The key that a job holds beside its lock while it runs.
+pub(super) const RUNNING: &str = "running";
+/// The key that ends together with a lock that is only kept.
+const KEPT: &str = "kept";
+
+/// By how much the remaining times of a lock and of its note [`KEPT`] may differ.
+const KEPT_TOLERANCE: Duration = Duration::from_secs(5);
+
+/// How far a run of a job has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum JobState {
+    /// The job holds its lock.
+    Running,
+    /// The job has succeeded.
+    Done,
+    /// The job has started with [`any_result`](super::OncePer::any_result), which uses up its
+    /// period.
+    Started,
+    /// The job has failed. It may run again.
+    Failed,
+}
+
+impl JobState {
+    const ALL: [Self; 4] = [Self::Running, Self::Done, Self::Started, Self::Failed];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Done => "done",
+            Self::Started => "started",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+impl fmt::Display for JobState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// What the store knows about a run of a job. Returned by [`DistributedLock::job_runs`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobRun {
+    /// How far it has come.
+    pub state: JobState,
+    /// Its period, as a [`Period`] prints: `day 2027-03-28`.
+    pub period: String,
+    /// Since when it has this state, by the clock of its machine: `2027-03-28T01:00:05Z`.
+    pub since: String,
+    /// The label of its lock. The end of a long one is missing.
+    pub label: Option<String>,
+}
+
+impl JobRun {
+    fn parse(note: &Holder) -> Option<Self> {
+        let mut words = note.label.as_deref()?.splitn(5, ' ');
+        let state = words.next()?;
+        Some(Self {
+            state: JobState::ALL.into_iter().find(|it| it.name() == state)?,
+            period: format!("{} {}", words.next()?, words.next()?),
+            since: words.next()?.to_owned(),
+            label: words.next().map(str::to_owned),
+        })
+    }
+
+    /// Whether this is a run of `period`.
+    #[must_use]
+    pub fn is_of(&self, period: &Period) -> bool {
+        self.period == period.to_string()
+    }
+}
+
+/// The notes under some keys: whether they have one of a period, and where there is room for it.
+pub(super) enum Found {
+    Noted,
+    Room(&'static str),
+    NoRoom,
+}
+
+impl DistributedLock {
+    /// The runs of a job with [`once_per`](Self::once_per) that the store knows, oldest first: the
+    /// one under way, and the successes and first failures of this period and the one before. Takes
+    /// at most two operation timeouts.
+    ///
+    /// # Errors
+    ///
+    /// As for [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn job_runs(&self) -> Result<Vec<JobRun>, LockError> {
+        let mut keys = [USED_UP, FAILED].concat();
+        // That note can outlast the lock by a ttl.
+        keys.extend(self.status().await?.map(|_| RUNNING));
+        // No job has a key that is too long for notes.
+        keys.retain(|key| self.key.__helper(key).is_some());
+        let notes = self.read_notes(&keys).await?;
+        let mut runs: Vec<_> = notes.iter().flatten().filter_map(JobRun::parse).collect();
+        runs.sort_by_key(|run| (run.since.clone(), run.state != JobState::Failed));
+        Ok(runs)
+    }
+
+    /// Notes that the work under this lock is done, after [`LockGuard::keep_for`]. Then
+    /// [`is_only_kept`](Self::is_only_kept) and `fencelock status --all` can tell the lock from one
+    /// whose holder hangs. Takes three round trips.
+    ///
+    /// # Errors
+    ///
+    /// As for [`try_acquire`](Self::try_acquire). The lock is kept in any case.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the note may be missing.
+    pub async fn note_as_kept(&self) -> Result<(), LockError> {
+        let Some(time) = self.status().await?.and_then(|holder| holder.remaining) else {
+            return Ok(());
+        };
+        self.note(KEPT)?.try_acquire().await?.keep_for(time).await
+    }
+
+    /// Whether the lock is busy only because it is kept after work that is done: see
+    /// [`note_as_kept`](Self::note_as_kept). Takes at most two operation timeouts.
+    ///
+    /// # Errors
+    ///
+    /// As for [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn is_only_kept(&self) -> Result<bool, LockError> {
+        let remaining = |holder: Option<Holder>| holder?.remaining;
+        let (Some(lock), Ok(note)) = (remaining(self.status().await?), self.note(KEPT)) else {
+            return Ok(false);
+        };
+        // A note outlasts a lock that was released by force, and says nothing of the next holder.
+        let note = remaining(note.status().await?);
+        Ok(note.is_some_and(|note| note.abs_diff(lock) <= KEPT_TOLERANCE))
+    }
+
+    /// The lock under the helper key `kind`. Of this lock's options it has only the times.
+    pub(super) fn note(&self, kind: &str) -> Result<Self, LockError> {
+        let too_long = || {
+            let advice = "it leaves no room for the notes of a job; use a shorter prefix and name";
+            LockError::invalid("key", advice)
+        };
+        let own = ResolvedOptions::new(self.options())?;
+        let options = LockOptions::default().with_ttl(own.ttl());
+        let mut note = self.clone();
+        (note.key, note.period) = (self.key.__helper(kind).ok_or_else(too_long)?, None);
+        let options = options.with_op_timeout(own.op_timeout());
+        Ok(note.at_most(1).with_options(options))
+    }
+
+    async fn read_notes(&self, keys: &[&str]) -> Result<Vec<Option<Holder>>, LockError> {
+        let reads = keys
+            .iter()
+            .map(|key| async { self.note(key)?.status().await });
+        join_all(reads.collect()).await.into_iter().collect()
+    }
+
+    /// Looks for a note of `period` under `keys`.
+    pub(super) async fn find_note(
+        &self,
+        keys: &[&'static str],
+        period: &Period,
+    ) -> Result<Found, LockError> {
+        let notes = self.read_notes(keys).await?;
+        let mut runs = notes.iter().flatten().filter_map(JobRun::parse);
+        if runs.any(|run| run.is_of(period)) {
+            return Ok(Found::Noted);
+        }
+        let free = keys.iter().zip(&notes).find(|(_, note)| note.is_none());
+        Ok(free.map_or(Found::NoRoom, |(key, _)| Found::Room(key)))
+    }
+
+    /// The note of a job that runs now, if there is one.
+    pub(super) async fn running_job(&self) -> Option<JobRun> {
+        JobRun::parse(&self.note(RUNNING).ok()?.status().await.ok()??)
+    }
+
+    /// Takes the note that `period` is running. It is only for people, so a failure is no error.
+    pub(super) async fn note_as_running(&self, period: &Period) -> Option<LockGuard> {
+        let note = self
+            .labelled_note(RUNNING, JobState::Running, period)
+            .ok()?;
+        // The note of a holder that has died ends a moment after its lock.
+        let wait = ResolvedOptions::new(self.options()).ok()?.op_timeout();
+        note.with_wait(wait).acquire().await.ok()
+    }
+
+    /// Writes a note about `period`. If the store fails, tries again for as long as
+    /// `guard` has left: after that, another machine may run the job and write its own note.
+    pub(super) async fn write_note(
+        &self,
+        guard: &LockGuard,
+        key: &str,
+        state: JobState,
+        period: &Period,
+    ) -> Result<(), LockError> {
+        guard.check()?;
+        let time = period.time_to_remember();
+        if time.is_zero() {
+            return Ok(());
+        }
+        let (note, ttl) = (
+            self.labelled_note(key, state, period)?,
+            self.options().ttl(),
+        );
+        // The first request is enough for a day, in case the second one fails.
+        let note = note
+            .with_ttl(time.min(MAX_TTL).max(ttl))
+            .with_wait(guard.remaining());
+        match note.acquire().await?.keep_for(time).await {
+            Err(error) if error.is_lost() => return Err(error),
+            Err(error) if time > MAX_TTL => telemetry::not_kept(&error),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn labelled_note(&self, key: &str, state: JobState, of: &Period) -> Result<Self, LockError> {
+        let mut label = format!("{state} {of} {}", of.timestamp());
+        if let Some(own) = self.options().label() {
+            label = shortened(format!("{label} {own}"), MAX_LABEL_BYTES);
+        }
+        Ok(self.note(key)?.with_label(label))
+    }
+}

@@ -1,0 +1,152 @@
+//! The error of a store.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The error of a [`LockBackend`](crate::LockBackend).
+///
+/// The kind decides how lock-core reacts. The [`source`](Error::source) is the error of the client
+/// library. Neither may contain a secret.
+///
+/// ```
+/// use lock_core::{BackendError, BackendErrorKind};
+///
+/// let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
+/// let error = BackendError::transient("cannot connect to 127.0.0.1:6379").with_source(refused);
+/// assert_eq!(error.kind(), BackendErrorKind::Transient);
+/// ```
+#[derive(Debug, Clone)]
+pub struct BackendError {
+    kind: BackendErrorKind,
+    message: String,
+    source: Option<Source>,
+}
+
+/// How a [`BackendError`] leads to the error of the client library.
+#[derive(Debug, Clone)]
+enum Source {
+    Direct(Arc<dyn Error + Send + Sync>),
+    /// Through the result of [`BackendError::as_cause`].
+    Through(Arc<BackendError>),
+}
+
+/// What a backend knows about a request that failed, and what lock-core does about it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum BackendErrorKind {
+    /// Not applied, and may succeed later: connection refused, failover, a store that is loading.
+    /// `acquire` retries.
+    Transient,
+    /// Not applied, and needs a change first: wrong credentials, missing permission. `acquire` does
+    /// not retry. A held lock is renewed again until its deadline.
+    Permanent,
+    /// May have been applied: no answer, or a connection that broke after sending. `acquire`
+    /// retries, and releases a grant that may exist.
+    Unknown,
+    /// Not applied: the value at the key is not a lock. The message describes it.
+    Conflict,
+    /// Not applied: the store does not support the operation. The message names it.
+    Unsupported,
+    /// Not applied: the store does not accept such a request. The message says how to correct it.
+    Invalid,
+    /// Not applied: the client was closed by the application.
+    Closed,
+}
+
+impl BackendError {
+    /// A [`Transient`](BackendErrorKind::Transient) error.
+    #[must_use]
+    pub fn transient(message: impl Into<String>) -> Self {
+        Self::new(BackendErrorKind::Transient, message)
+    }
+
+    /// A [`Permanent`](BackendErrorKind::Permanent) error.
+    #[must_use]
+    pub fn permanent(message: impl Into<String>) -> Self {
+        Self::new(BackendErrorKind::Permanent, message)
+    }
+
+    /// An [`Unknown`](BackendErrorKind::Unknown) error.
+    #[must_use]
+    pub fn unknown(message: impl Into<String>) -> Self {
+        Self::new(BackendErrorKind::Unknown, message)
+    }
+
+    /// The error of a request that was not answered within `timeout`.
+    pub(crate) fn no_answer(request: &str, timeout: Duration) -> Self {
+        Self::unknown(format!("no answer to {request} within {timeout:?}"))
+    }
+
+    /// An error of `kind`. `message` is one line for people, without secrets.
+    #[must_use]
+    pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+            source: None,
+        }
+    }
+
+    /// Adds the error of the client library, which must not print secrets either.
+    #[must_use]
+    pub fn with_source(self, source: impl Error + Send + Sync + 'static) -> Self {
+        self.with_shared_source(Arc::new(source))
+    }
+
+    /// Adds an error that is shared already, such as the cause of several failed requests.
+    #[must_use]
+    pub fn with_shared_source(mut self, source: Arc<dyn Error + Send + Sync>) -> Self {
+        // The message of an error that wraps another one repeats it, so that one is left out.
+        let source = match source.downcast_ref().and_then(Self::client_error) {
+            Some(inner) => Arc::clone(inner),
+            None => source,
+        };
+        self.source = Some(Source::Through(Arc::new(Self {
+            source: Some(Source::Direct(source)),
+            ..Self::new(self.kind, "the store's client failed")
+        })));
+        self
+    }
+
+    /// This error as the source of one whose text includes the message. It has the same kind and
+    /// source, but does not print the cause a third time.
+    pub(super) fn as_cause(&self) -> &Self {
+        match &self.source {
+            Some(Source::Through(cause)) => cause,
+            _ => self,
+        }
+    }
+
+    fn client_error(&self) -> Option<&Arc<dyn Error + Send + Sync>> {
+        match self.source.as_ref()? {
+            Source::Direct(error) => Some(error),
+            Source::Through(cause) => cause.client_error(),
+        }
+    }
+
+    /// The kind of the error.
+    #[must_use]
+    pub const fn kind(&self) -> BackendErrorKind {
+        self.kind
+    }
+
+    /// Whether the request may have been applied.
+    #[must_use]
+    pub const fn may_have_been_applied(&self) -> bool {
+        matches!(self.kind, BackendErrorKind::Unknown)
+    }
+}
+
+impl fmt::Display for BackendError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl Error for BackendError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&**self.client_error()?)
+    }
+}

@@ -1,0 +1,77 @@
+//! The text and the source of a [`LockError`]. thiserror cannot derive them, because the source is
+//! not the field itself.
+
+use std::error::Error;
+use std::fmt;
+
+use super::LockError;
+use crate::types::holder::HeldBy;
+
+impl fmt::Display for LockError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Invalid { what, advice } => write!(f, "invalid {what}: {advice}"),
+            Self::Busy {
+                key,
+                holder,
+                in_this_process,
+            } => {
+                write!(
+                    f,
+                    "lock {key} is busy: {}",
+                    HeldBy(holder, *in_this_process)
+                )
+            }
+            Self::TimedOut {
+                key,
+                waited,
+                holder,
+                in_this_process,
+            } => {
+                let held_by = HeldBy(holder, *in_this_process);
+                write!(f, "lock {key} is still busy after {waited:.1?}: {held_by}")
+            }
+            Self::Backend { key, source, .. } => write!(
+                f,
+                "lock {key}: the store failed, and nothing was changed: {source}"
+            ),
+            Self::Unknown { key, source } => write!(
+                f,
+                "lock {key}: unknown outcome, the store may or may not have done it: {source}"
+            ),
+            Self::Late { key, remaining } => write!(
+                f,
+                "lock {key} was granted too late, with {remaining:.1?} of validity left; \
+                 the store is slow for this ttl, so use a longer one"
+            ),
+            Self::Lost { key, reason } => write!(f, "lock {key} is lost: {reason}"),
+            Self::Conflict { key, found } => write!(
+                f,
+                "lock {key}: the store has {found} at this key, which is not a lock; \
+                 choose another name, or delete the value"
+            ),
+            Self::Unsupported { key, what } => {
+                write!(f, "lock {key}: this store does not support {what}")
+            }
+            Self::Closed { key } => write!(f, "lock {key}: the locks were shut down"),
+            Self::NoRuntime { key } => write!(
+                f,
+                "lock {key}: call this inside a tokio runtime that has its time driver enabled, \
+                 or use the blocking locks"
+            ),
+            Self::Entropy { source } => {
+                write!(f, "the operating system's random source failed: {source}")
+            }
+        }
+    }
+}
+
+impl Error for LockError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Backend { source, .. } | Self::Unknown { source, .. } => Some(source.as_cause()),
+            Self::Entropy { source } => Some(source),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! A candidate in the background, in virtual time.
+
+use std::future::pending;
+use std::time::Duration;
+
+use fencelock::{BackendError, Candidate, LockError, Locks, MemoryBackend, Moment};
+use tokio::time::{sleep, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn candidate(client: &MemoryBackend) -> Candidate {
+    Locks::new(client.clone()).election("k").spawn()
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_with_mutable_state_is_dropped_at_a_loss_and_goes_on_in_the_next_term() {
+    let store = MemoryBackend::new();
+    let (mut candidate, mut terms) = (candidate(&store), Vec::new());
+    while let Some(term) = candidate.next_term().await {
+        let work = async {
+            terms.push(term.token());
+            if terms.len() < 3 {
+                store.evict("k");
+                pending::<()>().await;
+            }
+        };
+        match term.run(work).await {
+            Ok(()) => candidate.stop().await.unwrap(),
+            Err(error) => assert!(error.is_lost()),
+        }
+    }
+    assert!(terms.len() == 3 && terms.is_sorted_by(|one, next| one < next));
+    assert!(store.is_empty() && !candidate.is_leader());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_cut_off_stops_leading_before_the_next_one_begins() {
+    let store = MemoryBackend::new();
+    let mut first = candidate(&store);
+    first.next_term().await.unwrap();
+    let second = candidate(&store.client());
+    store.partition();
+    while !second.is_leader() {
+        sleep(SECOND / 100).await;
+        assert!(!(first.is_leader() && second.is_leader()));
+    }
+    store.heal();
+    drop(second);
+    assert!(first.next_term().await.is_some(), "it is still a candidate");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_resigns_lets_the_next_one_lead_and_stays_a_candidate() {
+    let store = MemoryBackend::new();
+    let mut first = candidate(&store);
+    let term = first.next_term().await.unwrap();
+    let mut second = candidate(&store.client());
+    second.resign().await;
+    assert!(first.is_leader(), "only a leader resigns");
+    let start = Moment::now();
+    first.resign().await;
+    assert!(!first.is_leader() && !term.is_held());
+    second.next_term().await.unwrap();
+    assert!(start.elapsed() < SECOND / 10);
+    second.stop().await.unwrap();
+    assert!(first.next_term().await.unwrap().token() > term.token());
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_handle_returns_each_term_once_even_if_a_call_is_dropped() {
+    let mut one = candidate(&MemoryBackend::new());
+    let mut other = one.clone();
+    let _ = timeout(Duration::ZERO, one.next_term()).await;
+    let term = other.next_term().await.unwrap();
+    assert_eq!(one.term().unwrap().token(), term.token());
+    assert!(timeout(100 * SECOND, other.next_term()).await.is_err());
+    other.resign().await;
+    assert!(one.next_term().await.unwrap().token() > term.token());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_candidacy_that_ends_at_any_point_leaves_no_lock_and_no_task() {
+    let runtime = tokio::runtime::Handle::current();
+    for (turns, stops) in (0..6).flat_map(|turns| [(turns, true), (turns, false)]) {
+        let store = MemoryBackend::new();
+        let candidate = candidate(&store);
+        for _ in 0..turns {
+            tokio::task::yield_now().await;
+        }
+        if stops {
+            candidate.stop().await.unwrap();
+            assert!(!candidate.is_leader());
+        }
+        drop(candidate);
+        sleep(SECOND).await;
+        assert!(store.is_empty(), "after {turns} turns");
+        sleep(60 * SECOND).await;
+        assert_eq!(runtime.metrics().num_alive_tasks(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_ends_leaders_and_standbys_without_an_error() {
+    let locks = Locks::new(MemoryBackend::new());
+    let mut leader = locks.election("k").spawn();
+    leader.next_term().await.unwrap();
+    let standby = locks.election("k").spawn();
+    sleep(SECOND).await;
+    assert!(locks.shutdown().await);
+    for mut candidate in [leader, standby] {
+        assert!(candidate.next_term().await.is_none());
+        candidate.stop().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_that_no_retry_can_fix_ends_the_candidacy() {
+    let store = MemoryBackend::new();
+    store.fail_next(BackendError::permanent("access denied"));
+    let mut candidate = candidate(&store);
+    assert!(candidate.next_term().await.is_none());
+    let error = candidate.stop().await.unwrap_err();
+    assert!(error.to_string().contains("access denied"), "{error}");
+}
+
+#[test]
+fn a_candidate_does_not_lead_without_its_runtime() {
+    let store = MemoryBackend::new();
+    let runtime = || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_time().build().unwrap()
+    };
+    let stopped = runtime().block_on(candidate(&store).stop());
+    assert!(matches!(stopped, Err(LockError::NoRuntime { .. })));
+    let leader = runtime().block_on(async {
+        let mut candidate = candidate(&store);
+        candidate.next_term().await.map(|_| candidate)
+    });
+    assert!(!leader.unwrap().is_leader());
+}

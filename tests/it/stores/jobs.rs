@@ -1,0 +1,46 @@
+//! Leaders and scheduled jobs.
+
+use std::time::SystemTime;
+
+use fencelock::{JobState, Per, Period};
+
+use super::{STORES, Servers, Store};
+use crate::support::*;
+
+#[tokio::test]
+async fn one_of_several_machines_runs_the_job_of_a_month() {
+    let servers = Servers::start();
+    for store in STORES {
+        let month = Period::at(Per::Month, SystemTime::UNIX_EPOCH, "UTC").unwrap();
+        let lock = || servers.locks(store).lock("job").with_wait(600 * SECOND);
+        let start = async || {
+            let job = lock().once_in(month.clone());
+            job.with(async |_| Ok::<_, LockError>(())).await.unwrap()
+        };
+        let ran = <[_; 3]>::from(tokio::join!(start(), start(), start()));
+        assert_eq!(ran.iter().flatten().count(), 1, "{store:?}");
+        let runs = lock().job_runs().await.unwrap();
+        assert!(
+            runs.len() == 1 && runs[0].state == JobState::Done,
+            "{runs:?}"
+        );
+        assert!(runs[0].is_of(&month));
+    }
+}
+
+#[tokio::test]
+async fn candidates_take_turns_when_they_resign_or_stop() {
+    let servers = Servers::start();
+    for store in [Store::Redis, Store::Fred, Store::Postgres] {
+        let candidate = || servers.locks(store).election("k").spawn();
+        let mut first = candidate();
+        let term = first.next_term().await.unwrap();
+        let mut second = candidate();
+        assert!(first.is_leader() && !second.is_leader());
+        first.stop().await.unwrap();
+        let next = second.next_term().await.unwrap();
+        assert!(next.token() > term.token() && !first.is_leader());
+        second.resign().await;
+        assert!(second.next_term().await.unwrap().token() > next.token());
+    }
+}

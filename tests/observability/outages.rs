@@ -1,0 +1,80 @@
+//! Retries that go on for long report the first error and the recovery.
+
+use fencelock::{BackendError, Locks, MemoryBackend, Per, Period};
+use tokio::time::{sleep, timeout};
+
+use crate::{Log, ONE_AT_A_TIME, TTL};
+
+fn warnings(log: &Log) -> Vec<String> {
+    let text = log.text();
+    let lines = text
+        .lines()
+        .filter_map(|line| line.split_once("WARN fencelock: "));
+    lines.map(|(_, line)| line.to_owned()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_is_two_lines_for_all_candidates_and_observers() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    for (candidates, observes) in [(1, false), (50, false), (0, true), (50, true)] {
+        let (log, store) = (Log::default(), MemoryBackend::new());
+        let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+        let locks = Locks::new(store.clone());
+        store.fail_until_healed(BackendError::transient("can't reach \"secret\""));
+        let elections = (0..candidates).map(|number| locks.election(("k", number)).spawn());
+        let _candidates: Vec<_> = elections.collect();
+        let observe = async {
+            if observes {
+                locks.election("k").watch().changed().await.unwrap();
+            }
+        };
+        let outage = async {
+            sleep(10 * TTL).await;
+            assert_eq!(warnings(&log).len(), 1);
+            store.heal();
+            sleep(TTL).await;
+        };
+        tokio::join!(observe, outage);
+        let fails = "the store fails; trying again reason=\"can't reach\"";
+        assert_eq!(warnings(&log), [fails, "the store works again"]);
+        assert_eq!(log.text().matches("candidate leads").count(), candidates);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_wait_only_returns_its_error_and_a_dropped_one_reports_no_recovery() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, store) = (Log::default(), MemoryBackend::new());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let lock = Locks::new(store.clone()).lock("k");
+    store.fail_until_healed(BackendError::transient("refused"));
+    lock.acquire().await.unwrap_err();
+    assert!(warnings(&log).is_empty());
+    let lock = lock.with_wait(100 * TTL);
+    for count in 1..3 {
+        timeout(TTL, lock.acquire()).await.unwrap_err();
+        assert_eq!(warnings(&log).len(), count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_still_runs_after_its_period_is_reported() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, store) = (Log::default(), MemoryBackend::new());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let job = |day: u32| {
+        let period = Period::at(Per::Day, std::time::UNIX_EPOCH + day * 2880 * TTL, "UTC");
+        Locks::new(store.client())
+            .lock("k")
+            .once_in(period.unwrap())
+    };
+    let _hangs = job(0).acquire().await.unwrap();
+    job(0).acquire().await.unwrap_err();
+    assert!(warnings(&log).is_empty());
+    job(1).acquire().await.unwrap_err();
+    assert!(
+        warnings(&log)
+            .concat()
+            .contains("running=\"day 1970-01-01\"")
+    );
+}
