@@ -23,6 +23,7 @@
 mod args;
 #[cfg(unix)]
 mod command;
+mod duration;
 #[cfg(unix)]
 mod enforcer;
 #[cfg(unix)]
