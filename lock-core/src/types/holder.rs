@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::types::fencing::FencingToken;
+use crate::types::quoted::Quoted;
 
 /// What others may know of the holder of a lock. It never contains the owner's secret text.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Holder {
     /// The holder's label, if it has one.
@@ -104,6 +105,19 @@ impl Holder {
     }
 }
 
+impl fmt::Debug for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Holder")
+            .field("label", &self.label.as_deref().map(Quoted))
+            .field("remaining", &self.remaining)
+            .field("fencing", &self.fencing)
+            .field("others", &self.others)
+            .field("id", &self.id)
+            .field("blocker", &self.blocker)
+            .finish()
+    }
+}
+
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         HeldBy(self, false).fmt(f)
@@ -119,10 +133,10 @@ impl fmt::Display for HeldBy<'_> {
         if let Some(blocker) = &holder.blocker {
             return write!(f, "held by {blocker}");
         }
-        match (&holder.label, in_this_process) {
-            (Some(label), false) => write!(f, "held by {label:?}")?,
+        match (holder.label.as_deref().map(Quoted), in_this_process) {
+            (Some(label), false) => write!(f, "held by {label}")?,
             (None, false) => f.write_str("held by somebody without a label")?,
-            (Some(label), true) => write!(f, "held by this process as {label:?}")?,
+            (Some(label), true) => write!(f, "held by this process as {label}")?,
             (None, true) => f.write_str("held by this process")?,
         }
         if holder.others > 0 {

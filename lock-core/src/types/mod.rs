@@ -6,4 +6,5 @@ pub(crate) mod holder;
 pub(crate) mod key;
 pub mod name;
 pub(crate) mod owner;
+pub(crate) mod quoted;
 pub(crate) mod released;

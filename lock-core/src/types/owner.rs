@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::types::error::LockError;
 use crate::types::key::SEED;
+use crate::types::quoted::Quoted;
 
 /// The longest label, in bytes.
 pub const MAX_LABEL_BYTES: usize = 128;
@@ -210,7 +211,7 @@ pub(crate) fn check_label(label: &str) -> Result<(), LockError> {
 impl fmt::Debug for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Owner")
-            .field("label", &self.label())
+            .field("label", &self.label().map(Quoted))
             .finish_non_exhaustive()
     }
 }

@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use lock_core::backend::kit::Quoted;
+
 use crate::errors::server_error::{self, code};
 use crate::reply::Reply;
 
@@ -76,7 +78,7 @@ impl Failure {
     /// does not say which.
     pub(crate) fn about(mut self, names: &[&str]) -> Self {
         if self.has_code("NOPERM") && self.text.contains("to access") {
-            let quoted: Vec<_> = names.iter().map(|name| format!("{name:?}")).collect();
+            let quoted: Vec<_> = names.iter().map(|name| Quoted(name).to_string()).collect();
             self.text = format!("{}: {}", self.text, quoted.join(", "));
         }
         self

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use lock_core::backend::kit::Quoted;
 use lock_core::{
     BackendError, BackendErrorKind, FencingRange, FencingToken, Holder, Owner, Ownership,
 };
@@ -70,11 +71,13 @@ impl ScriptReply {
                 format!("a {}", text(1)),
             )),
             "counter" => Err(BackendError::permanent(format!(
-                "the fencing counter {fence:?} holds {}; remove it",
+                "the fencing counter {} holds {}; remove it",
+                Quoted(fence),
                 text(1)
             ))),
             "unnumbered" => Err(BackendError::unknown(format!(
-                "the lock was granted earlier, but its fencing counter {fence:?} is gone"
+                "the lock was granted earlier, but its fencing counter {} is gone",
+                Quoted(fence)
             ))),
             "failed" => Err(refused(&text(1), &text(2))),
             "left" => Err(BackendError::unknown(format!(

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::kit::PerRuntime;
+use lock_core::backend::kit::{PerRuntime, Quoted};
 use lock_core::{BackendError, Deadline, LockKey, Moment, Wakeup};
 
 use self::registry::{Channels, LeftWaiters, Registration, WakeupRegistry};
@@ -258,6 +258,6 @@ impl<C: Client> Wakeup for Waiter<C> {
 
 impl<C: Client> fmt::Debug for Waiter<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Waiter({:?})", self.registration.channels.all)
+        write!(f, "Waiter({})", Quoted(&self.registration.channels.all))
     }
 }

@@ -11,6 +11,7 @@
 //! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
 //! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
 //! | [`Silence`] | decides when a connection that the application owns counts as lost |
+//! | [`Quoted`] | prints a key or a label in a message |
 //! | [`warn`] | tells the operator of a dangerous setting |
 //!
 //! In `lock-postgres`, the folder `connections` shows how they fit together.
@@ -38,6 +39,7 @@ pub use self::resolver::Resolver;
 pub use self::silence::Silence;
 pub use self::subscribers::{Subscribers, Subscription};
 pub use self::warnings::warn;
+pub use crate::types::quoted::Quoted;
 
 /// No code that can panic runs under the mutexes of the kit.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -11,6 +11,7 @@ use std::sync::{Arc, LazyLock};
 
 use crate::types::error::LockError;
 use crate::types::name::{LockName, NameWriter};
+use crate::types::quoted::Quoted;
 
 /// The longest key, prefix included, in bytes.
 pub const MAX_KEY_BYTES: usize = 512;
@@ -240,13 +241,13 @@ impl TryFrom<String> for LockKey {
 impl fmt::Display for LockKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Escaped, so that a name with line breaks cannot forge a line in a log.
-        write!(f, "{:?}", &*self.full)
+        write!(f, "{}", Quoted(&self.full))
     }
 }
 
 impl fmt::Debug for LockKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "LockKey({:?})", &*self.full)
+        write!(f, "LockKey({self})")
     }
 }
 
