@@ -8,9 +8,14 @@
 //! - [`AcquireRequest::at_most`] is the number of holders that a caller tolerates: 1, or
 //!   [`UNLIMITED`] for a reader.
 //! - [`Observed`] wraps a store and reports every call to it.
-//! - [`ForceRelease`] takes a lock from its holder.
+//! - [`ForceRelease`] shows a lock's holders and waiters, and takes it from them.
 //! - [`LockName`] makes a type of yours the name of a lock.
 
+#[doc(inline)]
+pub use lock_core::backend::force::{
+    Age, Finding, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, Verdict,
+    WaiterDetails,
+};
 #[doc(inline)]
 pub use lock_core::backend::{Role, SharedRuntime, UNLIMITED, kit};
 #[doc(inline)]

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails, Verdict};
 use lock_core::backend::kit::warn;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
@@ -154,6 +155,38 @@ impl ForceRelease for FileBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
         let step = |content: &mut Content, now: &Reading| content.state.force(Now::at(now.wall()));
         self.client.change(key, IfMissing::Leave, step).await
+    }
+
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let step = |content: &mut Content, now: &Reading| {
+            content.state.force_if(condition, Now::at(now.wall()))
+        };
+        self.client.change(key, IfMissing::Leave, step).await
+    }
+
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let step = |content: &mut Content, now: &Reading| {
+            Ok(Step::unchanged(content.state.details(now.wall())))
+        };
+        let mut details = self.client.change(key, IfMissing::Leave, step).await?;
+        // The queue needs pipes.
+        details.waiters = details.waiters.filter(|_| cfg!(unix));
+        Ok(details)
+    }
+
+    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        let directory = self.directory().display();
+        vec![match self.inspect(key).await {
+            Ok(_) => Finding::passed("directory", format!("the locks are in {directory}")),
+            Err(error) => {
+                let advice = "name a directory on a local disk that this user may read and write";
+                Finding::new("directory", Verdict::Failed, error, advice)
+            }
+        }]
     }
 
     async fn list(

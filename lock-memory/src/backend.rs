@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::Role;
+use lock_core::backend::force::{ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockError, LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -310,6 +311,19 @@ impl ForceRelease for MemoryBackend {
             .call(|| self.store.force_release(key))
             .await
             .flatten()
+    }
+
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let force = || self.store.force_release_if(key, condition);
+        self.network.call(force).await?
+    }
+
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.network.call(|| self.store.details(key)).await
     }
 
     async fn list(

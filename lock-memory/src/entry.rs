@@ -2,6 +2,7 @@
 
 use std::{mem, slice};
 
+use lock_core::backend::force::{Age, ForceCondition, HolderDetails};
 use lock_core::{Deadline, FencingRange, Grant, Holder, Moment, Owner};
 
 /// What the store keeps for a lock. It counts only while one of its holders has time left.
@@ -20,6 +21,7 @@ enum Holders {
 /// The part of one owner.
 pub(crate) struct Hold {
     pub(crate) owner: Owner,
+    pub(crate) granted: Moment,
     pub(crate) ends: Deadline,
     /// How many owners may have the lock together with this one, itself included.
     pub(crate) at_most: u32,
@@ -112,12 +114,36 @@ impl Entry {
         let Some(longest) = longest else {
             return Holder::new();
         };
+        let others = u32::try_from(self.others(now)).unwrap_or(u32::MAX);
+        self.describe_one(longest, now).with_others(others)
+    }
+
+    /// Each holder that has time left.
+    pub(crate) fn details(&self, now: &Moment) -> Vec<HolderDetails> {
+        let details = |hold: &Hold| {
+            let age = Age::exactly(hold.granted.until(now));
+            HolderDetails::new(self.describe_one(hold, now), Some(age), Some(hold.at_most))
+        };
+        self.present(now).map(details).collect()
+    }
+
+    /// The holders that match `condition`, with their owners.
+    pub(crate) fn matching(
+        &self,
+        condition: &ForceCondition,
+        now: &Moment,
+    ) -> (Vec<Owner>, Vec<Holder>) {
+        let all = self.present(now);
+        let all = all.map(|hold| (hold.owner.clone(), self.describe_one(hold, now)));
+        all.filter(|(_, holder)| condition.matches(holder)).unzip()
+    }
+
+    fn describe_one(&self, hold: &Hold, now: &Moment) -> Holder {
         Holder::new()
-            .with_label(longest.owner.label().map(str::to_owned))
-            .with_id(Some(Owner::id_of(longest.owner.expose())))
-            .with_remaining(Some(longest.ends.left(now)))
+            .with_label(hold.owner.label().map(str::to_owned))
+            .with_id(Some(Owner::id_of(hold.owner.expose())))
+            .with_remaining(Some(hold.ends.left(now)))
             .with_fencing(Some(self.fencing.last()))
-            .with_others(u32::try_from(self.others(now)).unwrap_or(u32::MAX))
     }
 
     fn present<'a>(&'a self, now: &'a Moment) -> impl Iterator<Item = &'a Hold> {

@@ -84,6 +84,7 @@
 mod backend;
 mod entry;
 mod network;
+mod operator;
 mod queue;
 mod shard;
 mod store;

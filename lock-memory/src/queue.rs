@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
 use std::time::Duration;
 
+use lock_core::backend::force::WaiterDetails;
 use lock_core::{AcquireRequest, Deadline, Moment, Place};
 use tokio::sync::watch;
 
@@ -141,6 +142,13 @@ impl Waiters {
         woken
             .filter_map(|place| self.changes(Some(place)))
             .collect()
+    }
+
+    /// The live waiters in the queue, in their order.
+    pub(crate) fn details(&self, now: &Moment) -> Vec<WaiterDetails> {
+        let alive = self.queue.values().filter(|waiter| waiter.is_alive(now));
+        let details = alive.map(|waiter| WaiterDetails::new(None, Some(waiter.at_most)));
+        details.collect()
     }
 
     /// The wake-up for the subscribers of `place`.

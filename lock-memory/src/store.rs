@@ -102,6 +102,7 @@ impl Store {
         }
         let holder = Hold {
             owner: request.owner.clone(),
+            granted: *now,
             ends: now.after(request.ttl),
             at_most: request.at_most,
         };
@@ -145,6 +146,7 @@ impl Store {
             None
         };
         holder.owner = request.owner.clone();
+        holder.granted = *now;
         holder.ends = now.after(request.ttl);
         if let Some(fencing) = fencing {
             entry.fencing = fencing;
@@ -256,6 +258,7 @@ impl Store {
         let fencing = self.reserve(1).unwrap_or(FencingRange::new(newest, newest));
         let holder = Hold {
             owner: thief,
+            granted: now,
             ends: now.after(ttl),
             at_most: 1,
         };
@@ -277,7 +280,7 @@ impl Store {
     }
 
     /// Reserves the next `tokens` fencing tokens. The caller holds the mutex of the key's shard.
-    fn reserve(&self, tokens: u16) -> Result<FencingRange, BackendError> {
+    pub(crate) fn reserve(&self, tokens: u16) -> Result<FencingRange, BackendError> {
         let tokens = u64::from(tokens.clamp(1, MAX_TOKENS));
         let last_after = |newest: u64| newest.checked_add(tokens).filter(|last| *last < TOKENS_END);
         self.newest

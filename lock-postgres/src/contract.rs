@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::Role;
+use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
@@ -117,6 +118,22 @@ impl Wakeups for Waiters {
 impl ForceRelease for PostgresBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
         self.store.force(key).await
+    }
+
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        self.store.force_if(key, condition).await
+    }
+
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.store.details(key).await
+    }
+
+    async fn diagnose(&self, _: &LockKey) -> Vec<Finding> {
+        self.store.database.diagnose().await
     }
 
     async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {

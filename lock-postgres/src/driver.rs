@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::BackendError;
+use lock_core::backend::force::{Finding, Verdict};
 
 use crate::error::Failure;
 use crate::statement::{Argument, Text};
@@ -21,6 +22,12 @@ pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) trait Driver: Display + Send + Sync + 'static {
     /// Opens a connection on the current runtime, to a server that accepts writes.
     async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError>;
+
+    /// Whether the connections are encrypted, or need not be.
+    fn diagnose_tls(&self) -> Finding {
+        let (text, advice) = ("the application's client decides", "check its sslmode");
+        Finding::new("tls", Verdict::Unknown, text, advice)
+    }
 }
 
 /// An open connection. Several requests can use it at the same time. Dropping it closes it.

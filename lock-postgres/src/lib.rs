@@ -36,6 +36,7 @@
 //! | `client/`, `sqlx/` | the client libraries, behind the traits in `driver` |
 //! | `url/` | URLs, variables and the password file |
 //! | `statement/`, `sql/` | the statements and their arguments |
+//! | `diagnosis` | checking the connection, the table and the rights |
 //! | `error` | what an error means for a request |
 
 mod backend;
@@ -45,6 +46,7 @@ mod client;
 mod connections;
 mod contract;
 mod database;
+mod diagnosis;
 mod driver;
 mod error;
 #[doc = include_str!("guide.md")]

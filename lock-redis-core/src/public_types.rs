@@ -418,6 +418,28 @@ macro_rules! public_types {
                 self.0.force_release_unless_data(key).await
             }
 
+            async fn force_release_if(
+                &self,
+                key: &::lock_core::LockKey,
+                condition: &::lock_core::backend::force::ForceCondition,
+            ) -> Result<::lock_core::backend::force::ForceOutcome, ::lock_core::BackendError> {
+                self.0.force_release_if(key, condition).await
+            }
+
+            async fn details(
+                &self,
+                key: &::lock_core::LockKey,
+            ) -> Result<::lock_core::backend::force::LockDetails, ::lock_core::BackendError> {
+                self.0.details(key).await
+            }
+
+            async fn diagnose(
+                &self,
+                key: &::lock_core::LockKey,
+            ) -> Vec<::lock_core::backend::force::Finding> {
+                self.0.diagnose(key).await
+            }
+
             async fn list(
                 &self,
                 prefix: &str,

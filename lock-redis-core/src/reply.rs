@@ -38,6 +38,17 @@ impl Reply {
         matches!(parts.first(), Some(Self::Text(_))) && parts.iter().all(is_valid)
     }
 
+    /// The further parts of a script's reply that begins with `word`.
+    pub(crate) fn after_word(&self, word: &str) -> Option<&[Self]> {
+        match self {
+            Self::List(parts) => match parts.split_first()? {
+                (Self::Text(first), rest) if first == word.as_bytes() => Some(rest),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     /// The same reply if the request was sent before. An attempt that shared the request and was
     /// not granted now may have been granted then: its letter `-` becomes `u`, for unknown.
     #[must_use]

@@ -16,10 +16,17 @@ pub enum Ability {
     /// A limited number of holders can have a lock together: [`Capabilities::counted`], tested by
     /// [`cases::counted`](crate::cases::counted).
     Counted,
+    /// The [operator](crate::Fixture::operator) sees a holder's age and the waiters, and forces a
+    /// release with a condition. Tested by [`cases::mending`](crate::cases::mending).
+    Mending,
+    /// The operator also sees each holder of a semaphore, and ends one of them. Tested by
+    /// [`cases::each_holder`](crate::cases::each_holder).
+    EachHolder,
 }
 
 impl Ability {
-    pub(crate) const ALL: &'static [Self] = &[Self::Shared, Self::Counted];
+    pub(crate) const ALL: &'static [Self] =
+        &[Self::Shared, Self::Counted, Self::Mending, Self::EachHolder];
 
     /// The ability that all cases of `promise` need, if any.
     pub(crate) fn of(promise: &str) -> Option<Self> {
@@ -27,11 +34,13 @@ impl Ability {
         all.find(|ability| ability.promise() == promise)
     }
 
-    /// The module of its cases. The field of [`Capabilities`] has the same name.
+    /// The module of its cases.
     pub(crate) const fn promise(self) -> &'static str {
         match self {
             Self::Shared => "shared",
             Self::Counted => "counted",
+            Self::Mending => "mending",
+            Self::EachHolder => "each_holder",
         }
     }
 
@@ -39,16 +48,21 @@ impl Ability {
     pub(crate) const fn is_declared_in(self, capabilities: &Capabilities) -> bool {
         match self {
             Self::Shared => capabilities.shared,
-            Self::Counted => capabilities.counted,
+            Self::Counted | Self::EachHolder => capabilities.counted,
+            Self::Mending => true,
         }
     }
 
     /// What to do if the fixture declares this and the backend does not.
     pub(crate) fn advice(self) -> String {
+        let capability = match self {
+            Self::EachHolder => Self::Counted,
+            ability => ability,
+        };
         format!(
             "implement `Capabilities::{}` and what it promises, or remove `Ability::{self:?}` from \
              `Fixture::ALSO`",
-            self.promise()
+            capability.promise()
         )
     }
 }

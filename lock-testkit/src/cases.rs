@@ -6,8 +6,8 @@
 //! [`run_case`](crate::run_case), which skips it if the fixture declares a gap. A case panics if
 //! the backend breaks the promise, or lacks something that [`Case::needs`] lists.
 //!
-//! The cases in [`shared`] and [`counted`] run only if the fixture declares the
-//! [`Ability`](crate::Ability).
+//! The cases in [`shared`], [`counted`], [`mending`] and [`each_holder`] run only if the fixture
+//! declares the [`Ability`](crate::Ability).
 //!
 //! Cases run against real servers, in real time, on busy machines. So a case never asserts that
 //! something happened soon, only that it happened within seconds. It compares the remaining time of
@@ -54,6 +54,7 @@ pub(crate) use steps::{case_timeout, scaled};
 pub mod cancellation;
 pub mod counted;
 mod cut_off;
+pub mod each_holder;
 pub mod errors;
 pub mod exclusion;
 pub mod expiry;
@@ -64,6 +65,7 @@ pub mod guards;
 pub mod hand_over;
 pub mod lifecycle;
 pub mod loss;
+pub mod mending;
 pub mod names;
 pub mod outages;
 pub mod ownership;
@@ -83,9 +85,8 @@ pub mod waiting;
 /// path::to::callback! { [arguments] promise { case case [Need Need] .. } promise { .. } .. }
 /// ```
 ///
-/// A need is a [`Gap`](crate::Gap) that the fixture must not declare for the case to run. The cases
-/// of [`cases::shared`](crate::cases::shared) and [`cases::counted`](crate::cases::counted) also
-/// need an [`Ability`](crate::Ability) that it must declare.
+/// A need is a [`Gap`](crate::Gap) that the fixture must not declare for the case to run. Some
+/// cases also need an [`Ability`](crate::Ability) that it must declare.
 #[macro_export]
 macro_rules! for_each_case {
     ([$($callback:tt)+] $($arguments:tt)*) => {
@@ -204,6 +205,18 @@ macro_rules! for_each_case {
                 there_are_exactly_as_many_holders_as_allowed
                 the_smallest_limit_counts
                 a_waiter_takes_the_place_of_a_holder_that_died
+            }
+            mending {
+                the_age_of_a_holder_counts_from_its_grant [ForceRelease]
+                details_list_the_waiters [ForceRelease Order]
+                force_with_a_token_spares_the_next_holder [ForceRelease Fencing]
+                force_with_a_label_compares_the_whole_label [ForceRelease]
+                tokens_rise_across_force_with_a_condition [ForceRelease Fencing]
+                force_with_a_condition_wakes_the_waiters [ForceRelease Wakeups]
+            }
+            each_holder {
+                details_list_each_holder [ForceRelease]
+                force_with_a_label_leaves_the_other_holders [ForceRelease]
             }
             cancellation {
                 a_cancelled_acquire_of_a_free_lock_leaves_nothing_behind

@@ -8,6 +8,7 @@ use lock_core::{
     MAX_TOKENS, Moment, Owner, Ownership, Place, Renew, RenewRequest,
 };
 
+mod operator;
 mod store;
 
 pub use store::HonestStore;
@@ -47,6 +48,7 @@ pub struct Entry {
 struct StoredEntry {
     owner: Owner,
     grant: Grant,
+    granted: Moment,
     ends: Deadline,
     /// How many holders the lock may have while it has this one.
     at_most: u32,
@@ -306,6 +308,7 @@ impl Honest {
         let kept = StoredEntry {
             owner: owner.clone(),
             grant,
+            granted: now,
             ends: now.after(self.round_up(ttl)),
             at_most,
         };

@@ -18,7 +18,12 @@ struct Files {
 
 impl Fixture for Files {
     type Backend = FileBackend;
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
     // There is no server, and no connection.
     const GAPS: &[Gap] = &[Gap::Stop, Gap::Stall, Gap::CutConnections];
 

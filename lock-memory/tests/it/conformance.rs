@@ -32,7 +32,12 @@ impl<const PAUSED: bool, const TIMES: u16> Fixture for Memory<PAUSED, TIMES> {
         times => PassingOn::at_most(times),
     };
     // The store has only locks, and ends with its process. There are no connections.
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
     const GAPS: &[Gap] = &[
         Gap::SurvivesRestart,
         Gap::Obstruct,

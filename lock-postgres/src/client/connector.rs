@@ -12,6 +12,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{self, StreamExt as _};
 use lock_core::__plaintext_password as plaintext_password;
 use lock_core::BackendError;
+use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{CredentialsSource, Resolver, first_to_answer, warn};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
@@ -36,6 +37,9 @@ const CLIENT_KEEPALIVE: Duration = Duration::from_secs(2 * 60 * 60);
 /// A connection on which nothing arrives for so long is lost, unless the URL says otherwise. A
 /// server that is only slow still confirms what it gets.
 const LOST_AFTER: Duration = Duration::from_secs(3);
+
+/// How to turn TLS on.
+const ENCRYPTION: &str = "add sslmode=require to the URL";
 
 type Opened = (Client, Messages);
 type Opening = BoxFuture<'static, Result<Opened, Error>>;
@@ -251,6 +255,18 @@ impl Connector {
 
 #[async_trait]
 impl Driver for Connector {
+    fn diagnose_tls(&self) -> Finding {
+        let hosts = hosts::names(&self.config);
+        // The server has no TLS on a Unix socket.
+        let has_tcp = hosts.iter().any(|host| !host.starts_with('/'));
+        let is_required = has_tcp && self.config.get_ssl_mode() == SslMode::Require;
+        Finding::tls(
+            is_required,
+            hosts.iter().all(|host| is_local(host)),
+            ENCRYPTION,
+        )
+    }
+
     /// Begins with the host that has answered last.
     async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError> {
         let hosts = hosts::split(&self.authenticated().await?);
@@ -284,13 +300,17 @@ fn exposed(config: &Config, has_credentials: bool) -> Vec<String> {
         return Vec::new();
     }
     let mut hosts = hosts::names(config);
-    // A Unix socket has a path.
-    hosts.retain(|host| !host.starts_with('/') && !plaintext_password::is_local(host));
+    hosts.retain(|host| !is_local(host));
     hosts
 }
 
+fn is_local(host: &str) -> bool {
+    // A Unix socket has a path.
+    host.starts_with('/') || plaintext_password::is_local(host)
+}
+
 fn warn_if_exposed(hosts: &[String]) {
-    plaintext_password::warn(hosts, "add sslmode=require to the URL");
+    plaintext_password::warn(hosts, ENCRYPTION);
 }
 
 /// The password for one host, if its settings have none.

@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use lock_core::BackendError;
+use lock_core::backend::force::Finding;
 use lock_core::backend::kit::Connect;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -44,6 +45,10 @@ impl Server {
             epoch: watch::Sender::new(0),
             accepts_prepare: OnceLock::new(),
         }))
+    }
+
+    pub(crate) fn diagnose_tls(&self) -> Finding {
+        self.0.driver.diagnose_tls()
     }
 
     /// Opens a connection on the current runtime. If this fails, nothing was sent.

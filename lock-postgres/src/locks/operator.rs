@@ -1,14 +1,19 @@
-//! For operators: taking a lock from its holders, and listing locks.
+//! For operators: taking a lock from its holders, and showing locks.
 
-use lock_core::{BackendError, Forced, Holder, LockKey};
+use std::time::Duration;
+
+use lock_core::backend::force::{
+    Age, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, WaiterDetails,
+};
+use lock_core::{BackendError, FencingToken, Forced, Holder, LockKey};
 
 use super::releases::{message, waking};
 use super::{Found, Store};
 use crate::connections::Route;
 use crate::database::WAITS;
 use crate::driver::Row;
-use crate::statement;
-use crate::statement::Argument::{Bytes, Number};
+use crate::statement::Argument::{Bytes, Number, Word};
+use crate::statement::{self, Layout};
 
 impl Store {
     pub(crate) async fn force(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
@@ -25,6 +30,74 @@ impl Store {
             let holder = found.holder()?.with_fencing(None);
             Some(Forced::new(holder, Some(found.token)))
         }))
+    }
+
+    pub(crate) async fn force_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        self.database.examine().await?;
+        let label = condition.label.as_ref().map(|label| format!(":{label}"));
+        let token = condition.token.map(|token| token.to_string());
+        let (label, token) = (
+            Bytes(label.unwrap_or_default()),
+            Word(token.unwrap_or_default()),
+        );
+        let rows = waking(|wakes| {
+            let arguments = vec![
+                key.into(),
+                message(key, wakes),
+                label.clone(),
+                token.clone(),
+            ];
+            self.database
+                .run_on_row(&statement::FORCE_IF, arguments, WAITS)
+        });
+        let rows = rows.await?;
+        let holders = |is_ended| {
+            let rows = rows.iter().filter(move |row| row.is_true(4) == is_ended);
+            rows.filter_map(|row| Found::read(row).holder())
+        };
+        let (ended, others): (Vec<_>, _) = (holders(true).collect(), holders(false).count());
+        if ended.is_empty() {
+            let more = u32::try_from(others.saturating_sub(1)).unwrap_or(u32::MAX);
+            let longest = holders(false).max_by_key(|holder| holder.remaining);
+            let longest = longest.map(|holder| holder.with_others(more));
+            return Ok(longest.map_or(ForceOutcome::Free, ForceOutcome::NoMatch));
+        }
+        let reserved = rows.first().filter(|_| others == 0);
+        let reserved = reserved.map(|row| FencingToken::new(row.unsigned(5)));
+        Ok(ForceOutcome::Released(ForcedHolders::new(
+            ended, others, reserved,
+        )))
+    }
+
+    pub(crate) async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let layout = self.database.examine().await?;
+        let rows = self
+            .database
+            .run(Route::Any, &statement::DETAILS, vec![key.into()]);
+        let (mut holders, mut waiters) = (Vec::new(), Vec::new());
+        for row in &rows.await? {
+            let (found, now) = (Found::read(row), row.unsigned(5));
+            let at_most = Some(u32::try_from(row.unsigned(4)).unwrap_or(u32::MAX));
+            let passed = Duration::from_micros(now.saturating_sub(row.unsigned(6)));
+            let passed = row.number(6).map(|_| passed);
+            let Some(holder) = found.holder() else {
+                waiters.push(WaiterDetails::new(passed, at_most));
+                continue;
+            };
+            // An exclusive entry has no time of its grant, but its token is that time.
+            let age = passed.map(Age::exactly).or(Age::of_token(found.token, now));
+            holders.push(HolderDetails::new(holder, age, at_most));
+        }
+        if holders.is_empty() {
+            let blocked = self.inspect(key).await?.filter(|it| it.blocker().is_some());
+            holders = LockDetails::from_holder(blocked).holders;
+        }
+        let waiters = (layout == Layout::Migrated).then_some(waiters);
+        Ok(LockDetails::new(holders, waiters))
     }
 
     pub(crate) async fn list(

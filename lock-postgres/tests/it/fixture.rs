@@ -87,9 +87,14 @@ impl<K: Kind> Fixture for Postgres<K> {
         &[Gap::Obstruct, Gap::Order, Gap::Wakeups]
     };
     const ALSO: &'static [Ability] = if K::IS_MIGRATED {
-        &[Ability::Shared, Ability::Counted]
+        &[
+            Ability::Shared,
+            Ability::Counted,
+            Ability::Mending,
+            Ability::EachHolder,
+        ]
     } else {
-        &[]
+        &[Ability::Mending]
     };
 
     async fn start() -> Self {

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
+use lock_core::backend::force::{ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockKey, Moment, Owner, Ownership, RenewRequest, Wakeups,
@@ -189,6 +190,24 @@ impl<S: RecordStore> LockBackend for RecordBackend<S> {
 impl<S: RecordStore> ForceRelease for RecordBackend<S> {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
         self.run(key, Purpose::Force, LockState::force).await
+    }
+
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let step = |state: &mut LockState<_>, now| state.force_if(condition, now);
+        self.run(key, Purpose::Force, step).await
+    }
+
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let step =
+            |state: &mut LockState<_>, now: Now| Ok(Step::unchanged(state.details(now.wall)));
+        let mut details = self.run(key, Purpose::Inspection, step).await?;
+        // A record has no queue.
+        details.waiters = None;
+        Ok(details)
     }
 
     async fn list(

@@ -19,6 +19,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod operator;
 mod state;
 #[cfg(test)]
 mod tests;

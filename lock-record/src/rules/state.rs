@@ -117,14 +117,17 @@ impl<N> LockState<N> {
     pub fn holder(&self) -> Option<Holder> {
         let entries = self.entries.iter();
         let longest = entries.max_by_key(|entry| entry.remaining.most)?;
-        let others = self.entries.len().saturating_sub(1);
-        let holder = Holder::new()
-            .with_label(longest.owner.label().map(str::to_owned))
-            .with_id(Some(Owner::id_of(longest.owner.expose())))
-            .with_remaining(Some(longest.remaining.most))
+        let others = u32::try_from(self.entries.len().saturating_sub(1)).unwrap_or(u32::MAX);
+        Some(self.describe(longest).with_others(others))
+    }
+
+    /// The holder of `entry`, as others see it.
+    pub(super) fn describe(&self, entry: &Entry<N>) -> Holder {
+        Holder::new()
+            .with_label(entry.owner.label().map(str::to_owned))
+            .with_id(Some(Owner::id_of(entry.owner.expose())))
+            .with_remaining(Some(entry.remaining.most))
             .with_fencing(self.tokens.map(|tokens| tokens.last()))
-            .with_others(u32::try_from(others).unwrap_or(u32::MAX));
-        Some(holder)
     }
 
     /// How many of the callers with these `limits` the lock has room for, in their order.

@@ -17,7 +17,12 @@ impl<const FULL: bool> Fixture for Records<FULL> {
     type Backend = RecordBackend<Sim>;
     const PAUSED: bool = true;
     const RESOLUTION: Duration = Duration::from_secs(2);
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
     const GAPS: &[Gap] = {
         let all: &[Gap] = &[
             Gap::Clock,

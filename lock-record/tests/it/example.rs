@@ -16,7 +16,12 @@ use table_store::{Table, client};
 impl Fixture for Table {
     type Backend = RecordBackend<Self>;
     const PAUSED: bool = true;
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
     const GAPS: &[Gap] = &[
         Gap::Wakeups,
         Gap::Order,

@@ -146,9 +146,14 @@ impl<S: Clone> Endpoint<S> {
     pub(crate) fn sends_plaintext_password(&self) -> bool {
         let has_password = self.credentials.is_some()
             || self.password.as_ref().is_some_and(|word| !word.is_empty());
+        has_password && !self.tls && !self.is_local()
+    }
+
+    /// Whether the server is on this machine.
+    pub(crate) fn is_local(&self) -> bool {
         match &self.address {
-            Address::Tcp(host, _) => has_password && !self.tls && !is_local(host),
-            Address::Unix(_) => false,
+            Address::Tcp(host, _) => is_local(host),
+            Address::Unix(_) => true,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Whether the server may evict locks when its memory is used up.
 
+use lock_core::backend::force::{Finding, Verdict};
 use lock_core::{BackendError, BackendErrorKind};
 
 use crate::driver::Client;
@@ -12,7 +13,6 @@ use crate::reply::Reply;
 enum Eviction {
     Never,
     /// By this policy.
-    #[cfg_attr(not(feature = "tracing"), allow(dead_code, reason = "only logged"))]
     Policy(String),
     /// The server does not say.
     Unknown,
@@ -31,6 +31,24 @@ impl<C: Client> Backend<C> {
             Eviction::Policy(_) => Some(true),
             Eviction::Unknown => None,
         })
+    }
+
+    pub(crate) async fn diagnose_eviction(&self) -> Finding {
+        let unknown = |why: &dyn std::fmt::Display| {
+            let advice = "check that maxmemory-policy is noeviction, or give the user +info";
+            Finding::new("eviction", Verdict::Unknown, why, advice)
+        };
+        match self.eviction().await {
+            Ok(Eviction::Never) => Finding::passed("eviction", "the server evicts no locks"),
+            Ok(Eviction::Policy(policy)) => Finding::new(
+                "eviction",
+                Verdict::Warning,
+                format!("with {policy}, a full server evicts locks, and they get a second holder"),
+                "set maxmemory-policy noeviction, or keep the locks on a server of their own",
+            ),
+            Ok(Eviction::Unknown) => unknown(&"the server does not say whether it evicts locks"),
+            Err(error) => unknown(&error),
+        }
     }
 
     async fn eviction(&self) -> Result<Eviction, BackendError> {

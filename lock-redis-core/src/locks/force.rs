@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use lock_core::{BackendError, BackendErrorKind, Forced, LockKey, Ownership};
+use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders};
+use lock_core::{BackendError, BackendErrorKind, FencingToken, Forced, LockKey, Ownership};
 
 use crate::driver::Client;
 use crate::errors::unexpected_reply;
 use crate::locks::backend::Backend;
 use crate::locks::script_reply::ScriptReply;
-use crate::locks::scripts;
+use crate::locks::scripts::{self, Script};
+use crate::reply::Reply;
 
 impl<C: Client> Backend<C> {
     /// See [`ForceRelease::force_release`](lock_core::ForceRelease::force_release).
@@ -24,20 +26,46 @@ impl<C: Client> Backend<C> {
         self.force(key, "unless data").await
     }
 
+    /// See [`ForceRelease::force_release_if`](lock_core::ForceRelease::force_release_if).
+    pub async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let data = if condition.deletes_data {
+            ""
+        } else {
+            "unless data"
+        };
+        let label = condition.label.as_ref().map(|label| format!(":{label}"));
+        let token = condition.token.map(|token| token.to_string());
+        let (label, token) = (label.unwrap_or_default(), token.unwrap_or_default());
+        let conditions = [data, &label, &token];
+        let (reply, fence) = self.run_force(&scripts::FORCE_IF, key, &conditions).await?;
+        let holder = |reply| match ScriptReply::parse(reply, &fence)? {
+            ScriptReply::Busy(holder) => Ok(Some(holder)),
+            ScriptReply::Owner(Ownership::Absent) => Ok(None),
+            _ => Err(unexpected_reply()),
+        };
+        let Some([Reply::Number(others), Reply::Number(token), ended @ ..]) =
+            reply.after_word("forced")
+        else {
+            return Ok(holder(&reply)?.map_or(ForceOutcome::Free, ForceOutcome::NoMatch));
+        };
+        let ended = ended
+            .iter()
+            .map(|reply| holder(reply)?.ok_or_else(unexpected_reply));
+        let token = u64::try_from(*token).ok().filter(|token| *token > 0);
+        Ok(ForceOutcome::Released(ForcedHolders::new(
+            ended.collect::<Result<_, _>>()?,
+            usize::try_from(*others).unwrap_or_default(),
+            token.map(FencingToken::new),
+        )))
+    }
+
     /// `condition` is the last argument of the script.
     async fn force(&self, key: &LockKey, condition: &str) -> Result<Option<Forced>, BackendError> {
-        if self.is_native() {
-            return Err(BackendError::new(
-                BackendErrorKind::Unsupported,
-                "taking a lock from its holder without scripts",
-            ));
-        }
-        let (fence, (channel, publish)) = (self.fence(key)?, self.wake(key)?);
-        let keep = self.counter_ttl(Duration::ZERO);
-        let args = [channel.as_str(), publish, &keep, condition];
-        let reply = self
-            .run(&scripts::FORCE, &[key.as_str(), &fence], &args)
-            .await?;
+        let (reply, fence) = self.run_force(&scripts::FORCE, key, &[condition]).await?;
         match ScriptReply::parse(&reply, &fence)? {
             ScriptReply::Busy(mut holder) => {
                 let fencing = holder.fencing.take();
@@ -46,5 +74,25 @@ impl<C: Client> Backend<C> {
             ScriptReply::Owner(Ownership::Absent) => Ok(None),
             _ => Err(unexpected_reply()),
         }
+    }
+
+    /// Returns the reply of `script`, and the key of the fencing counter.
+    async fn run_force(
+        &self,
+        script: &Script,
+        key: &LockKey,
+        conditions: &[&str],
+    ) -> Result<(Reply, String), BackendError> {
+        if self.is_native() {
+            return Err(BackendError::new(
+                BackendErrorKind::Unsupported,
+                "taking a lock from its holder without scripts",
+            ));
+        }
+        let (fence, (channel, publish)) = (self.fence(key)?, self.wake(key)?);
+        let keep = self.counter_ttl(Duration::ZERO);
+        let args = [&[channel.as_str(), publish, &keep], conditions].concat();
+        let reply = self.run(script, &[key.as_str(), &fence], &args).await?;
+        Ok((reply, fence))
     }
 }

@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::backend::force::Finding;
 use lock_core::backend::kit::PerRuntime;
 use lock_core::{__plaintext_password as plaintext_password, BackendError};
 
@@ -221,6 +222,21 @@ impl<C: Client> Deployment<C> {
             Topology::Server(server) => Link::Server(ManagedConnection::new(server.clone())),
             Topology::Cluster(info) => Link::Cluster(Cluster::new(Arc::clone(info))),
         })
+    }
+
+    /// Whether the connections are encrypted, or need not be.
+    pub(crate) fn diagnose_tls(&self) -> Finding {
+        // Sentinels and the nodes of a cluster can name servers on any machine.
+        let (endpoint, is_local) = match &self.topology {
+            Topology::Server(Server::Endpoint(endpoint)) => (&**endpoint, endpoint.is_local()),
+            Topology::Server(server) => (server.endpoint(), false),
+            Topology::Cluster(info) => (&info.template, false),
+        };
+        Finding::tls(
+            endpoint.tls,
+            is_local,
+            "use TLS: write rediss in place of redis in the URL",
+        )
     }
 
     /// Connects now, to learn whether that works.

@@ -47,7 +47,8 @@ pub(crate) fn endangered_lock<'a>(command: &[&'a str]) -> Option<&'a str> {
     };
     // Another argument may have the same text. That only costs a repetition.
     let shortens = scripts::RENEW.is(script) && rest.contains(&SHORTENS);
-    (shortens || scripts::FORCE.is(script)).then_some(key)
+    let forces = scripts::FORCE.is(script) || scripts::FORCE_IF.is(script);
+    (shortens || forces).then_some(key)
 }
 
 pub(crate) fn is_release(command: &[&str]) -> bool {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use lock_core::backend::Role;
+use lock_core::backend::force::{ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, ForceRelease, Forced,
     Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
@@ -145,6 +146,27 @@ impl ForceRelease for HonestStore {
             state.subscribers.wake(key.as_str());
         }
         Ok(forced)
+    }
+
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let mut state = self.state();
+        if condition.token.is_some() && !state.capabilities.fencing {
+            let kind = BackendErrorKind::Unsupported;
+            return Err(BackendError::new(kind, "the store has no fencing tokens"));
+        }
+        let outcome = state.model.force_release_if(key.as_str(), condition);
+        if matches!(outcome, ForceOutcome::Released(_)) {
+            state.subscribers.wake(key.as_str());
+        }
+        Ok(outcome)
+    }
+
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        Ok(self.state().model.details(key.as_str()))
     }
 }
 

@@ -21,7 +21,12 @@ impl<const LATENCY: u64> Fixture for Honest<LATENCY> {
         Gap::CutConnections,
         Gap::Processes,
     ];
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
 
     async fn start() -> Self {
         Self(in_order().with_latency(Duration::from_millis(LATENCY)))
@@ -69,7 +74,12 @@ impl Fixture for Watched {
         Gap::CutConnections,
         Gap::Processes,
     ];
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
 
     async fn start() -> Self {
         let store = in_order();

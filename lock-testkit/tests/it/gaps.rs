@@ -18,7 +18,12 @@ impl<const DECLARED: bool> Fixture for Least<DECLARED> {
     const ALSO: &[Ability] = if DECLARED {
         &[]
     } else {
-        &[Ability::Shared, Ability::Counted]
+        &[
+            Ability::Shared,
+            Ability::Counted,
+            Ability::Mending,
+            Ability::EachHolder,
+        ]
     };
 
     async fn start() -> Self {

@@ -63,7 +63,7 @@ fn each_numbered_promise_names_cases_that_exist() {
         "backend/mod.rs",
         "backend/messages.rs",
         "backend/capabilities.rs",
-        "backend/force.rs",
+        "backend/force/mod.rs",
     ]
     .into_iter()
     .flat_map(promises_in)

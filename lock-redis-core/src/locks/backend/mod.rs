@@ -1,6 +1,8 @@
 //! A backend: its settings, and what it can do.
 
 mod batches;
+mod details;
+mod diagnosis;
 mod operations;
 mod queue;
 mod renewals;

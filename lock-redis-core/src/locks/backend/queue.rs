@@ -82,6 +82,15 @@ pub(super) fn limit_of(request: &AcquireRequest<'_>) -> Cow<'static, str> {
     argument(request.at_most.min(UNLIMITED))
 }
 
+/// How many may hold the lock together, from a reply of the scripts.
+pub(super) fn from_limit(limit: i64) -> Option<u32> {
+    match u32::try_from(limit).ok()? {
+        0 => None,
+        UNLIMITED.. => Some(lock_core::backend::UNLIMITED),
+        limit => Some(limit),
+    }
+}
+
 impl<C: Client> Backend<C> {
     /// The key of the wait queue. `None` if locks have none.
     pub(super) fn queue(&self, key: &LockKey) -> Result<Option<String>, BackendError> {

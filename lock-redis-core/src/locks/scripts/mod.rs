@@ -80,7 +80,13 @@ scripts! {
 
     /// KEYS: lock, fencing counter. ARGV: wake channel, [`PUBLISH`] or nothing, how long the
     /// counter is kept (ms) or nothing, `unless data` or nothing.
-    FORCE: "prelude", "force";
+    FORCE: "prelude", "data", "force";
+
+    /// As `FORCE`, with two more arguments: a colon and a label or nothing, a token or nothing.
+    FORCE_IF: "prelude", "data", "each_holder", "force_if";
+
+    /// KEYS: lock, fencing counter, perhaps the wait queue. ARGV: `clock` or nothing.
+    DETAILS: "prelude", "each_holder", "details";
 
     /// KEYS: a helper key that never exists. No arguments.
     ROLE: "role";

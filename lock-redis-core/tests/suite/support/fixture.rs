@@ -47,7 +47,12 @@ pub trait ServerGroup: Send + Sync + 'static {
 pub trait Deployment: Send + Sync + 'static {
     type Servers: ServerGroup;
     const GAPS: &'static [Gap] = &[Gap::SurvivesRestart];
-    const ALSO: &'static [Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &'static [Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
     /// If there is one, the user has only the documented rights, and nothing may be refused.
     const PREFIX: &'static str = "";
     const PASSING_ON: PassingOn = PassingOn::at_most(64);

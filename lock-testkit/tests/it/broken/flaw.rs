@@ -152,4 +152,13 @@ pub(crate) enum Flaw {
     HandsOverToAWriter,
     HidesTheOtherHolders,
     ForceEndsOneHolder,
+    // mending
+    AgeCountsFromTheRenewal,
+    HidesTheWaiters,
+    ListsOneHolder,
+    ForceIgnoresTheToken,
+    ForceMatchesAPartOfTheLabel,
+    ForceGivesNoTokenWithACondition,
+    ForceSendsNoWakeUpsWithACondition,
+    ForceIgnoresTheLabel,
 }

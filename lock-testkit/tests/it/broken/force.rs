@@ -1,6 +1,9 @@
 //! How a broken backend takes a lock by force, and what it reports.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
+use lock_core::backend::force::{Age, ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     BackendError, BackendErrorKind, FencingToken, ForceRelease, Forced, Holder, LockBackend,
     LockKey,
@@ -72,6 +75,56 @@ impl ForceRelease for Broken {
             _ => {}
         }
         Ok(Some(forced))
+    }
+
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let (key, mut condition) = (self.stored_key(key).await?, condition.clone());
+        match self.flaw {
+            Flaw::ForceIgnoresTheToken => condition.token = None,
+            Flaw::ForceIgnoresTheLabel => condition.label = None,
+            Flaw::ForceMatchesAPartOfTheLabel => {
+                let label = self.honest.inspect(&key).await?.and_then(|it| it.label);
+                let label = label.unwrap_or_default();
+                condition.label.take_if(|part| label.contains(&*part));
+            }
+            Flaw::ForceSendsNoWakeUpsWithACondition => self.honest.lose_wakeups(true),
+            _ => {}
+        }
+        let mut outcome = self
+            .honest
+            .inner()
+            .force_release_if(&key, &condition)
+            .await?;
+        if let (Flaw::ForceGivesNoTokenWithACondition, ForceOutcome::Released(forced)) =
+            (self.flaw, &mut outcome)
+        {
+            forced.fencing = None;
+        }
+        Ok(outcome)
+    }
+
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let key = self.stored_key(key).await?;
+        let mut details = self.honest.inner().details(&key).await?;
+        match self.flaw {
+            Flaw::AgeCountsFromTheRenewal => {
+                // As a store does that subtracts the remaining time from the usual ttl.
+                for one in &mut details.holders {
+                    let remaining = one.holder.remaining.unwrap_or_default();
+                    one.age = Some(Age::exactly(
+                        Duration::from_secs(30).saturating_sub(remaining),
+                    ));
+                }
+            }
+            Flaw::HidesTheWaiters => details.waiters = Some(Vec::new()),
+            Flaw::ListsOneHolder => details.holders.truncate(1),
+            _ => {}
+        }
+        Ok(details)
     }
 }
 

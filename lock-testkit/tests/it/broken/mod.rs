@@ -39,7 +39,12 @@ impl<const PAUSED: bool> Fixture for BrokenStore<PAUSED> {
     type Backend = Broken;
     const PAUSED: bool = PAUSED;
     const GAPS: &[Gap] = &[Gap::Processes];
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
 
     async fn start() -> Self {
         Self(Broken::new(FLAW.get()))

@@ -3,6 +3,7 @@
 use super::Flaw;
 
 mod entries;
+mod mending;
 mod service;
 mod shared;
 
@@ -10,4 +11,9 @@ mod shared;
 pub(crate) type Row = (Flaw, &'static [&'static str]);
 
 /// All rows, in the order of [`Flaw`].
-pub(crate) const TABLE: &[&[Row]] = &[entries::ENTRIES, service::SERVICE, shared::SHARED];
+pub(crate) const TABLE: &[&[Row]] = &[
+    entries::ENTRIES,
+    service::SERVICE,
+    shared::SHARED,
+    mending::MENDING,
+];

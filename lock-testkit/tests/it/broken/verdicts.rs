@@ -55,6 +55,8 @@ counted::a_waiter_takes_the_place_of_a_holder_that_died | NeverEnds | the place 
 counted::the_smallest_limit_counts | IgnoresTheLimitOfTheAttempt | the limit of the attempt was ignored
 counted::the_smallest_limit_counts | IgnoresTheLimitOfTheHolder | the limit of a holder was ignored
 counted::there_are_exactly_as_many_holders_as_allowed | ChecksThenSets | of 16 attempts for
+each_holder::details_list_each_holder | ListsOneHolder | each holder is listed
+each_holder::force_with_a_label_leaves_the_other_holders | ForceIgnoresTheLabel | another holder was ended too
 errors::a_store_that_is_down_is_a_failure_and_never_busy | ReportsRefusalsAsBusy | is busy
 errors::no_guard_and_no_error_prints_an_owner | PrintsOwners | an owner is printed
 errors::no_owner_is_ever_printed | PrintsOwners | an owner is printed
@@ -146,6 +148,12 @@ loss::a_lock_that_ended_early_is_lost | RecreatesOnRenewal | is not lost within
 loss::a_lock_that_was_deleted_is_lost_and_not_brought_back | RecreatesOnRenewal | is not lost within
 loss::a_lock_that_was_taken_over_is_lost_and_left_alone | RenewsForStrangers | is not lost within
 loss::a_lost_lock_can_be_taken_again_beside_the_old_guard | DeletesWithoutComparing | should be held and is free
+mending::details_list_the_waiters | HidesTheWaiters | both waiters are listed
+mending::force_with_a_condition_wakes_the_waiters | ForceSendsNoWakeUpsWithACondition | not woken within
+mending::force_with_a_label_compares_the_whole_label | ForceMatchesAPartOfTheLabel | matches another one
+mending::force_with_a_token_spares_the_next_holder | ForceIgnoresTheToken | an old token matches the next holder
+mending::the_age_of_a_holder_counts_from_its_grant | AgeCountsFromTheRenewal | does not count from the grant
+mending::tokens_rise_across_force_with_a_condition | ForceGivesNoTokenWithACondition | does not fence
 names::an_empty_or_too_long_name_is_refused_before_it_is_sent | CutsLongKeys | the lock is free: Busy
 names::guards_of_nearly_equal_names_are_held_side_by_side | NormalizesNames | is busy
 names::guards_work_for_names_with_unusual_characters | ListensForTrimmedNames | was not woken

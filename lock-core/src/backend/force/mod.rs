@@ -1,8 +1,15 @@
-//! For operators: removing a lock from a holder that is dead or stuck, and listing locks.
-//! Applications do not need it.
+//! For operators: seeing locks, removing one from a holder that is dead or stuck, and checking how
+//! a store is set up. Applications do not need it.
+
+mod condition;
+mod details;
+mod finding;
 
 use async_trait::async_trait;
 
+pub use self::condition::{ForceCondition, ForceOutcome, ForcedHolders};
+pub use self::details::{Age, HolderDetails, LockDetails, WaiterDetails};
+pub use self::finding::{Finding, Verdict};
 use crate::backend::LockBackend;
 use crate::types::error::{BackendError, BackendErrorKind};
 use crate::types::fencing::FencingToken;
@@ -55,6 +62,74 @@ pub trait ForceRelease: LockBackend {
         key: &LockKey,
     ) -> Result<Option<Forced>, BackendError> {
         self.force_release(key).await
+    }
+
+    /// Deletes the entries of `key` that match `condition`, and wakes waiters.
+    ///
+    /// 1. Compares and deletes in one atomic step. If no holder matches, nothing changes.
+    ///    `mending::force_with_a_token_spares_the_next_holder`,
+    ///    `mending::force_with_a_label_compares_the_whole_label`,
+    ///    `mending::force_with_a_condition_wakes_the_waiters`
+    /// 2. If no holder is left, it reserves a token as [`force_release`](Self::force_release) does.
+    ///    `mending::tokens_rise_across_force_with_a_condition`
+    /// 3. The other holders keep their entries and their token. A greater token would make their
+    ///    writes stale too. `each_holder::force_with_a_label_leaves_the_other_holders`
+    ///
+    /// **Warning:** while others hold the lock, no fencing token stops the writes of an ended
+    /// holder.
+    ///
+    /// # Errors
+    ///
+    /// [`Unsupported`](crate::BackendErrorKind::Unsupported) if the store cannot do it, which is
+    /// the default, or if the condition has a token and the store has no fencing. Otherwise those
+    /// of [`force_release_unless_data`](Self::force_release_unless_data).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the entries may or may not have been deleted.
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let _ = (key, condition);
+        let what = "releasing a lock by its label or its fencing token";
+        Err(BackendError::new(BackendErrorKind::Unsupported, what))
+    }
+
+    /// Returns the holders and the waiters of `key`. The default has only the answer of
+    /// [`LockBackend::inspect`].
+    ///
+    /// 1. Each holder has its own label and remaining time. `each_holder::details_list_each_holder`
+    /// 2. The age of a holder counts from its grant. A store never guesses it.
+    ///    `mending::the_age_of_a_holder_counts_from_its_grant`
+    /// 3. A store with a queue lists the waiters in it. `mending::details_list_the_waiters`
+    ///
+    /// # Errors
+    ///
+    /// Those of [`LockBackend::inspect`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Reads only.
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        Ok(LockDetails::from_holder(self.inspect(key).await?))
+    }
+
+    /// Checks the connection, and the settings that locks depend on. It stops at a failure that
+    /// makes further checks useless. The default only inspects `key`.
+    ///
+    /// The store may take and release the lock `key`, to try the user's rights. It changes no
+    /// setting and no other lock.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the lock `key` may stay held for some seconds.
+    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        vec![match self.inspect(key).await {
+            Ok(_) => Finding::passed("connection", "the store answers"),
+            Err(error) => Finding::not_connected(&error),
+        }]
     }
 
     /// Ends the [blocker](Holder::blocker) of `key`, such as a transaction, which is rolled back.

@@ -1,0 +1,133 @@
+//! The results of checking how a store is set up.
+
+use std::fmt;
+
+use crate::types::error::{BackendError, BackendErrorKind};
+
+/// One result of a check, such as [`ForceRelease::diagnose`](super::ForceRelease::diagnose). It
+/// contains no secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// What was checked, in one word: `connection`, `tls`, `rights`, `eviction`, `table`,
+    /// `migration`, `directory`, `lock`, `quorum`, or a word of another store.
+    pub topic: &'static str,
+    /// How the check has ended.
+    pub verdict: Verdict,
+    /// What was found.
+    pub text: String,
+    /// What to do. `None` only if the check has passed.
+    pub advice: Option<String>,
+    /// The address of the store, if it is one of a quorum.
+    pub member: Option<String>,
+}
+
+/// How a check has ended. It prints itself as `ok`, `unknown`, `warning` or `failed`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Verdict {
+    /// Nothing is to do.
+    Passed,
+    /// The store does not tell.
+    Unknown,
+    /// Exclusive locks work now, but there is a risk, or something else does not work.
+    Warning,
+    /// Locks do not work.
+    Failed,
+}
+
+impl Finding {
+    /// A check that has passed.
+    pub fn passed(topic: &'static str, text: impl fmt::Display) -> Self {
+        Self {
+            topic,
+            verdict: Verdict::Passed,
+            text: text.to_string(),
+            advice: None,
+            member: None,
+        }
+    }
+
+    /// A check that has not passed.
+    pub fn new(
+        topic: &'static str,
+        verdict: Verdict,
+        text: impl fmt::Display,
+        advice: impl fmt::Display,
+    ) -> Self {
+        Self {
+            verdict,
+            advice: Some(advice.to_string()),
+            ..Self::passed(topic, text)
+        }
+    }
+
+    /// The finding for an attempt to connect that has failed with `error`.
+    #[must_use]
+    pub fn not_connected(error: &BackendError) -> Self {
+        // The clients' errors have no kinds for these causes.
+        let text = error.to_string().to_ascii_lowercase();
+        let mentions = |words: &[&str]| words.iter().any(|word| text.contains(word));
+        let (topic, advice) = if mentions(&["certificate", "handshake", " tls"]) {
+            let advice = "check that the server has TLS on this port, that its certificate names \
+                          the URL's host, and that this machine trusts its authority";
+            ("tls", advice)
+        } else if mentions(&["credentials", "password", "authentication"]) {
+            ("connection", "check the user and the password")
+        } else if error.kind() == BackendErrorKind::Permanent {
+            ("connection", "correct the URL, or the server's settings")
+        } else {
+            let advice = "check that the server runs, that the URL has its host and port, that no \
+                          firewall is between, and that both sides use TLS or neither does";
+            ("connection", advice)
+        };
+        Self::new(topic, Verdict::Failed, error, advice)
+    }
+
+    /// The finding about the encryption of a connection that works. `advice` says how to turn TLS
+    /// on.
+    #[must_use]
+    pub fn tls(is_required: bool, is_local: bool, advice: &str) -> Self {
+        match (is_required, is_local) {
+            (true, _) => Self::passed("tls", "the connection is encrypted"),
+            (false, true) => Self::passed("tls", "not needed: the server is on this machine"),
+            (false, false) => {
+                let text = "the URL does not require TLS, so others on the network may read the \
+                            password and release locks";
+                Self::new("tls", Verdict::Warning, text, advice)
+            }
+        }
+    }
+
+    /// Whether locks do not work.
+    #[must_use]
+    pub fn is_failure(&self) -> bool {
+        self.verdict == Verdict::Failed
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Passed => "ok",
+            Self::Unknown => "unknown",
+            Self::Warning => "warning",
+            Self::Failed => "failed",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_connection_over_a_network_is_a_warning() {
+        for (is_required, is_local) in [(true, true), (true, false), (false, true)] {
+            assert_eq!(Finding::tls(is_required, is_local, "").advice, None);
+        }
+        let plain = Finding::tls(false, false, "use TLS");
+        assert_eq!(plain.verdict, Verdict::Warning);
+        assert_eq!(plain.advice.as_deref(), Some("use TLS"));
+    }
+}

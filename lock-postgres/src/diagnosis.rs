@@ -1,0 +1,81 @@
+//! Checking the connection, the table and the user's rights, for operators.
+
+use lock_core::BackendError;
+use lock_core::backend::force::{Finding, Verdict};
+
+use crate::connections::Route;
+use crate::database::{Database, Transport};
+use crate::error::{CREATE_IT, unexpected_answer};
+use crate::statement::{self, Layout};
+
+impl Database {
+    pub(crate) async fn diagnose(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if let Transport::Own(connections) = &self.transport {
+            if let Err(error) = connections.ready().await {
+                return vec![Finding::not_connected(&error)];
+            }
+            let server = &connections.server;
+            findings.push(Finding::passed("connection", format!("{server} answers")));
+            findings.push(server.diagnose_tls());
+        }
+        match self.examine().await {
+            Ok(layout) => findings.extend([
+                Finding::passed("table", "the table fencelock exists"),
+                migration(layout),
+                self.diagnose_rights().await.unwrap_or_else(|error| {
+                    let advice = "check that the user has SELECT, INSERT and UPDATE on the table";
+                    Finding::new("rights", Verdict::Unknown, error, advice)
+                }),
+            ]),
+            Err(error) => findings.push(unusable_table(&error)),
+        }
+        findings
+    }
+
+    async fn diagnose_rights(&self) -> Result<Finding, BackendError> {
+        let rows = self.run(Route::Any, &statement::RIGHTS, Vec::new());
+        let row = rows.await?.pop().ok_or_else(unexpected_answer)?;
+        let rights = ["SELECT", "INSERT", "UPDATE", "DELETE"].into_iter();
+        let missing = rights.enumerate().filter(|(at, _)| !row.is_true(*at));
+        let missing: Vec<_> = missing.map(|(_, right)| right).collect();
+        let [user, table] = [4, 5].map(|column| row.text(column).unwrap_or_default());
+        let (verdict, effect) = match missing[..] {
+            [] => {
+                return Ok(Finding::passed(
+                    "rights",
+                    "the user may read and write the table",
+                ));
+            }
+            ["DELETE"] => (Verdict::Warning, "the rows of old locks stay"),
+            _ => (Verdict::Failed, "it cannot take locks"),
+        };
+        let missing = missing.join(", ");
+        let text = format!("the user lacks {missing}, so {effect}");
+        let advice = format!("as the table's owner, run `GRANT {missing} ON {table} TO {user}`");
+        Ok(Finding::new("rights", verdict, text, advice))
+    }
+}
+
+fn migration(layout: Layout) -> Finding {
+    match layout {
+        Layout::Migrated => Finding::passed("migration", "the table has all columns"),
+        Layout::Unmigrated => Finding::new(
+            "migration",
+            Verdict::Warning,
+            "the table is not migrated, so waiters have no order, and locks cannot be shared",
+            "as the table's owner, run `PostgresBackend::MIGRATION`",
+        ),
+    }
+}
+
+/// The errors of [`Database::examine`] about the table have their advice after a colon.
+fn unusable_table(error: &BackendError) -> Finding {
+    let text = error.to_string();
+    let (text, advice) = match text.split_once(": ") {
+        Some((text, CREATE_IT)) => (text, "create it with `PostgresBackend::TABLE`"),
+        Some(parts) if text.contains("table fencelock") => parts,
+        _ => (&*text, "check the database and the schema in the URL"),
+    };
+    Finding::new("table", Verdict::Failed, text, advice)
+}

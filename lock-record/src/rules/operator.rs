@@ -1,0 +1,56 @@
+//! The steps of an operator: seeing all holders and waiters, and ending some of the holders.
+
+use std::time::Duration;
+
+use lock_core::BackendError;
+use lock_core::backend::force::{
+    Age, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, WaiterDetails,
+};
+
+use super::{Entry, LockState, Now, Step, Waiter, stranger};
+
+impl<N: Default> LockState<N> {
+    /// The holders and the waiters at `wall`, the time since 1970. A store without a queue replaces
+    /// the waiters with `None`.
+    #[must_use]
+    pub fn details(&self, wall: Duration) -> LockDetails {
+        let holder = |entry: &Entry<N>| {
+            // No client has seen the grant of such an entry.
+            let is_stranger = entry.owner.expose().starts_with(stranger("").expose());
+            let age = Some(Age::exactly(wall.saturating_sub(entry.granted)));
+            let age = age.filter(|_| !is_stranger);
+            HolderDetails::new(self.describe(entry), age, Some(entry.at_most))
+        };
+        let waiter = |waiter: &Waiter| WaiterDetails::new(None, Some(waiter.at_most));
+        let waiters = self.waiters.iter().map(waiter).collect();
+        LockDetails::new(self.entries.iter().map(holder).collect(), Some(waiters))
+    }
+
+    /// Removes the entries that match `condition`. If none is left, reserves a greater fencing
+    /// token.
+    ///
+    /// # Errors
+    ///
+    /// If there are no fencing tokens left. The state is unchanged then.
+    pub fn force_if(
+        &mut self,
+        condition: &ForceCondition,
+        now: Now,
+    ) -> Result<Step<ForceOutcome>, BackendError> {
+        let Some(longest) = self.holder() else {
+            return Ok(Step::unchanged(ForceOutcome::Free));
+        };
+        let all = self.entries.iter();
+        let all = all.map(|entry| (entry.owner.clone(), self.describe(entry)));
+        let (owners, holders): (Vec<_>, Vec<_>) =
+            all.filter(|(_, holder)| condition.matches(holder)).unzip();
+        if holders.is_empty() {
+            return Ok(Step::unchanged(ForceOutcome::NoMatch(longest)));
+        }
+        let others = self.entries.len().saturating_sub(holders.len());
+        let reserved = (others == 0).then(|| self.reserve(1, now)).transpose()?;
+        self.entries.retain(|entry| !owners.contains(&entry.owner));
+        let forced = ForcedHolders::new(holders, others, reserved.map(|tokens| tokens.last()));
+        Ok(self.released(ForceOutcome::Released(forced)))
+    }
+}

@@ -1,0 +1,95 @@
+//! All holders and waiters of a lock, for operators.
+//!
+//! The stored format has no time of a grant. The fencing counter stands in for it: a grant sets it
+//! to the server's clock, and no renewal changes its value.
+
+use std::time::Duration;
+
+use lock_core::backend::force::{Age, HolderDetails, LockDetails, WaiterDetails};
+use lock_core::{BackendError, LockKey};
+
+use super::Backend;
+use super::queue::from_limit;
+use crate::driver::Client;
+use crate::errors::unexpected_reply;
+use crate::locks::script_reply::ScriptReply;
+use crate::locks::scripts;
+use crate::reply::Reply;
+
+impl<C: Client> Backend<C> {
+    /// See [`ForceRelease::details`](lock_core::ForceRelease::details).
+    pub async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        if self.is_native() {
+            return Ok(LockDetails::from_holder(self.inspect(key).await?));
+        }
+        let (fence, queue) = (self.fence(key)?, self.queue(key)?);
+        let mut keys = vec![key.as_str(), &fence];
+        keys.extend(queue.as_deref());
+        let args = [if self.has_clock() { "clock" } else { "" }];
+        let reply = self.run_in_order(&scripts::DETAILS, &keys, queue.is_some(), &args);
+        parse(&reply.await?, &fence)
+    }
+}
+
+/// Parses the reply of `lua/details.lua`.
+fn parse(reply: &Reply, fence: &str) -> Result<LockDetails, BackendError> {
+    let Some(
+        [
+            Reply::Number(now),
+            Reply::Number(more_holders),
+            Reply::Number(more_waiters),
+            items @ ..,
+        ],
+    ) = reply.after_word("details")
+    else {
+        return ScriptReply::parse(reply, fence).and(Err(unexpected_reply()));
+    };
+    let now = u64::try_from(*now).unwrap_or_default();
+    let (mut holders, mut waiters) = (Vec::new(), Vec::new());
+    for item in items {
+        if let Some([Reply::Number(limit), Reply::Number(arrival)]) = item.after_word("waiter") {
+            let waited = u64::try_from(*arrival)
+                .ok()
+                .and_then(|it| now.checked_sub(it));
+            let waited = waited.map(Duration::from_micros);
+            waiters.push(WaiterDetails::new(waited, from_limit(*limit)));
+        } else {
+            holders.push(parse_holder(item, now, fence)?);
+        }
+    }
+    // A lock without a counter may have another prefix, and then its queue has another key too.
+    let has_counter = holders.iter().all(|one| one.holder.fencing.is_some());
+    let are_known = *more_waiters >= 0 && (has_counter || !waiters.is_empty());
+    let mut details = LockDetails::new(holders, are_known.then_some(waiters));
+    details.more_holders = u32::try_from(*more_holders).unwrap_or_default();
+    details.more_waiters = u32::try_from(*more_waiters).unwrap_or_default();
+    Ok(details)
+}
+
+fn parse_holder(item: &Reply, now: u64, fence: &str) -> Result<HolderDetails, BackendError> {
+    let (ScriptReply::Busy(holder), Some([Reply::Text(owner), .., Reply::Number(limit)])) =
+        (ScriptReply::parse(item, fence)?, item.after_word("busy"))
+    else {
+        return Err(unexpected_reply());
+    };
+    // Another library does not set the counter, so its value is that of an earlier grant.
+    let token = holder.fencing.filter(|_| is_ours(owner));
+    let age = token.and_then(|token| Age::of_token(token, now));
+    // The token of a shared lock is that of its first holder, which may have gone.
+    let age = age.map(|age| {
+        if *limit == 1 {
+            age
+        } else {
+            Age::at_most(age.time)
+        }
+    });
+    Ok(HolderDetails::new(holder, age, from_limit(*limit)))
+}
+
+/// Whether `owner` is a UUID of version 4 in hex digits, perhaps with a label.
+fn is_ours(owner: &[u8]) -> bool {
+    owner.split_at_checked(32).is_some_and(|(uuid, label)| {
+        let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        uuid.iter().all(is_digit) && uuid.get(12) == Some(&b'4') && matches!(label, [] | [b':', ..])
+    })
+}

@@ -1,0 +1,80 @@
+//! Checking the connection, the user's rights and the server's settings, for operators.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::backend::UNLIMITED;
+use lock_core::backend::force::{Finding, Verdict};
+use lock_core::{AcquireRequest, Attempt, BackendError, BackendErrorKind, LockKey, Owner};
+
+use super::{Backend, Transport};
+use crate::driver::Client;
+
+/// The ttl of the locks that try the rights.
+const TTL: Duration = Duration::from_secs(10);
+
+impl<C: Client> Backend<C> {
+    /// See [`ForceRelease::diagnose`](lock_core::ForceRelease::diagnose).
+    pub async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if let Transport::Managed(deployment) = &self.transport {
+            if let Err(error) = deployment.connect().await {
+                return vec![Finding::not_connected(&error)];
+            }
+            findings.push(Finding::passed("connection", format!("{self} answers")));
+            findings.push(deployment.diagnose_tls());
+        }
+        // Only the first attempt of a backend checks the rights.
+        let unchecked = Self {
+            rights_checked: Arc::default(),
+            is_unordered: Arc::default(),
+            ..self.clone()
+        };
+        findings.push(Box::pin(unchecked.diagnose_rights(key)).await);
+        findings.push(self.diagnose_eviction().await);
+        findings
+    }
+
+    async fn diagnose_rights(&self, key: &LockKey) -> Finding {
+        let rights = |verdict, text: &str, advice| Finding::new("rights", verdict, text, advice);
+        match self.take_and_release(key, 1).await {
+            Ok(()) => {}
+            Err(error) if error.kind() == BackendErrorKind::Permanent => {
+                let advice = "check the password and the prefix. The user needs the keys and \
+                              channels of the prefix, and +evalsha +eval +set +get +getrange +type \
+                              +del +pexpire +pttl +time +publish +subscribe +unsubscribe +ping";
+                return rights(Verdict::Failed, &error.to_string(), advice);
+            }
+            Err(error) => {
+                let advice = "check again when the server grants locks";
+                return rights(Verdict::Unknown, &error.to_string(), advice);
+            }
+        }
+        if self.is_ordered() && !self.has_queues() {
+            let text = "waiters are served in no order, and locks cannot be shared";
+            let advice = "give the user +zadd +zcard +zrangebyscore +zrem +zscore +zcount +zrange \
+                          +pexpireat, and all channels of the prefix";
+            return rights(Verdict::Warning, text, advice);
+        }
+        if self.has_clock()
+            && let Err(error) = self.take_and_release(key, UNLIMITED).await
+        {
+            let text = format!("locks cannot be shared: {error}");
+            let advice = "give the user +zadd +zrangebyscore +zrem +zscore +zcount +zrange \
+                          +pexpireat";
+            return rights(Verdict::Warning, &text, advice);
+        }
+        Finding::passed("rights", "the user may take and release locks")
+    }
+
+    /// A busy answer is a success too: another check may run at the same time.
+    async fn take_and_release(&self, key: &LockKey, at_most: u32) -> Result<(), BackendError> {
+        let owner = Owner::fresh(None);
+        let owner = owner.map_err(|error| BackendError::transient(error.to_string()))?;
+        let request = AcquireRequest::new(key, &owner, TTL).with_at_most(at_most);
+        match self.try_acquire(request).await? {
+            Attempt::Granted(_) => self.release(key, &owner).await.map(drop),
+            Attempt::Busy(_) => Ok(()),
+        }
+    }
+}

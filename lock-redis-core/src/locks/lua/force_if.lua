@@ -1,0 +1,47 @@
+-- Reads: answer, busy, call, data, each_holder, expire_with_last, reserve.
+-- Sets: nothing.
+--
+-- Takes a lock from the holders that match, for operators. KEYS: lock, fencing counter. ARGV: the
+-- four of force.lua, then a colon and the label or '', and the fencing token or ''.
+--
+-- Returns absent; busy if no holder matches; or `forced OTHERS TOKEN BUSY..` with the number of
+-- the remaining holders, the reserved token or 0, and a reply busy for each former holder.
+local lock, label, token = KEYS[1], ARGV[5], ARGV[6]
+
+local function has_label(owner)
+  return owner:sub(33) == label and not owner:sub(1, 32):find('[^0-9a-f]')
+end
+
+local function force_if()
+  local held = busy(lock, KEYS[2])
+  if held[1] ~= 'busy' then return held end
+  local found = ARGV[4] == 'unless data' and data(lock)
+  if found then return {'conflict', found} end
+  -- 0 says that the token is not known.
+  if token ~= '' and (held[4] == 0 or string.format('%.0f', held[4]) ~= token) then return held end
+
+  local holders = each_holder(lock, held, -1)
+  local reply = {'forced', #holders, 0}
+  for _, holder in ipairs(holders) do
+    if label == '' or has_label(holder[2]) then
+      reply[#reply + 1], reply[2] = holder, reply[2] - 1
+    end
+  end
+  if #reply == 3 then return held end
+
+  if reply[2] == 0 then
+    local reserved = reserve(KEYS[2], 1, ARGV[3])
+    if reserved[1] ~= 'granted' then return reserved end
+    reply[3] = reserved[2]
+    call('DEL', lock)
+  else
+    -- First, so that a missing right shows before anything is changed.
+    expire_with_last(lock)
+    for i = 4, #reply do call('ZREM', lock, reply[i][2], '#' .. reply[i][2]) end
+    expire_with_last(lock)
+  end
+  if ARGV[2] ~= '' then redis.pcall(ARGV[2], ARGV[1], '') end
+  return reply
+end
+
+return answer(force_if)
