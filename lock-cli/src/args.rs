@@ -38,6 +38,9 @@ pub(crate) enum Task {
     /// Take a lock from its holder, for operators: needs --force
     #[command(after_long_help = help::RELEASE)]
     Release(Release),
+    /// Check the connection, the rights and the store's settings, and say what to do
+    #[command(after_long_help = help::CHECK)]
+    Check(Check),
     /// Create what the store needs: on PostgreSQL the table, or its migration
     #[command(after_long_help = help::INIT)]
     Init(StoreArgs),
@@ -152,6 +155,11 @@ pub(crate) struct Status {
     #[command(flatten)]
     pub(crate) lock: LockArgs,
 
+    /// Print each holder with label, since when it holds, when it expires and its fencing token,
+    /// and the waiters that the store knows
+    #[arg(long)]
+    pub(crate) all: bool,
+
     /// Print a JSON object
     #[arg(long)]
     pub(crate) json: bool,
@@ -176,7 +184,22 @@ pub(crate) struct List {
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 
+    /// Print a table for people: each holder, how long it has held its lock, and the number of
+    /// waiters. A ? stands for what the store does not know
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) table: bool,
+
     /// Print a JSON object on each line
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Check {
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+
+    /// Print a JSON object for each check, one on each line
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -315,6 +338,14 @@ pub(crate) struct Release {
     /// Confirms that the lock is taken from its holder
     #[arg(long, required = true)]
     force: bool,
+
+    /// End only the holders with exactly this label, such as one holder of a semaphore
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) label: Option<String>,
+
+    /// Release only if the lock still has this fencing token, which `status` and `list` print
+    #[arg(long, value_name = "N")]
+    pub(crate) if_token: Option<u64>,
 
     /// Also delete a string that looks like data: a JSON object or array, or more than 512 bytes
     #[arg(long)]

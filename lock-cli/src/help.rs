@@ -20,11 +20,18 @@ Examples:
   Keep a service running on one of several machines, whichever of them fails:
     fencelock lead --key scheduler -- ./scheduler
 
-  List locks, show one, follow it, or take it from a dead holder:
+  List locks, show one, or follow it:
     fencelock list --prefix shop:
     fencelock status --key deploy
     fencelock watch --key deploy
-    fencelock release --force --key deploy
+
+  Find a stuck lock, see its holders and waiters, and take it from the holder with that token:
+    fencelock list --table
+    fencelock status --all --key deploy
+    fencelock release --force --key deploy --if-token 1798000000667999
+
+  Find out why locks do not work:
+    fencelock check
 
 `fencelock run --help` explains what happens if the lock is lost, and lists the exit codes.";
 
@@ -114,9 +121,25 @@ On PostgreSQL, creates the table `fencelock`. If the table exists, adds the colu
 --at-most and the order of waiters need. Locks stay held meanwhile, and the command can be repeated.
 The user needs the right to create the table, or must own it. Other stores need nothing.";
 
+pub(crate) const CHECK: &str = "\
+Checks the connection, TLS and the user's rights, on Redis the eviction of keys, and on PostgreSQL
+the table and its migration. Then takes, renews and releases the lock `fencelock-check`. Use the
+--prefix of your locks, because rights can depend on it. Each of several servers is checked.
+
+Each check ends as ok, warning, unknown or failed. Unless it is ok, the next line says what to do.
+The exit code is 69 if a check has failed, and otherwise 0, also after a warning.";
+
 pub(crate) const RELEASE: &str = "\
 Deletes the lock's entry, whichever client owns it. Also reserves a fencing token above the holder's
 and prints it. A resource that has seen this token refuses later writes of the old holder.
+
+To end only the holder that you mean, look at it with `fencelock status --all` or `list --table`:
+  --if-token N  does nothing if the lock has gone to another process since you looked. Tasks of one
+                process, and the holders of a shared lock, have the same number. A store without
+                fencing tokens refuses it
+  --label TEXT  ends all holders with this label, and leaves the others. While others hold the lock,
+                no token is reserved, so a resource still accepts the writes of the old holder
+The store compares and deletes in one step. If no holder matches, the exit code is 75.
 
 On Redis, a key can also hold your application's data, for example if --prefix is missing. A string
 with a JSON object or array, or with more than 512 bytes, is only deleted with --delete-data. Values
@@ -127,7 +150,7 @@ The exit code is 75 then. --end-transaction ends its session. That needs the sam
 a member of pg_signal_backend.
 
 For a lock over several servers, name all of them, because the holder sets a single missing entry
-again. Most of them must answer. There is no fencing token.
+again. Most of them must answer. There is no fencing token, so use --label.
 
 Warning: The old holder notices the loss at its next renewal. Until then it continues to work, even
 if another client takes the lock. Use this only if the holder is known to be dead or stuck.";

@@ -3,14 +3,15 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use fencelock::{FencingToken, Holder, LockBackend as _, LockKey, Moment};
+use fencelock::{BackendErrorKind, FencingToken, Holder, LockBackend as _, LockKey, Moment};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use crate::args::{List, Status, Watch};
 use crate::failure::Failure;
-use crate::store::{Store, connect_to_one};
-use crate::{local, print_error};
+use crate::report::Report;
+use crate::store::{Connecting, Store, connect_to_one, open};
+use crate::{local, print_error, table};
 
 /// How often `watch` reads the lock if no wake-up comes.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -20,6 +21,9 @@ const MAX_LISTED: usize = 10_000;
 
 /// Prints the state of the lock.
 pub(crate) async fn status(status: &Status) -> Result<u8, Failure> {
+    if status.all {
+        return status_of_all(status).await;
+    }
     let lock = &status.lock;
     let store = Store::connect(&lock.store).await?;
     local::name_directory(&lock.store)?;
@@ -31,6 +35,32 @@ pub(crate) async fn status(status: &Status) -> Result<u8, Failure> {
         describe(holder.as_ref())
     })?;
     Ok(holder.map_or(0, |_| status.busy_code))
+}
+
+/// Prints all holders and waiters of the lock.
+async fn status_of_all(status: &Status) -> Result<u8, Failure> {
+    let args = &status.lock.store;
+    let key = LockKey::with_prefix(&args.prefix, &status.lock.key)?;
+    let store = open(args, Connecting::Now).await?;
+    local::name_directory(args)?;
+    let report = Report::read(&store, key.clone()).await;
+    let report = report.map_err(|error| match error.kind() {
+        // The message of a conflict only names the value.
+        BackendErrorKind::Conflict => Failure::usage(format!(
+            "the key {key} holds {error}, which is no lock: check --key and --prefix"
+        )),
+        _ => error.into(),
+    })?;
+    print_lines(&if status.json {
+        format!("{}\n", report.json())
+    } else {
+        report.lines().join("\n") + "\n"
+    })?;
+    Ok(if report.is_held() {
+        status.busy_code
+    } else {
+        0
+    })
 }
 
 /// The states that `watch` tells apart. A renewal does not change the state.
@@ -101,6 +131,21 @@ pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
 
 /// Prints the locks that are held, one on each line.
 pub(crate) async fn list(list: &List) -> Result<u8, Failure> {
+    let (text, count) = if list.table {
+        list_as_table(list).await?
+    } else {
+        list_as_lines(list).await?
+    };
+    if print_lines(&text)? && count > MAX_LISTED {
+        print_error(&format_args!(
+            "there are more than {MAX_LISTED} locks: use a longer --prefix to see the others"
+        ));
+    }
+    Ok(0)
+}
+
+/// The text, and how many locks were found.
+async fn list_as_lines(list: &List) -> Result<(String, usize), Failure> {
     let store = connect_to_one(&list.store).await?;
     local::name_directory(&list.store)?;
     let prefix = &list.store.prefix;
@@ -112,17 +157,17 @@ pub(crate) async fn list(list: &List) -> Result<u8, Failure> {
             format!("{key}  {}\n", describe(Some(holder)))
         }
     });
-    match print(&lines.collect::<String>()) {
-        // The reader wants no more lines, such as `head`.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(0),
-        printed => printed.map_err(|error| cannot_print(&error))?,
-    }
-    if locks.len() > MAX_LISTED {
-        print_error(&format_args!(
-            "there are more than {MAX_LISTED} locks: use a longer --prefix to see the others"
-        ));
-    }
-    Ok(0)
+    Ok((lines.collect(), locks.len()))
+}
+
+/// The text, and how many locks were found.
+async fn list_as_table(list: &List) -> Result<(String, usize), Failure> {
+    let store = open(&list.store, Connecting::Now).await?;
+    local::name_directory(&list.store)?;
+    let mut keys = table::keys(&store, &list.store.prefix, MAX_LISTED.saturating_add(1)).await?;
+    let count = keys.len();
+    keys.truncate(MAX_LISTED);
+    Ok((table::table(&store, &keys).await?, count))
 }
 
 /// The state of a lock in one line. Scripts may rely on its first word: `free` or `held`.
@@ -144,7 +189,7 @@ pub(crate) fn describe(holder: Option<&Holder>) -> String {
 
 /// The state of a lock as a JSON object. A free lock has no label, remaining time and token. The
 /// number of further holders, and a blocker, are there only if there are any.
-fn as_json(key: &LockKey, holder: Option<&Holder>) -> serde_json::Value {
+pub(crate) fn as_json(key: &LockKey, holder: Option<&Holder>) -> serde_json::Value {
     let remaining = holder.and_then(|holder| holder.remaining);
     let mut json = json!({
         "key": key.as_str(),
@@ -167,6 +212,15 @@ fn as_json(key: &LockKey, holder: Option<&Holder>) -> serde_json::Value {
 
 pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
     print(&format!("{line}\n")).map_err(|error| cannot_print(&error))
+}
+
+/// Returns `false` if the reader wants no more lines, such as `head`.
+fn print_lines(text: &str) -> Result<bool, Failure> {
+    match print(text) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(cannot_print(&error)),
+    }
 }
 
 /// Prints to standard output and flushes it, because a program may be reading.

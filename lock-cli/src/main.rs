@@ -9,6 +9,8 @@
 //! | `starter` | the child process that becomes the command |
 //! | `enforcer` | the child process that ends the command in time |
 //! | `inspect` | `fencelock status`, `watch` and `list` |
+//! | `report`, `table` | `status --all` and `list --table` |
+//! | `check` | `fencelock check` |
 //! | `init` | `fencelock init` |
 //! | `release` | `fencelock release --force` |
 //! | `store`, `password` | connects to the store |
@@ -21,6 +23,7 @@
 )]
 
 mod args;
+mod check;
 #[cfg(unix)]
 mod command;
 mod duration;
@@ -39,6 +42,7 @@ mod local;
 mod password;
 mod release;
 mod renewals;
+mod report;
 #[cfg(unix)]
 mod run;
 #[cfg(unix)]
@@ -46,6 +50,7 @@ mod signals;
 #[cfg(unix)]
 mod starter;
 mod store;
+mod table;
 #[cfg(unix)]
 mod terminal;
 
@@ -117,6 +122,7 @@ fn start(task: Task) -> Result<u8, Failure> {
             Task::Status(status) => inspect::status(&status).await,
             Task::Watch(watch) => inspect::watch(&watch).await,
             Task::List(list) => inspect::list(&list).await,
+            Task::Check(check) => check::check(&check).await,
             Task::Init(store) => init::init(&store).await,
             Task::Release(release) => release::release(&release).await,
             #[cfg(unix)]

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use fencelock::{BackendError, BackendErrorKind, ForceRelease, Forced, Holder, LockKey};
+use fencelock::backend::{ForceCondition, ForceOutcome, ForcedHolders};
+use fencelock::{BackendError, BackendErrorKind, FencingToken, ForceRelease, Holder, LockKey};
 use tokio::task::JoinSet;
 
 use crate::args::Release;
@@ -18,21 +19,40 @@ type Server = Arc<dyn ForceRelease>;
 pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
     let args = &release.lock.store;
     let key = LockKey::with_prefix(&args.prefix, &release.lock.key)?;
-    let [server] = match members(args).await?.try_into() {
+    let mut condition = ForceCondition::new();
+    condition.label.clone_from(&release.label);
+    condition.token = release.if_token.map(FencingToken::new);
+    condition.deletes_data = release.delete_data;
+    let servers = members(args).await?;
+    let has_tokens = matches!(&servers[..], [server] if server.capabilities().fencing);
+    if condition.token.is_some() && !has_tokens {
+        return Err(Failure::usage(
+            "--if-token needs fencing tokens, which this store does not have: use --label",
+        ));
+    }
+    let [server] = match servers.try_into() {
         Ok(one) => one,
-        Err(several) => return release_at_quorum(several, &key, release.delete_data).await,
+        Err(several) => return release_at_quorum(several, &key, &condition).await,
     };
-    let forced = force(Arc::clone(&server), key.clone(), release.delete_data).await;
-    let forced = forced.map_err(|error| failure(&key, error))?;
+    let outcome = force(Arc::clone(&server), key.clone(), condition.clone()).await;
+    let outcome = outcome.map_err(|error| failure(&key, error))?;
     // The lock is released, so a failure of this request must not hide that.
     let holder = server.inspect(&key).await.ok().flatten();
     let blocked = holder.as_ref().and_then(Holder::blocker);
-    if forced.is_some() || blocked.is_none() {
-        print_result(forced.as_ref())?;
+    let was_free = outcome == ForceOutcome::Free;
+    if !was_free || blocked.is_none() {
+        print_result(&outcome)?;
     }
     let Some(blocker) = blocked else {
         return Ok(0);
     };
+    if was_free && is_selective(&condition) {
+        let message = format!(
+            "the lock is blocked by {blocker}, which has no label and no token: \
+             use --end-transaction without --label and --if-token"
+        );
+        return Err(Failure::new(exit::BUSY, message));
+    }
     if !release.end_transaction {
         let message = format!("the lock is blocked by {blocker}: add --end-transaction to end it");
         return Err(Failure::new(exit::BUSY, message));
@@ -46,7 +66,7 @@ pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
 async fn release_at_quorum(
     servers: Vec<Server>,
     key: &LockKey,
-    deletes_data: bool,
+    condition: &ForceCondition,
 ) -> Result<u8, Failure> {
     let (count, majority) = (servers.len(), servers.len().div_ceil(2));
     let mut errors = Vec::new();
@@ -58,7 +78,7 @@ async fn release_at_quorum(
     if reached.len() < majority {
         reached.clear();
     }
-    let force = |server| force(server, key.clone(), deletes_data);
+    let force = |server| force(server, key.clone(), condition.clone());
     let answers = ask_all(reached, force, &mut errors).await;
 
     let conflict = errors.iter().find(|error| is_conflict(error));
@@ -71,15 +91,34 @@ async fn release_at_quorum(
         let message = format!("the lock may still be held: too few of {count} servers answered");
         return Err(conflict.unwrap_or_else(|| Failure::new(exit::UNAVAILABLE, message)));
     }
-    let all = || answers.iter().flatten();
-    let entries = |one: &&Forced| all().filter(|it| it.holder.id == one.holder.id).count();
-    // The servers' tokens have nothing to do with each other.
-    let forced = all().max_by_key(entries);
-    let forced = forced.map(|forced| Forced::new(forced.holder.clone(), None));
-    if forced.is_some() || conflict.is_none() {
-        print_result(forced.as_ref())?;
+    let outcome = outcome_at_quorum(&answers, majority);
+    if outcome != ForceOutcome::Free || conflict.is_none() {
+        print_result(&outcome)?;
     }
     conflict.map_or(Ok(0), Err)
+}
+
+/// Names the holder that had most entries, unless others have kept a majority.
+fn outcome_at_quorum(answers: &[ForceOutcome], majority: usize) -> ForceOutcome {
+    let (mut ended, mut kept) = (Vec::new(), Vec::new());
+    for answer in answers {
+        match answer {
+            ForceOutcome::Free => {}
+            ForceOutcome::NoMatch(holder) => kept.push(holder),
+            ForceOutcome::Released(forced) => ended.extend(&forced.holders),
+        }
+    }
+    let most_frequent = |all: &[&Holder]| {
+        let entries = |one: &&&Holder| all.iter().filter(|it| it.id == one.id).count();
+        all.iter().max_by_key(entries).map(|it| Holder::clone(it))
+    };
+    // The servers' tokens have nothing to do with each other.
+    match most_frequent(&ended).filter(|_| kept.len() < majority) {
+        Some(holder) => ForceOutcome::Released(ForcedHolders::new(vec![holder], 0, None)),
+        None => most_frequent(&kept).map_or(ForceOutcome::Free, |holder| {
+            ForceOutcome::NoMatch(holder.with_fencing(None))
+        }),
+    }
 }
 
 /// Asks all servers at the same time. Returns their answers, and adds the failures to `errors`.
@@ -100,13 +139,24 @@ where
 async fn force(
     server: Server,
     key: LockKey,
-    deletes_data: bool,
-) -> Result<Option<Forced>, BackendError> {
-    if deletes_data {
-        server.force_release(&key).await
-    } else {
-        server.force_release_unless_data(&key).await
+    condition: ForceCondition,
+) -> Result<ForceOutcome, BackendError> {
+    if is_selective(&condition) {
+        return server.force_release_if(&key, &condition).await;
     }
+    let forced = if condition.deletes_data {
+        server.force_release(&key).await?
+    } else {
+        server.force_release_unless_data(&key).await?
+    };
+    Ok(forced.map_or(ForceOutcome::Free, |forced| {
+        ForceOutcome::Released(ForcedHolders::new(vec![forced.holder], 0, forced.fencing))
+    }))
+}
+
+/// Whether some holders may not match. A store need not support that.
+const fn is_selective(condition: &ForceCondition) -> bool {
+    condition.label.is_some() || condition.token.is_some()
 }
 
 fn is_conflict(error: &BackendError) -> bool {
@@ -130,17 +180,26 @@ fn failure(key: &LockKey, error: BackendError) -> Failure {
     ))
 }
 
-fn print_result(forced: Option<&Forced>) -> Result<u8, Failure> {
-    let Some(Forced {
-        holder, fencing, ..
-    }) = forced
-    else {
-        return print_line("it was free").map(|()| 0);
+/// Fails if no holder has matched.
+fn print_result(outcome: &ForceOutcome) -> Result<(), Failure> {
+    let forced = match outcome {
+        ForceOutcome::Free => return print_line("it was free"),
+        ForceOutcome::Released(forced) => forced,
+        ForceOutcome::NoMatch(holder) => {
+            let message = format!(
+                "the lock was not released, because no holder matches: it is {}. \
+                 `fencelock status --all` shows each holder",
+                describe(Some(holder))
+            );
+            return Err(Failure::new(exit::BUSY, message));
+        }
     };
-    let fenced = match fencing {
-        Some(token) => format!("fencing tokens below {token} are stale"),
-        None => "the store has no fencing tokens".into(),
+    let fenced = match (forced.fencing, forced.others) {
+        (Some(token), _) => format!("fencing tokens below {token} are stale"),
+        (None, 0) => "the store has no fencing tokens".into(),
+        (None, 1) => "1 other holder remains, so the fencing token stays valid".into(),
+        (None, count) => format!("{count} other holders remain, so the fencing token stays valid"),
     };
-    let holder = describe(Some(holder));
-    print_line(&format!("released; it was {holder}; {fenced}")).map(|()| 0)
+    let mut lines = forced.holders.iter().map(|holder| describe(Some(holder)));
+    lines.try_for_each(|holder| print_line(&format!("released; it was {holder}; {fenced}")))
 }

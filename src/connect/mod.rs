@@ -5,7 +5,11 @@
 //! | `urls.rs` | finding the URLs in a text that a person has written |
 //! | `kind.rs` | choosing a kind of store by the scheme, and opening it. `STORES` in `lib.rs` lists all kinds |
 //! | `store.rs` | the result |
+//! | `details.rs`, `check.rs` | its methods for operators. `concurrent.rs` asks the stores of a quorum together |
 
+mod check;
+mod concurrent;
+mod details;
 pub(crate) mod kind;
 mod store;
 #[cfg(test)]

@@ -8,6 +8,7 @@
     reason = "a test"
 )]
 
+mod check;
 mod common;
 #[cfg(all(feature = "files", target_os = "linux"))]
 mod files;
@@ -16,6 +17,8 @@ mod fred;
 mod inspect;
 mod lead;
 mod loss;
+mod mending;
+mod operator;
 mod periods;
 mod postgres;
 mod quorum;

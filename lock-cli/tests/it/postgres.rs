@@ -132,6 +132,9 @@ fn a_transaction_that_blocks_a_lock_is_shown_and_ended_only_on_request() {
         0,
         r#""blocker":"a transaction"#,
     );
+    assert_said(tool("status --all --key k"), 0, named);
+    let selective = "release --force --end-transaction --if-token 1 --key k";
+    assert_said(tool(selective), 75, "without --label and --if-token");
     assert_said(tool("run --try --key k -- true"), 75, named);
     assert_said(tool("release --force --end-transaction --key k"), 0, named);
     assert_eq!(tool("run --try --key k -- true").0, 0);

@@ -1,0 +1,62 @@
+//! `fencelock check`: whether locks work on the store, and what to do if they do not.
+
+use fencelock::BackendError;
+use fencelock::backend::Finding;
+use serde_json::json;
+
+use crate::args::Check;
+use crate::exit;
+use crate::failure::{Failure, message};
+use crate::inspect::print_line;
+use crate::store::{Connecting, open};
+
+pub(crate) async fn check(check: &Check) -> Result<u8, Failure> {
+    let findings = match open(&check.store, Connecting::NowOrLater).await {
+        Ok(store) => store.check(&check.store.prefix).await?,
+        // The server has refused the connection.
+        Err(failure) if failure.code == exit::UNAVAILABLE => {
+            let error = BackendError::permanent(failure.to_string());
+            vec![Finding::not_connected(&error)]
+        }
+        Err(failure) => return Err(failure),
+    };
+    let lines = if check.json {
+        findings.iter().map(as_json).collect()
+    } else {
+        as_text(&findings)
+    };
+    print_line(&lines.join("\n"))?;
+    let has_failed = findings.iter().any(Finding::is_failure);
+    Ok(if has_failed { exit::UNAVAILABLE } else { 0 })
+}
+
+/// A line for each finding and for its advice. The servers of a quorum have headings.
+fn as_text(findings: &[Finding]) -> Vec<String> {
+    let (mut lines, mut member) = (Vec::new(), None);
+    for finding in findings {
+        if finding.member.as_deref() != member {
+            member = finding.member.as_deref();
+            lines.push(format!("{}:", member.unwrap_or("all servers together")));
+        }
+        let (verdict, topic) = (finding.verdict, finding.topic);
+        lines.push(format!(
+            "{verdict:<8} {topic:<11} {}",
+            message(&finding.text)
+        ));
+        if let Some(advice) = &finding.advice {
+            lines.push(format!("{:<8} {:<11} {}", "", "to do:", message(advice)));
+        }
+    }
+    lines
+}
+
+fn as_json(finding: &Finding) -> String {
+    let json = json!({
+        "topic": finding.topic,
+        "verdict": finding.verdict.to_string(),
+        "text": message(&finding.text),
+        "advice": finding.advice.as_ref().map(message),
+        "server": finding.member,
+    });
+    json.to_string()
+}

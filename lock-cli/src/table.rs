@@ -1,0 +1,180 @@
+//! `fencelock list --table`: the locks that are held, with a row for each holder.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fencelock::backend::HolderDetails;
+use fencelock::backend::kit::Quoted;
+use fencelock::{BackendError, BackendErrorKind, LockKey, Store};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use unicode_width::UnicodeWidthStr as _;
+
+use crate::duration::for_people;
+use crate::failure::Failure;
+use crate::print_error;
+use crate::report::{Report, name};
+
+/// How many locks are read at the same time.
+const AT_ONCE: usize = 64;
+
+/// How long a server of a quorum may take to list its locks.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The text of an unknown value.
+const UNKNOWN: &str = "?";
+
+type Column = (&'static str, fn(&Report, &HolderDetails) -> String);
+
+/// The heading of each column, and its text for one holder of a lock. A column without any text is
+/// left out.
+const COLUMNS: &[Column] = &[
+    // Apart, as the options --prefix and --key need them.
+    ("PREFIX", |lock, _| match lock.key.prefix() {
+        "" => String::new(),
+        prefix => Quoted(prefix).to_string(),
+    }),
+    ("KEY", |lock, _| Quoted(lock.key.name()).to_string()),
+    ("HOLDER", |_, one| name(&one.holder)),
+    ("HELD FOR", |_, one| match one.age {
+        Some(age) if age.is_exact => for_people(age.time),
+        Some(age) => format!("at most {}", for_people(age.time)),
+        None => UNKNOWN.to_owned(),
+    }),
+    ("EXPIRES IN", |_, one| {
+        one.holder.remaining.map_or("never".to_owned(), for_people)
+    }),
+    ("WAITERS", |lock, _| {
+        lock.waiter_count()
+            .map_or(UNKNOWN.to_owned(), |it| it.to_string())
+    }),
+    ("TOKEN", |lock, one| match one.holder.fencing {
+        Some(token) => token.to_string(),
+        None if lock.has_tokens => UNKNOWN.to_owned(),
+        None => "none".to_owned(),
+    }),
+];
+
+/// The keys of the locks with `prefix`, sorted. Each server names at most `at_most`.
+///
+/// A lock of a quorum has an entry in every majority, so the other servers may fail.
+pub(crate) async fn keys(
+    store: &Store,
+    prefix: &str,
+    at_most: usize,
+) -> Result<Vec<LockKey>, Failure> {
+    let members = store.members();
+    let (majority, mut may_fail) = (members.len().div_ceil(2), members.len() / 2);
+    let limit = if majority > 1 {
+        MEMBER_TIMEOUT
+    } else {
+        Duration::MAX
+    };
+    let mut lists = JoinSet::new();
+    for member in members {
+        let prefix = prefix.to_owned();
+        lists.spawn(async move {
+            let silent = |_| BackendError::transient("a server has not listed its locks in time");
+            timeout(limit, member.list(&prefix, at_most))
+                .await
+                .map_err(silent)?
+        });
+    }
+    let (mut keys, mut answers) = (BTreeMap::new(), 0_usize);
+    while answers < majority
+        && let Some(list) = lists.join_next().await
+    {
+        match list.unwrap_or_else(|error| Err(BackendError::transient(error.to_string()))) {
+            Ok(locks) => {
+                keys.extend(
+                    locks
+                        .into_iter()
+                        .map(|(key, _)| (key.as_str().to_owned(), key)),
+                );
+                answers = answers.saturating_add(1);
+            }
+            Err(error) if may_fail == 0 => return Err(error.into()),
+            Err(error) => {
+                print_error(&Failure::from(error));
+                may_fail = may_fail.saturating_sub(1);
+            }
+        }
+    }
+    Ok(keys.into_values().collect())
+}
+
+/// The table of those `keys` that are still held.
+pub(crate) async fn table(store: &Store, keys: &[LockKey]) -> Result<String, Failure> {
+    let mut locks = Vec::new();
+    for keys in keys.chunks(AT_ONCE) {
+        let read = |key: &LockKey| {
+            let (store, key) = (store.clone(), key.clone());
+            async move { Report::read(&store, key).await }
+        };
+        let reports: JoinSet<_> = keys.iter().map(read).collect();
+        for report in reports.join_all().await {
+            match report {
+                // The key has got another value since it was listed.
+                Err(error) if error.kind() == BackendErrorKind::Conflict => {}
+                report => locks.push(report?),
+            }
+        }
+    }
+    locks.retain(Report::is_held);
+    if locks.is_empty() {
+        return Ok("no lock is held\n".to_owned());
+    }
+    locks.sort_by(|one, other| one.key.as_str().cmp(other.key.as_str()));
+    let mut rows = vec![
+        COLUMNS
+            .iter()
+            .map(|(heading, _)| (*heading).to_owned())
+            .collect(),
+    ];
+    for lock in &locks {
+        let row = |one| COLUMNS.iter().map(|(_, text)| text(lock, one)).collect();
+        rows.extend(lock.details.holders.iter().map(row));
+        if let more @ 1.. = lock.details.more_holders {
+            print_error(&format_args!("lock {} has {more} more holders", lock.key));
+        }
+    }
+    Ok(aligned(&rows))
+}
+
+/// The rows as lines, with each cell padded to the width of its column in a terminal.
+fn aligned(rows: &[Vec<String>]) -> String {
+    let mut widths = [0; COLUMNS.len()];
+    for row in rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.width().max(*width);
+        }
+    }
+    let has_text = |column: &usize| {
+        let mut cells = rows.iter().skip(1).filter_map(|row| row.get(*column));
+        cells.any(|cell| !cell.is_empty())
+    };
+    let shown: Vec<_> = (0..COLUMNS.len()).filter(has_text).collect();
+    let line = |row: &Vec<String>| {
+        let pad = |(cell, width): (&String, usize)| {
+            format!("{cell}{}", " ".repeat(width.saturating_sub(cell.width())))
+        };
+        let cells = shown
+            .iter()
+            .filter_map(|at| row.get(*at).zip(widths.get(*at).copied()));
+        let cells: Vec<_> = cells.map(pad).collect();
+        format!("{}\n", cells.join("  ").trim_end())
+    };
+    rows.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wide_and_combining_characters_keep_the_columns() {
+        let rows = [["KEY", "A"], ["注文", "b"], ["e\u{301}", "c"]];
+        let rows = rows.map(|row| row.map(str::to_owned).to_vec());
+        assert_eq!(aligned(&rows), "KEY   A\n注文  b\ne\u{301}     c\n");
+    }
+}

@@ -1,0 +1,198 @@
+//! `fencelock check`.
+
+use lock_testkit::server::{Authority, RedisOptions, RedisServer};
+use serde_json::Value;
+
+use crate::common::TABLE;
+use crate::operator::Operator;
+
+/// Asserts the exit code, and the topic and verdict of each finding. Returns the text for people.
+#[track_caller]
+fn checked(operator: &Operator, options: &str, code: i32, expected: &str) -> String {
+    let printed = operator.sees(&format!("check --json {options}"), code, &[]);
+    let describe = |line: &str| {
+        let finding: Value = serde_json::from_str(line).unwrap();
+        assert_eq!(finding["verdict"] == "ok", finding["advice"].is_null());
+        let described = format!("{}:{}", finding["topic"], finding["verdict"]);
+        described.replace('"', "").replace(":ok", "")
+    };
+    let findings = printed.lines().filter(|line| line.starts_with('{'));
+    let findings: Vec<_> = findings.map(describe).collect();
+    assert_eq!(findings.join(" "), expected, "{printed}");
+    operator.sees(&format!("check {options}"), code, &[])
+}
+
+#[test]
+fn redis_is_checked_for_eviction_and_for_writes() {
+    let fred = cfg!(feature = "fred").then_some("fred+");
+    for client in [""].into_iter().chain(fred) {
+        let mut operator = Operator::on(|stage| format!("{client}{}", stage.server.url()));
+        let set = |name, value| operator.stage.server.cli(&["CONFIG", "SET", name, value]);
+        checked(&operator, "", 0, "connection tls rights eviction lock");
+        operator.sees("list --table", 0, &["no lock is held"]);
+        set("maxmemory-policy", "allkeys-lru");
+        set("maxmemory", "1gb");
+        let text = checked(
+            &operator,
+            "",
+            0,
+            "connection tls rights eviction:warning lock",
+        );
+        assert!(
+            text.contains("allkeys-lru") && text.contains("noeviction"),
+            "{text}"
+        );
+        set("maxmemory", "0");
+        set("min-replicas-to-write", "1");
+        checked(
+            &operator,
+            "",
+            69,
+            "connection tls rights:unknown eviction lock:failed",
+        );
+        operator.stage.server.stop();
+        let text = checked(&operator, "", 69, "connection:failed");
+        assert!(text.contains("check that the server runs"), "{text}");
+    }
+}
+
+#[test]
+fn missing_rights_on_redis_are_named() {
+    let mut operator = Operator::on_redis();
+    let least = "~lock:* &lock:* +evalsha +eval +set +get +getrange +type +del +pexpire +pttl \
+                 +time +publish +subscribe +unsubscribe +ping";
+    let queue = format!("{least} +zadd +zcard +zrangebyscore +zrem +zscore");
+    let all = format!("{queue} +zcount +zrange +pexpireat");
+    operator.url = operator.stage.server.url_for("app", "s3cret");
+    for (rights, code, verdicts, part) in [
+        (&*all, 0, "rights eviction:unknown lock", "+info"),
+        (
+            &queue,
+            0,
+            "rights:warning eviction:unknown lock",
+            "+pexpireat",
+        ),
+        (least, 0, "rights:warning eviction:unknown lock", "no order"),
+        (
+            &least.replace("+del ", ""),
+            69,
+            "rights:failed eviction:unknown",
+            "DEL",
+        ),
+    ] {
+        operator.stage.server.add_user("app", "s3cret", rights);
+        let expected = format!("connection tls {verdicts}");
+        let text = checked(&operator, "--prefix lock:", code, &expected);
+        assert!(text.contains(part), "{text}");
+        operator.stage.server.cli(&["FLUSHALL"]);
+    }
+    operator.stage.server.add_user("app", "other", &all);
+    let text = checked(&operator, "--prefix lock:", 69, "connection:failed");
+    assert!(
+        text.contains("the password") && !text.contains("s3cret"),
+        "{text}"
+    );
+}
+
+#[test]
+fn postgres_is_checked_for_its_table_its_migration_and_the_rights() {
+    let mut operator = Operator::on_postgres();
+    let text = checked(&operator, "", 69, "connection tls table:failed");
+    assert!(text.contains("`fencelock init`"), "{text}");
+    operator.sql(TABLE);
+    let text = checked(
+        &operator,
+        "",
+        0,
+        "connection tls table migration:warning rights lock",
+    );
+    assert!(text.contains("`fencelock init`"), "{text}");
+    operator.sees("init", 0, &[]);
+    checked(
+        &operator,
+        "",
+        0,
+        "connection tls table migration rights lock",
+    );
+
+    operator.sql("CREATE USER app; GRANT SELECT ON fencelock TO app");
+    operator.url = operator
+        .postgres
+        .as_ref()
+        .unwrap()
+        .url_for("app", "postgres");
+    let text = checked(
+        &operator,
+        "",
+        69,
+        "connection tls table migration rights:failed",
+    );
+    assert!(
+        text.contains("GRANT INSERT, UPDATE, DELETE ON fencelock TO app"),
+        "{text}"
+    );
+    operator.sees("status --all --key k", 0, &["free"]);
+    operator.sql("GRANT INSERT, UPDATE ON fencelock TO app");
+    checked(
+        &operator,
+        "",
+        0,
+        "connection tls table migration rights:warning lock",
+    );
+    operator.url += "?sslmode=require";
+    checked(&operator, "", 69, "tls:failed");
+}
+
+#[test]
+#[cfg(feature = "files")]
+fn a_directory_is_checked() {
+    let operator = Operator::on(|stage| format!("file://{}", stage.path("locks").display()));
+    checked(&operator, "", 0, "directory lock");
+    std::fs::remove_dir_all(operator.stage.path("locks")).unwrap();
+    std::fs::write(operator.stage.path("locks"), "").unwrap();
+    checked(&operator, "", 69, "directory:failed");
+}
+
+#[test]
+fn each_server_of_a_quorum_is_checked() {
+    let mut servers = [0, 1, 2].map(|_| RedisServer::start());
+    let operator = Operator::on(|_| servers.each_ref().map(RedisServer::url).join(" "));
+    let fine = "connection tls rights eviction lock";
+    checked(&operator, "", 0, &format!("{fine} {fine} {fine} quorum"));
+    servers[1].stop();
+    let text = checked(
+        &operator,
+        "",
+        69,
+        &format!("{fine} connection:failed {fine} quorum"),
+    );
+    assert!(
+        text.contains(&format!("{}:\nfailed", servers[1].port())),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_invalid_url_is_no_finding() {
+    Operator::on(|_| "paper://".to_owned()).sees("check", 64, &["invalid URL"]);
+}
+
+mod deployments {
+    use super::*;
+
+    #[test]
+    fn a_certificate_that_is_not_trusted_is_a_failure_of_tls() {
+        let authority = Authority::new();
+        let redis = RedisOptions::new().with_tls(authority.localhost()).start();
+        let operator = Operator::on(|_| redis.url());
+        checked(&operator, "", 69, "tls:failed");
+        let file = operator.stage.path("authority.pem");
+        std::fs::write(&file, authority.certificate()).unwrap();
+        let mut check = operator.stage.tool(["check"]);
+        check
+            .env("LOCK_URL", redis.url())
+            .env("SSL_CERT_FILE", file);
+        let text = crate::common::printed(check);
+        assert!(text.contains("the connection is encrypted"), "{text}");
+    }
+}

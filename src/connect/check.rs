@@ -1,0 +1,135 @@
+//! Checking that locks work on a store, and what to do if they do not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::backend::force::{Finding, Verdict};
+use lock_core::{BackendError, ForceRelease, LockBackend, LockError, LockKey, Locks, Released};
+use tokio::time::timeout;
+
+use super::Store;
+use super::concurrent::join_all;
+
+/// The name of the lock that is tried. It is always the same, because a store can keep something
+/// for each name.
+const NAME: &str = "fencelock-check";
+
+/// How long the checks of one store may take, without the lock.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The ttl of the lock. A check waits twice as long for another one, which may have died.
+const TTL: Duration = Duration::from_secs(10);
+
+impl Store {
+    /// For operators: checks what locks with this `prefix` depend on, and says what to do.
+    ///
+    /// Each store checks its own things, such as the connection, TLS, the user's rights, eviction,
+    /// or the table and its migration. Unless one of them fails, the lock `fencelock-check` is
+    /// taken, renewed and released. A quorum checks each member, and then the lock on all of them.
+    ///
+    /// With [`connect_lazy`](super::Connector::connect_lazy), a missing connection is a finding
+    /// too.
+    ///
+    /// ```
+    /// use fencelock::Connector;
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let store = Connector::new("memory://").connect_lazy()?;
+    /// for finding in store.check("shop:").await? {
+    ///     println!("{}: {}: {}", finding.verdict, finding.topic, finding.text);
+    ///     assert!(!finding.is_failure(), "{:?}", finding.advice);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Invalid`] if no key can have this prefix. All other failures are findings.
+    ///
+    /// # Cancel safety
+    ///
+    /// The lock `fencelock-check` may stay held for 10 s.
+    pub async fn check(&self, prefix: &str) -> Result<Vec<Finding>, LockError> {
+        let (key, members) = (LockKey::with_prefix(prefix, NAME)?, self.members());
+        if let [member] = members.as_slice() {
+            return Ok(check_member(member, &key).await);
+        }
+        let checked = join_all(members.iter().map(|it| check_member(it, &key))).await;
+        let mut all = Vec::new();
+        for ((member, findings), number) in members.iter().zip(checked).zip(1_usize..) {
+            let name = member.address().unwrap_or_else(|| format!("URL {number}"));
+            for mut finding in findings {
+                finding.member = Some(name.clone());
+                all.push(finding);
+            }
+        }
+        all.push(check_lock("quorum", self.backend(), &key).await);
+        Ok(all)
+    }
+}
+
+async fn check_member(member: &Arc<dyn ForceRelease>, key: &LockKey) -> Vec<Finding> {
+    let silent = |_| {
+        let error = BackendError::transient(format!("no answer within {TIMEOUT:?}"));
+        vec![Finding::not_connected(&error)]
+    };
+    let findings = timeout(TIMEOUT, member.diagnose(key)).await;
+    let mut findings = findings.unwrap_or_else(silent);
+    if !findings.iter().any(Finding::is_failure) {
+        findings.push(check_lock("lock", Arc::clone(member) as _, key).await);
+    }
+    findings
+}
+
+async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &LockKey) -> Finding {
+    let can_renew = backend.capabilities().any_ttl;
+    let locks = Locks::from_arc(backend).with_prefix(key.prefix());
+    let tried = Box::pin(try_lock(&locks, can_renew)).await;
+    // Finishes the requests to the slow members of a quorum. The ttl ends what is left.
+    let _ = locks.shutdown().await;
+    let (text, advice) = match tried {
+        Ok(Released::Released) => {
+            return Finding::passed(topic, format!("took and released {key}"));
+        }
+        Ok(_) => (
+            format!("lock {key} was lost before its release"),
+            LOSES_LOCKS,
+        ),
+        Err(error) => (error.to_string(), advice(topic, &error)),
+    };
+    Finding::new(topic, Verdict::Failed, text, advice)
+}
+
+/// `can_renew`: the store accepts a renewal with any ttl, which `renew_for` needs.
+async fn try_lock(locks: &Locks, can_renew: bool) -> Result<Released, LockError> {
+    let lock = locks.lock(NAME).with_ttl(TTL).with_label(NAME);
+    // A wait would also repeat the attempts that fail.
+    let guard = match lock.try_acquire().await {
+        Err(LockError::Busy { .. }) => lock.with_wait(TTL.saturating_mul(2)).acquire().await,
+        attempt => attempt,
+    }?;
+    if can_renew {
+        guard.renew_for(TTL).await?;
+    }
+    guard.release().await
+}
+
+const LOSES_LOCKS: &str =
+    "check that the store keeps its data, and that the URL leads to one store";
+
+fn advice(topic: &str, error: &LockError) -> &'static str {
+    match error {
+        LockError::TimedOut { .. } => "another client keeps this lock: release it by force",
+        LockError::Conflict { .. } => "delete this value, or use another prefix",
+        LockError::Lost { .. } => LOSES_LOCKS,
+        LockError::Late { .. } | LockError::Unknown { .. } => {
+            "the store is slow: check its load and the network"
+        }
+        _ if topic == "quorum" => "make most of the stores work, and name independent ones only",
+        _ => {
+            "check that the store accepts writes: that it is no replica, is not full, and lets \
+              this user write"
+        }
+    }
+}

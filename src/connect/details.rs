@@ -1,0 +1,78 @@
+//! All that a store or a quorum knows of one lock.
+
+use std::time::Duration;
+
+use lock_core::backend::force::{Age, HolderDetails, LockDetails};
+use lock_core::{BackendError, Holder, LockKey};
+use tokio::time::timeout;
+
+use super::Store;
+use super::concurrent::join_all;
+
+/// How long the store may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the members of a quorum may take to tell the age of a holder that is already known.
+const AGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Store {
+    /// For operators: each holder of the lock `key`, and its waiters. The
+    /// [guide](crate::guide::operations#see-who-holds-a-lock) says what each store knows.
+    ///
+    /// A quorum names the holder that a majority has, with an upper bound of its age. It knows no
+    /// waiters and no fencing token.
+    ///
+    /// ```
+    /// use fencelock::Connector;
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let store = Connector::new("memory://").connect().await?;
+    /// let guard = store.locks().lock("deploy").acquire().await?;
+    /// for one in store.details(guard.key()).await?.holders {
+    ///     println!("{}, age {:?}", one.holder, one.age);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If the store fails, or does not answer within 10 s. If `key` holds a value that is no lock.
+    ///
+    /// # Cancel safety
+    ///
+    /// Reads only.
+    pub async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let read = async {
+            match self.members().as_slice() {
+                [member] => member.details(key).await,
+                _ => self.details_of_quorum(key).await,
+            }
+        };
+        let silent = |_| BackendError::transient(format!("no answer within {TIMEOUT:?}"));
+        timeout(TIMEOUT, read).await.map_err(silent)?
+    }
+
+    async fn details_of_quorum(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let Some(holder) = self.backend().inspect(key).await? else {
+            return Ok(LockDetails::default());
+        };
+        let members = self.members();
+        let asked = members
+            .iter()
+            .map(|it| timeout(AGE_TIMEOUT, it.details(key)));
+        let answers = join_all(asked).await.into_iter().flatten().flatten();
+        let age = age_of(&holder, answers.flat_map(|details| details.holders));
+        let holders = vec![HolderDetails::new(holder, age, Some(1))];
+        Ok(LockDetails::new(holders, None))
+    }
+}
+
+/// The greatest age of the entries of `holder`, because an entry that was set again is too young.
+/// It is an upper bound, because a quorum reserves no tokens: a member that reads the age from its
+/// last token may report an earlier grant.
+fn age_of(holder: &Holder, entries: impl Iterator<Item = HolderDetails>) -> Option<Age> {
+    let own = entries.filter(|entry| holder.id.is_some() && entry.holder.id == holder.id);
+    let ages = own.filter_map(|entry| Some(entry.age?.time));
+    ages.max().map(Age::at_most)
+}
