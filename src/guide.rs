@@ -9,7 +9,7 @@
 //! | [`stores`] | choosing a store, connecting to it, what it needs, and a quorum of several |
 //! | [`managed`] | Managed Redis: ElastiCache, MemoryDB, Azure, Memorystore, Upstash, Redis Enterprise, Dragonfly, KeyDB |
 //! | [`testing`] | tests without a server and without waiting |
-//! | [`operations`] | a checklist, health check, metrics, log events, troubleshooting |
+//! | [`operations`] | a checklist, health check, metrics, log events, troubleshooting, seeing and releasing locks |
 //! | [`guarantees`] | what is guaranteed under which conditions, what is not, and the terms |
 //! | [`migrating`] | coming from redis-py, rslock or a hand-written lock |
 //!

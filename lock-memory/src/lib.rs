@@ -75,6 +75,7 @@
 //! | `backend` | the public type |
 //! | `network` | the faults that a test injects between client and store |
 //! | `store` | the requests that change a lock |
+//! | `operator` | all holders of a lock, and ending some of them |
 //! | `shard` | the entries and waiters of some keys, under one mutex |
 //! | `entry` | the holders of a lock |
 //! | `queue` | the waiters of a lock |

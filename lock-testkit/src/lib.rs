@@ -142,6 +142,10 @@
 //! # }
 //! ```
 //!
+//! The methods `details` and `force_release_if` of [`ForceRelease`](lock_core::ForceRelease) are
+//! optional as well. [`Ability::Mending`] tests them on exclusive locks, and
+//! [`Ability::EachHolder`] on semaphores.
+//!
 //! A client whose calls work on any tokio runtime declares
 //! [`any_runtime`](field@lock_core::Capabilities::any_runtime), so that locks stay held while the
 //! application blocks its own one. Connections that belong to a runtime do not work on others.
