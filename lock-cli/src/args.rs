@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
 
 use crate::help;
@@ -340,7 +341,7 @@ pub(crate) struct Release {
     force: bool,
 
     /// End only the holders with exactly this label, such as one holder of a semaphore
-    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) label: Option<String>,
 
     /// Release only if the lock still has this fencing token, which `status` and `list` print

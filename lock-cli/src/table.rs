@@ -105,24 +105,28 @@ pub(crate) async fn keys(
 
 /// The table of those `keys` that are still held.
 pub(crate) async fn table(store: &Store, keys: &[LockKey]) -> Result<String, Failure> {
-    let mut locks = Vec::new();
+    let (mut locks, is_quorum) = (Vec::new(), store.members().len() > 1);
     for keys in keys.chunks(AT_ONCE) {
         let read = |key: &LockKey| {
             let (store, key) = (store.clone(), key.clone());
-            async move { Report::read(&store, key).await }
+            async move { (Report::read(&store, key.clone()).await, key) }
         };
         let reports: JoinSet<_> = keys.iter().map(read).collect();
-        for report in reports.join_all().await {
+        for (report, key) in reports.join_all().await {
             match report {
                 // The key has got another value since it was listed.
                 Err(error) if error.kind() == BackendErrorKind::Conflict => {}
+                // The servers that are down decide whether this lock is held.
+                Err(error) if is_quorum => {
+                    print_error(&format_args!("the table leaves out {key}: {error}"));
+                }
                 report => locks.push(report?),
             }
         }
     }
     locks.retain(Report::is_held);
     if locks.is_empty() {
-        return Ok("no lock is held\n".to_owned());
+        return Ok("no held lock was found\n".to_owned());
     }
     locks.sort_by(|one, other| one.key.as_str().cmp(other.key.as_str()));
     let mut rows = vec![

@@ -52,8 +52,8 @@
 //!   are skipped, with a line on stderr that begins with `SKIPPED`. An undeclared gap fails, and so
 //!   does a declared gap that does not exist.
 //! - [`Ability`] names something that only some stores offer: shared locks, semaphores, and the
-//!   optional methods for operators. Their
-//!   cases run only if the fixture declares it, and are skipped otherwise.
+//!   optional methods for operators. Their cases run only if the fixture declares it, and are
+//!   skipped otherwise.
 //! - [`deployment`] has optional cases for a store behind a network address: silent and closed
 //!   connections, dead addresses, a failover, a new password, late copies, and distance.
 //! - [`Scripted`] is an in-memory backend for tests in virtual time. The test decides which calls

@@ -29,7 +29,7 @@ fn redis_is_checked_for_eviction_and_for_writes() {
         let mut operator = Operator::on(|stage| format!("{client}{}", stage.server.url()));
         let set = |name, value| operator.stage.server.cli(&["CONFIG", "SET", name, value]);
         checked(&operator, "", 0, "connection tls rights eviction lock");
-        operator.sees("list --table", 0, &["no lock is held"]);
+        operator.sees("list --table", 0, &["no held lock was found"]);
         set("maxmemory-policy", "allkeys-lru");
         set("maxmemory", "1gb");
         let text = checked(

@@ -118,7 +118,7 @@ fn a_token_spares_the_next_holder(operator: &Operator) {
 
 /// The table has all that the second command needs.
 fn a_stuck_lock_in_hindi_is_freed_with_two_commands(operator: &Operator) {
-    operator.sees("list --table", 0, &["no lock is held"]);
+    operator.sees("list --table", 0, &["no held lock was found"]);
     let stuck = operator.hold("सर्वर", "--prefix shop: --key नमस्ते");
     operator.sees("list", 0, &["\"shop:नमस्ते\"  held by \"सर्वर\""]);
     let busy = "run --try --prefix shop: --key नमस्ते -- true";
@@ -229,6 +229,30 @@ fn redis_does_not_guess_an_age() {
 }
 
 #[test]
+fn redis_counts_the_holders_and_waiters_that_it_does_not_list() {
+    let operator = Operator::on_redis();
+    let crowd = "local ends = (redis.call('TIME')[1] + 600) * 1000
+        redis.call('ZADD', 'k', 0, '#fencelock')
+        for i = 1, 1500 do
+          local owner, waiter = string.format('%032d:l%d', i, i % 2), '1:c.' .. i
+          redis.call('ZADD', 'k', 1e9, '#' .. owner, ends, owner)
+          redis.call('ZADD', '{k}:fencelock:queue', 1e15 + i, waiter, ends, '!' .. waiter)
+        end";
+    operator.stage.server.cli(&["EVAL", crowd, "0"]);
+    let parts = [
+        "held by 1500 holders",
+        "and 500 more holders",
+        "waiters: 1500",
+    ];
+    operator.sees("status --all --key k", 0, &parts);
+    operator.sees(
+        "release --force --key k --label l1",
+        0,
+        &["750 other holders"],
+    );
+}
+
+#[test]
 fn a_condition_deletes_no_data() {
     let operator = Operator::on_redis();
     operator.sees("run --key k -- true", 0, &[]);
@@ -274,11 +298,13 @@ fn a_quorum_has_labels_and_a_bound_of_the_age_but_no_tokens() {
             .all(|it| it.cli(&["EXISTS", "k"]).integer() == 1)
     });
     servers[1].cli(&["SET", "minority", &"a".repeat(32)]);
+    let table = operator.sees("list --table", 0, &["\"stuck\""]);
+    assert!(!table.contains("minority"), "{table}");
     servers[0].stop();
     let parts = ["\"stuck\"", "or later", "token    none", "waiters: unknown"];
     operator.sees("status --all --key k", 0, &parts);
-    let table = operator.sees("list --table", 0, &["\"stuck\"", "at most"]);
-    assert!(!table.contains("minority"), "{table}");
+    let parts = ["\"stuck\"", "at most", "leaves out \"minority\""];
+    operator.sees("list --table", 0, &parts);
     operator.sees("release --force --key k --if-token 1", 64, &["--label"]);
     operator.sees("release --force --key k --label other", 75, &["\"stuck\""]);
     operator.sees("release --force --key k --label stuck", 0, &["released"]);

@@ -16,12 +16,7 @@ use table_store::{Table, client};
 impl Fixture for Table {
     type Backend = RecordBackend<Self>;
     const PAUSED: bool = true;
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-    ];
+    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
     const GAPS: &[Gap] = &[
         Gap::Wakeups,
         Gap::Order,

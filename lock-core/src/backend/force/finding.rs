@@ -68,7 +68,12 @@ impl Finding {
         // The clients' errors have no kinds for these causes.
         let text = error.to_string().to_ascii_lowercase();
         let mentions = |words: &[&str]| words.iter().any(|word| text.contains(word));
-        let (topic, advice) = if mentions(&["certificate", "handshake", " tls"]) {
+        let (topic, advice) = if mentions(&["the directory "]) {
+            (
+                "directory",
+                "name a directory on a local disk that this user may read and write",
+            )
+        } else if mentions(&["certificate", "handshake", " tls"]) {
             let advice = "check that the server has TLS on this port, that its certificate names \
                           the URL's host, and that this machine trusts its authority";
             ("tls", advice)
