@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::enforcer::{self, Message};
 use crate::exit;
 use crate::failure::Failure;
-use crate::report;
+use crate::log;
 use crate::starter;
 use crate::terminal::{Terminal, stop_this_process};
 
@@ -125,7 +125,7 @@ impl Running {
             }
             Signal::CONT => self.resume(),
             _ => {
-                report::step(&format_args!("forwarding signal {}", signal.as_raw()));
+                log::step(&format_args!("forwarding signal {}", signal.as_raw()));
                 self.forward(signal);
                 if !matches!(signal, Signal::USR1 | Signal::USR2 | Signal::WINCH) {
                     // A stopped process handles the signal only after it continues.

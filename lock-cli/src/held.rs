@@ -14,7 +14,7 @@ use crate::duration::for_people;
 use crate::environment::runs_under;
 use crate::exit;
 use crate::failure::{Failure, message};
-use crate::report::{self, print_error};
+use crate::log::{self, print_error};
 use crate::store::Store;
 use crate::times::divide;
 
@@ -47,7 +47,7 @@ pub(crate) fn period(run: &Run) -> Result<Option<Period>, Failure> {
         Some(zone) => Period::now_in(per, &zone)?,
         None => Period::now(per)?,
     };
-    report::step(&format_args!("this start is for {period}"));
+    log::step(&format_args!("this start is for {period}"));
     Ok(Some(period))
 }
 
@@ -80,11 +80,11 @@ pub(crate) async fn acquire(
     let waits = !run.one_attempt && outer.is_none();
     // A leader tells each change of its state, also without `--verbose`.
     let tell = |text: String| match run.leads {
-        true => report::say(&text),
-        false => report::step(&text),
+        true => log::say(&text),
+        false => log::step(&text),
     };
     let mut result = None;
-    if waits && (run.leads || report::is_verbose()) {
+    if waits && (run.leads || log::is_verbose()) {
         match take(store, run, period, false).await {
             Err(error) if error.is_retryable() => tell(match error.holder() {
                 Some(holder) => format!("waiting for the lock, which is {holder}"),
@@ -99,7 +99,7 @@ pub(crate) async fn acquire(
     };
     match (result, outer, period) {
         (Ok(Some(held)), ..) => {
-            report::stop_waiting();
+            log::stop_waiting();
             for guard in held.guards() {
                 let state = if run.leads { "leading with" } else { "holding" };
                 let token = guard
@@ -200,8 +200,8 @@ async fn busy_job(store: &Store, run: &Run, period: &Period, busy: &LockError) -
         ),
         None => format!("the job for {period} does not start: {busy}"),
     };
-    if !is_covered && run.busy_code == 0 && !report::is_verbose() {
-        report::say(&message);
+    if !is_covered && run.busy_code == 0 && !log::is_verbose() {
+        log::say(&message);
     }
     Failure::new(run.busy_code, message)
 }
@@ -247,19 +247,19 @@ impl Held {
         let interval = run.interval().filter(|_| has_succeeded || run.any_result);
         let used_up = match (self, interval) {
             (Self::Locks(locks), None) => {
-                report::step(&"releasing the lock");
+                log::step(&"releasing the lock");
                 return locks.release().await.map(drop);
             }
             (Self::Locks(locks), Some(interval)) => keep(store, run, locks, interval).await,
             (Self::Job(job), _) if has_succeeded => {
                 let period = job.period();
-                report::step(&format_args!(
+                log::step(&format_args!(
                     "recording {period} as done, and releasing the lock"
                 ));
                 job.done().await
             }
             (Self::Job(job), _) => {
-                report::step(&"recording the failure, and releasing the lock");
+                log::step(&"recording the failure, and releasing the lock");
                 job.failed().await;
                 Ok(())
             }
@@ -283,7 +283,7 @@ async fn keep(
 ) -> Result<(), LockError> {
     // A schedule does not start each run at exactly the same time of the day or hour.
     let time = interval.saturating_sub(divide(interval, 100));
-    report::step(&format_args!(
+    log::step(&format_args!(
         "keeping the lock until {} after its grant",
         for_people(time)
     ));

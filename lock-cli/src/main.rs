@@ -12,18 +12,21 @@
 //! | `enforcer` | the child process that ends the command in time |
 //! | `orphan`, `exit_order` | the enforcer releases the locks if `run` is killed |
 //! | `inspect` | `fencelock status`, `watch` and `list` |
+//! | `report`, `job`, `table` | `status --all` and `list --table` |
+//! | `check` | `fencelock check` |
 //! | `init` | `fencelock init` |
 //! | `release` | `fencelock release --force` |
 //! | `store`, `password` | connects to the store |
 //! | `local` | the directory of `--local` |
 //! | `recorder` | remembers the owners of this process, and why a renewal failed |
-//! | `exit`, `failure`, `report` | exit codes, errors and all other messages |
+//! | `exit`, `failure`, `log` | exit codes, errors and all other messages |
 #![cfg_attr(
     not(unix),
     allow(dead_code, reason = "only `run` uses it, which needs Unix")
 )]
 
 mod args;
+mod check;
 #[cfg(unix)]
 mod command;
 mod duration;
@@ -40,7 +43,9 @@ mod held;
 mod help;
 mod init;
 mod inspect;
+mod job;
 mod local;
+mod log;
 mod manual;
 #[cfg(unix)]
 mod orphan;
@@ -56,6 +61,7 @@ mod signals;
 #[cfg(unix)]
 mod starter;
 mod store;
+mod table;
 #[cfg(unix)]
 mod terminal;
 mod times;
@@ -65,7 +71,7 @@ use std::process::ExitCode;
 use args::{Arguments, Task};
 use clap::{CommandFactory as _, FromArgMatches as _};
 use failure::Failure;
-use report::print_error;
+use log::print_error;
 use tracing::level_filters::LevelFilter;
 
 fn main() -> ExitCode {
@@ -80,10 +86,10 @@ fn main() -> ExitCode {
             }
         },
     };
-    report::flush();
+    log::flush();
     ExitCode::from(result.unwrap_or_else(|failure| {
         // With `--busy-code 0`, a busy lock is no error. Cron sends a mail for each output.
-        if failure.code != 0 || report::is_verbose() {
+        if failure.code != 0 || log::is_verbose() {
             print_error(&failure);
         }
         failure.code
@@ -112,7 +118,7 @@ fn parse() -> Result<Arguments, clap::Error> {
 }
 
 fn start(Arguments { task, verbose }: Arguments) -> Result<u8, Failure> {
-    report::install(match &task {
+    log::install(match &task {
         _ if verbose => LevelFilter::INFO,
         Task::Run(run) if run.busy_code == 0 => LevelFilter::OFF,
         _ => LevelFilter::WARN,
@@ -131,6 +137,7 @@ fn start(Arguments { task, verbose }: Arguments) -> Result<u8, Failure> {
             Task::Status(status) => inspect::status(&status).await,
             Task::Watch(watch) => inspect::watch(&watch).await,
             Task::List(list) => inspect::list(&list).await,
+            Task::Check(check) => check::check(&check).await,
             Task::Init(store) => init::init(&store).await,
             Task::Release(release) => release::release(&release).await,
             Task::Completions { shell } => manual::completions(shell),

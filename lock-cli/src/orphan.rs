@@ -15,8 +15,8 @@ use tracing::level_filters::LevelFilter;
 
 use crate::args::{Arguments, Run, Task};
 use crate::failure::Failure;
+use crate::log::{self, print_error};
 use crate::password::{Credentials, PasswordFile};
-use crate::report::{self, print_error};
 use crate::store::{self, Connecting, Store};
 
 /// How long the enforcer tries, and its pause after a failure.
@@ -53,7 +53,7 @@ pub(crate) fn release(message: &str, outlived_run: bool) {
         return;
     };
     // `run` has given the warnings about this store.
-    report::install(LevelFilter::OFF);
+    log::install(LevelFilter::OFF);
     let released = crate::block_on(async {
         let released = timeout(TIME_LIMIT, release_all(&run, &entries)).await;
         released.map_err(|_| Failure::new(crate::exit::UNAVAILABLE, "the store does not answer"))?

@@ -4,7 +4,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, CommandFactory as _};
 
 use crate::args::Arguments;
-use crate::report;
+use crate::log;
 
 /// Warns even with `--busy-code 0`: such a job would otherwise go wrong in silence.
 pub(crate) fn warn(matches: &ArgMatches) {
@@ -20,14 +20,14 @@ pub(crate) fn warn(matches: &ArgMatches) {
         .flat_map(values)
     {
         if time.contains('M') {
-            report::say(&format_args!(
+            log::say(&format_args!(
                 "warning: in {time}, M means months: write m for minutes, or months to say so"
             ));
         }
     }
     for key in ["prefix", "key", "keys"].into_iter().flat_map(values) {
         if key.ends_with(['\r', '\n']) || key.starts_with('\u{feff}') {
-            report::say(&format_args!(
+            log::say(&format_args!(
                 "warning: {key:?} has a line end or a byte order mark, \
                  so it names another lock than the text without it"
             ));

@@ -11,7 +11,7 @@ use fencelock::{
     Ownership, RenewRequest, Wakeups,
 };
 
-use crate::report;
+use crate::log;
 
 /// A backend that passes all calls on to another one.
 #[derive(Debug, Clone)]
@@ -62,8 +62,8 @@ impl LockBackend for Recorder {
         let answers = self.backend.renew(renewals).await;
         let error = answers.iter().find_map(|answer| answer.clone().err());
         match (earlier, &error) {
-            (None, Some(error)) => report::step(&format_args!("a renewal has failed: {error}")),
-            (Some(_), None) => report::step(&"the store answers renewals again"),
+            (None, Some(error)) => log::step(&format_args!("a renewal has failed: {error}")),
+            (Some(_), None) => log::step(&"the store answers renewals again"),
             _ => {}
         }
         self.record().last_error = error;

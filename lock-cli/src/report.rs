@@ -1,161 +1,253 @@
-//! What the command tells on standard error: errors, the library's warnings, and the steps of
-//! `--verbose`.
-//!
-//! Once this process holds a lock, a thread writes the lines, because a slow reader must not hold up
-//! the renewal.
+//! All that is known of one lock, as `status --all` prints it.
 
-use std::fmt::{self, Display};
-use std::io::{self, Write as _};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, SyncSender};
-use std::thread;
+use std::time::{Duration, UNIX_EPOCH};
 
-use tracing::field::{Field, Visit};
-use tracing::level_filters::LevelFilter;
-use tracing::{Event, Level, Metadata, Subscriber, span};
+use fencelock::backend::kit::Quoted;
+use fencelock::backend::{HolderDetails, LockDetails, UNLIMITED, WaiterDetails};
+use fencelock::{BackendError, FencingToken, Holder, LockKey, Store};
+use serde_json::{Value, json};
 
-use crate::failure::message;
+use crate::duration::for_people;
+use crate::inspect::as_json;
 
-/// How many lines wait for the reader. Further ones are lost.
-const MAX_WAITING: usize = 1000;
+/// The year 10000, which RFC 3339 cannot express.
+const END_OF_DATES: Duration = Duration::from_secs(253_402_300_800);
 
-/// The fields of the library's warnings about a lost lock and an overdue job. The command reports
-/// both in its own words.
-const REPORTED_FIELDS: [&str; 2] = ["held", "running"];
-
-/// The queue of the thread, once there was a line.
-static QUEUE: OnceLock<SyncSender<Item>> = OnceLock::new();
-
-static MAY_WAIT: AtomicBool = AtomicBool::new(true);
-
-enum Item {
-    Line(String),
-    /// Dropped when all earlier lines are written.
-    Flush(#[expect(dead_code, reason = "only dropped")] mpsc::Sender<()>),
+/// One lock at one instant.
+pub(crate) struct Report {
+    pub(crate) key: LockKey,
+    /// The oldest holder comes first.
+    pub(crate) details: LockDetails,
+    pub(crate) has_tokens: bool,
+    /// This machine's time since 1970. The store reports only durations.
+    now: Duration,
 }
 
-/// Prints the events of the library and those of [`step`] up to `level`.
-pub(crate) fn install(level: LevelFilter) {
-    let _ = tracing::subscriber::set_global_default(Printer(level));
-}
-
-pub(crate) fn is_verbose() -> bool {
-    LevelFilter::current() >= LevelFilter::INFO
-}
-
-/// Tells a step under `--verbose`.
-pub(crate) fn step(text: &impl Display) {
-    tracing::info!(target: "fencelock", "{text}");
-}
-
-/// From now on, [`say`] does not wait for the reader.
-pub(crate) fn stop_waiting() {
-    MAY_WAIT.store(false, Ordering::Relaxed);
-}
-
-/// Prints a line.
-pub(crate) fn say(text: &impl Display) {
-    if MAY_WAIT.load(Ordering::Relaxed) {
-        return write(text);
-    }
-    let queue = QUEUE.get_or_init(|| {
-        let (queue, items) = mpsc::sync_channel(MAX_WAITING);
-        let _ = thread::Builder::new().spawn(|| {
-            for item in items {
-                if let Item::Line(line) = item {
-                    write(&line);
-                }
-            }
+impl Report {
+    pub(crate) async fn read(store: &Store, key: LockKey) -> Result<Self, BackendError> {
+        let mut details = store.details(&key).await?;
+        details.holders.sort_by_cached_key(|one| {
+            let age = one.age.map(|age| age.time);
+            (std::cmp::Reverse(age), one.holder.label.clone())
         });
-        queue
-    });
-    let _ = queue.try_send(Item::Line(text.to_string()));
-}
-
-/// Prints a line after all earlier ones, and waits for the reader.
-pub(crate) fn print_error(text: &impl Display) {
-    flush();
-    write(text);
-}
-
-/// Waits until all lines are written.
-pub(crate) fn flush() {
-    if let Some(queue) = QUEUE.get() {
-        let (done, flushed) = mpsc::channel();
-        let _ = queue.send(Item::Flush(done)).map_err(drop);
-        let _ = flushed.recv();
-    }
-}
-
-/// In one write, because the command shares standard error. If that is closed, the line is lost:
-/// `eprintln!` would panic.
-fn write(text: &impl Display) {
-    let _ = io::stderr().write_all(format!("fencelock: {text}\n").as_bytes());
-}
-
-/// Prints events as lines. It has no spans, and ignores other libraries, which may log secrets.
-struct Printer(LevelFilter);
-
-impl Subscriber for Printer {
-    fn enabled(&self, event: &Metadata<'_>) -> bool {
-        let is_reported = |name: &&str| event.fields().field(name).is_some();
-        event.target() == "fencelock"
-            && *event.level() <= self.0
-            && !REPORTED_FIELDS.iter().any(is_reported)
+        Ok(Self {
+            key,
+            details,
+            has_tokens: store.backend().capabilities().fencing,
+            now: UNIX_EPOCH.elapsed().unwrap_or_default(),
+        })
     }
 
-    fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(self.0)
+    pub(crate) fn is_held(&self) -> bool {
+        !self.details.holders.is_empty()
     }
 
-    fn event(&self, event: &Event<'_>) {
-        let mut line = Line::default();
-        event.record(&mut line);
-        let is_warning = *event.metadata().level() <= Level::WARN;
-        let kind = if is_warning { "warning: " } else { "" };
-        say(&format_args!("{kind}{}", message(&line)));
+    /// The number of waiters, if the store knows it.
+    pub(crate) fn waiter_count(&self) -> Option<usize> {
+        let waiters = self.details.waiters.as_ref()?;
+        Some(total(waiters.len(), self.details.more_waiters))
     }
 
-    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-
-    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-
-    fn enter(&self, _: &span::Id) {}
-
-    fn exit(&self, _: &span::Id) {}
-}
-
-/// The text of an event: its message, and the other fields in parentheses.
-#[derive(Default)]
-struct Line {
-    message: String,
-    fields: Vec<String>,
-}
-
-impl Visit for Line {
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.record_debug(field, &format_args!("{value}"));
-    }
-
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        match field.name() {
-            "message" => self.message = format!("{value:?}"),
-            name => self.fields.push(format!("{name}: {value:?}")),
+    /// The report for people. Scripts may rely on its first word: `free` or `held`.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let LockDetails {
+            holders,
+            more_holders,
+            ..
+        } = &self.details;
+        let mut lines = vec![match total(holders.len(), *more_holders) {
+            0 => "free".to_owned(),
+            1 => "held by 1 holder".to_owned(),
+            count => format!("held by {count} holders"),
+        }];
+        lines.extend(holders.iter().flat_map(|one| self.holder_lines(one)));
+        if *more_holders > 0 {
+            lines.push(format!(
+                "and {more_holders} more holders, which the store does not list"
+            ));
         }
+        lines.push(match self.waiter_count() {
+            None => "waiters: unknown".to_owned(),
+            Some(count) => format!("waiters: {count} in the store's queue"),
+        });
+        let waiters = self.details.waiters.iter().flatten();
+        lines.extend(waiters.zip(1..).map(waiter_line));
+        lines
+    }
+
+    fn holder_lines(&self, one: &HolderDetails) -> Vec<String> {
+        let holder = &one.holder;
+        let mut lines = vec![format!(
+            "holder {}{}",
+            name(holder),
+            mode_in_words(one.at_most)
+        )];
+        if holder.blocker().is_some() {
+            return lines;
+        }
+        let since = match (one.age, self.since(one)) {
+            (Some(age), Some(date)) if age.is_exact => {
+                format!("{date}, {} ago", for_people(age.time))
+            }
+            (Some(age), Some(date)) => {
+                format!("{date} or later, at most {} ago", for_people(age.time))
+            }
+            _ => "unknown".to_owned(),
+        };
+        let expires = match (holder.remaining, self.expires(holder)) {
+            (Some(time), Some(date)) => format!("{date}, in {}, unless renewed", for_people(time)),
+            _ => "never".to_owned(),
+        };
+        let token = match holder.fencing {
+            Some(token) => token.to_string(),
+            None if self.has_tokens => {
+                "unknown: perhaps the holder has another --prefix".to_owned()
+            }
+            None => "none: the store has no fencing tokens".to_owned(),
+        };
+        let fields = [("since", since), ("expires", expires), ("token", token)];
+        lines.extend(fields.map(|(field, value)| format!("  {field:<8} {value}")));
+        lines
+    }
+
+    /// The object of `status --json`, with more fields. An unknown value is null.
+    pub(crate) fn json(&self) -> Value {
+        let holder = |one: &HolderDetails| {
+            json!({
+                "label": one.holder.label,
+                "mode": one.at_most.map(mode),
+                "at_most": one.at_most.filter(|limit| *limit != UNLIMITED),
+                "since": self.since(one),
+                "since_is_exact": one.age.map(|age| age.is_exact),
+                "held_for_ms": milliseconds(one.age.map(|age| age.time)),
+                "expires": self.expires(&one.holder),
+                "remaining_ms": milliseconds(one.holder.remaining),
+                "fencing_token": one.holder.fencing.map(FencingToken::get),
+            })
+        };
+        let waiter = |one: &WaiterDetails| {
+            json!({
+                "mode": one.at_most.map(mode),
+                "at_most": one.at_most.filter(|limit| *limit != UNLIMITED),
+                "waited_ms": milliseconds(one.waited),
+            })
+        };
+        let details = &self.details;
+        let waiters = details.waiters.as_ref();
+        let waiters = waiters.map(|all| all.iter().map(waiter).collect::<Value>());
+        let mut json = as_json(&self.key, details.holder().as_ref());
+        if let Some(fields) = json.as_object_mut() {
+            let added = [
+                ("holders", details.holders.iter().map(holder).collect()),
+                ("waiters", waiters.into()),
+                ("waiter_count", self.waiter_count().into()),
+            ];
+            fields.extend(added.map(|(name, value)| (name.to_owned(), value)));
+        }
+        json
+    }
+
+    fn since(&self, one: &HolderDetails) -> Option<String> {
+        date(self.now.checked_sub(one.age?.time)?)
+    }
+
+    fn expires(&self, holder: &Holder) -> Option<String> {
+        date(self.now.checked_add(holder.remaining?)?)
     }
 }
 
-impl Display for Line {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)?;
-        if !self.fields.is_empty() {
-            write!(f, " ({})", self.fields.join(", "))?;
-        }
-        Ok(())
+/// The label in quotes, or what stands in for it.
+pub(crate) fn name(holder: &Holder) -> String {
+    match (&holder.label, holder.blocker()) {
+        (Some(label), _) => Quoted(label).to_string(),
+        (None, Some(blocker)) => format!("({blocker})"),
+        (None, None) => "(no label)".to_owned(),
+    }
+}
+
+fn waiter_line((waiter, number): (&WaiterDetails, u32)) -> String {
+    let time = waiter
+        .waited
+        .map(|time| format!(" for {}", for_people(time)));
+    let (time, mode) = (time.unwrap_or_default(), mode_in_words(waiter.at_most));
+    format!("  {number}. waiting{time}{mode}")
+}
+
+const fn mode(at_most: u32) -> &'static str {
+    match at_most {
+        1 => "exclusive",
+        UNLIMITED => "shared",
+        _ => "semaphore",
+    }
+}
+
+fn mode_in_words(at_most: Option<u32>) -> String {
+    match at_most {
+        None => String::new(),
+        Some(limit @ (1 | UNLIMITED)) => format!(", {}", mode(limit)),
+        Some(limit) => format!(", as one of at most {limit}"),
+    }
+}
+
+fn total(listed: usize, more: u32) -> usize {
+    listed.saturating_add(usize::try_from(more).unwrap_or(usize::MAX))
+}
+
+fn milliseconds(time: Option<Duration>) -> Option<u64> {
+    u64::try_from(time?.as_millis()).ok()
+}
+
+/// The date and the time in UTC.
+fn date(since_1970: Duration) -> Option<String> {
+    let time = UNIX_EPOCH.checked_add(since_1970);
+    let time = time.filter(|_| since_1970 < END_OF_DATES)?;
+    Some(humantime::format_rfc3339_seconds(time).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use fencelock::backend::Age;
+
+    use super::*;
+
+    #[test]
+    fn a_report_says_what_is_known_and_what_is_not() {
+        let seconds = Duration::from_secs;
+        let known = Holder::new()
+            .with_label(Some("e1".to_owned()))
+            .with_remaining(Some(seconds(30)))
+            .with_fencing(Some(FencingToken::new(7)));
+        let endless = Holder::new().with_remaining(Some(END_OF_DATES));
+        let holders = vec![
+            HolderDetails::new(known.clone(), Some(Age::exactly(seconds(65))), Some(3)),
+            HolderDetails::new(known, Some(Age::at_most(seconds(60))), Some(UNLIMITED)),
+            HolderDetails::new(endless, None, None),
+        ];
+        let waiters = [Some(seconds(5)), None].map(|time| WaiterDetails::new(time, Some(1)));
+        let mut report = Report {
+            key: LockKey::new("k").unwrap(),
+            details: LockDetails::new(holders, Some(waiters.into())),
+            has_tokens: true,
+            now: seconds(3600),
+        };
+        report.details.more_holders = 2;
+        let expected = r#"held by 5 holders
+holder "e1", as one of at most 3
+  since    1970-01-01T00:58:55Z, 1m 5s ago
+  expires  1970-01-01T01:00:30Z, in 30s, unless renewed
+  token    7
+holder "e1", shared
+  since    1970-01-01T00:59:00Z or later, at most 1m ago
+  expires  1970-01-01T01:00:30Z, in 30s, unless renewed
+  token    7
+holder (no label)
+  since    unknown
+  expires  never
+  token    unknown: perhaps the holder has another --prefix
+and 2 more holders, which the store does not list
+waiters: 2 in the store's queue
+  1. waiting for 5s, exclusive
+  2. waiting, exclusive"#;
+        assert_eq!(report.lines().join("\n"), expected);
     }
 }

@@ -15,7 +15,7 @@ use crate::command::{Plan, Running};
 use crate::environment::environment;
 use crate::failure::{Failure, message};
 use crate::held::{self, Held};
-use crate::report::{self, print_error};
+use crate::log::{self, print_error};
 use crate::signals::Signals;
 use crate::store::{Connecting, Store};
 use crate::terminal::end_as_interrupted;
@@ -37,7 +37,7 @@ const MARGIN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 pub(crate) async fn run(run: Run) -> Result<u8, Failure> {
     let code = run_under_lock(&run).await?;
     if code == exit::of_signal(Signal::INT.as_raw()) {
-        report::flush();
+        log::flush();
         end_as_interrupted();
     }
     Ok(code)
@@ -143,7 +143,7 @@ async fn hold(
         signal_command_only: run.hold.signal_command_only,
     };
     let mut running = Running::start(plan, deadline(&guard)).await?;
-    report::step(&"the command has started");
+    log::step(&"the command has started");
     let interval =
         divide(run.hold.ttl, UPDATES_PER_TTL).clamp(UPDATE_INTERVAL.0, UPDATE_INTERVAL.1);
     let outcome = loop {
@@ -183,7 +183,7 @@ async fn hold(
     let (reason, result) = match outcome {
         Outcome::Exited(status) if in_time && guard.check().is_ok() => {
             let code = code_of(status);
-            report::step(&format_args!(
+            log::step(&format_args!(
                 "the command has ended with the exit code {code}"
             ));
             // After SIGTERM, many programs exit with 0 although their work is not done.

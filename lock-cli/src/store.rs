@@ -11,9 +11,9 @@ use crate::args::StoreArgs;
 use crate::exit;
 use crate::failure::Failure;
 use crate::local;
+use crate::log;
 use crate::password::PasswordFile;
 use crate::recorder::Recorder;
-use crate::report;
 
 /// When attempts to connect start, in seconds, while none has an answer. After 5 s without an
 /// answer, the system asks the next name server.
@@ -68,11 +68,11 @@ pub(crate) async fn connect_to_one(args: &StoreArgs) -> Result<Arc<dyn ForceRele
 }
 
 pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
-    report::step(&"connecting to the store");
+    log::step(&"connecting to the store");
     let store = connect(args, when).await?;
     let addresses = store.members().into_iter().filter_map(|it| it.address());
     let addresses: Vec<_> = addresses.collect();
-    report::step(&format_args!("the store is at {}", addresses.join(", ")));
+    log::step(&format_args!("the store is at {}", addresses.join(", ")));
     Ok(store)
 }
 

@@ -51,8 +51,9 @@
 //! - [`Gap`] names something that the store or the fixture lacks. Cases that need a declared gap
 //!   are skipped, with a line on stderr that begins with `SKIPPED`. An undeclared gap fails, and so
 //!   does a declared gap that does not exist.
-//! - [`Ability`] names something that only some stores offer: shared locks and semaphores. Their
-//!   cases run only if the fixture declares it, and are skipped otherwise.
+//! - [`Ability`] names something that only some stores offer: shared locks, semaphores, and the
+//!   optional methods for operators. Their cases run only if the fixture declares it, and are
+//!   skipped otherwise.
 //! - [`deployment`] has optional cases for a store behind a network address: silent and closed
 //!   connections, dead addresses, a failover, a new password, late copies, and distance.
 //! - [`Scripted`] is an in-memory backend for tests in virtual time. The test decides which calls
@@ -140,6 +141,10 @@
 //! #     async fn client(&self) -> Scripted { Scripted::honest() }
 //! # }
 //! ```
+//!
+//! The methods `details` and `force_release_if` of [`ForceRelease`](lock_core::ForceRelease) are
+//! optional as well. [`Ability::Mending`] tests them on exclusive locks, and
+//! [`Ability::EachHolder`] on semaphores.
 //!
 //! A client whose calls work on any tokio runtime declares
 //! [`any_runtime`](field@lock_core::Capabilities::any_runtime), so that locks stay held while the

@@ -83,8 +83,8 @@
 //!
 //! # Elect a leader
 //!
-//! [`Election::spawn`] returns a handle that says whether this process leads, and waits for its next
-//! term. [`Term::run`] drops your code if the term ends. Where nothing else needs the handle,
+//! [`Election::spawn`] returns a handle that says whether this process leads, and waits for its
+//! next term. [`Term::run`] drops your code if the term ends. Where nothing else needs the handle,
 //! [`Election::run`] does all of this with one closure.
 //!
 //! A process can be paused at any point, and continue after its term has ended. So the leader sends

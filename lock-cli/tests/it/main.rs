@@ -8,6 +8,7 @@
     reason = "a test"
 )]
 
+mod check;
 mod common;
 #[cfg(all(feature = "files", target_os = "linux"))]
 mod files;
@@ -17,8 +18,10 @@ mod inspect;
 mod killed;
 mod lead;
 mod loss;
+mod mending;
 mod messages;
 mod once_per;
+mod operator;
 mod periods;
 mod postgres;
 mod quorum;

@@ -37,6 +37,10 @@ fn a_job_runs_until_it_has_succeeded_today() {
         for state in ["failed", "done"] {
             assert!(status.contains(&format!("day {day}: {state}")), "{status}");
         }
+        let json = printed(stage.tool(["status", "--all", "--json", "--key", "k"]));
+        let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+        assert_eq!(json["runs"][1]["state"], "done");
+        assert_eq!(json["only_kept"], false);
     }
 }
 
