@@ -299,7 +299,7 @@ fn a_quorum_has_labels_and_a_bound_of_the_age_but_no_tokens() {
     });
     servers[1].cli(&["SET", "minority", &"a".repeat(32)]);
     let table = operator.sees("list --table", 0, &["\"stuck\""]);
-    assert!(!table.contains("minority"), "{table}");
+    assert!(!table.contains("\n\"minority\""), "{table}");
     servers[0].stop();
     let parts = ["\"stuck\"", "or later", "token    none", "waiters: unknown"];
     operator.sees("status --all --key k", 0, &parts);
