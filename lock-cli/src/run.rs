@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use fencelock::{LockError, Moment};
+use fencelock::{LockError, LockKey, Moment, Owner};
 use rustix::process::Signal;
 use tokio::select;
 use tokio::time::{sleep, timeout};
@@ -46,6 +46,7 @@ pub(crate) async fn run(run: Run) -> Result<u8, Failure> {
 async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
     let mut signals = Signals::new(run.leads)?;
     check_times(run)?;
+    check_names(run)?;
     // Before connecting, which may take until the next period.
     let period = held::period(run)?;
     // Waiting for a lock includes waiting for its store.
@@ -90,6 +91,14 @@ async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
         ));
     }
     Ok(code)
+}
+
+/// Refuses an invalid key or label before anything is sent.
+fn check_names(run: &Run) -> Result<(), LockError> {
+    for name in &run.keys {
+        LockKey::with_prefix(&run.store.prefix, name)?;
+    }
+    Owner::fresh(Some(&run.label())).map(drop)
 }
 
 /// Refuses options that leave the command no time to run or to end.

@@ -60,19 +60,26 @@ impl Signals {
         &mut self,
         future: impl Future<Output = T>,
     ) -> Result<T, Signal> {
-        let mut future = pin!(future);
+        let mut future = pin!(async {
+            let output = future.await;
+            // Lets the runtime deliver a signal that has come meanwhile.
+            tokio::task::yield_now().await;
+            output
+        });
         loop {
             // The first process of a container gets the orphans of others.
             while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
             select! {
-                result = &mut future => return Ok(result),
+                // A signal that came during the wait is not for the command.
+                biased;
                 signal = self.next() => match signal {
                     // A terminal sends SIGWINCH when its size changes.
                     Signal::CHILD | Signal::CONT | Signal::WINCH => {}
                     Signal::HUP | Signal::USR1 | Signal::USR2 if self.leads => {}
                     Signal::TSTP => stop_this_process(),
                     _ => return Err(signal),
-                }
+                },
+                result = &mut future => return Ok(result),
             }
         }
     }

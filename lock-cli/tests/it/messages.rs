@@ -23,7 +23,14 @@ fn times(stage: &Stage, text: &str) -> usize {
 }
 
 fn wait_for(stage: &Stage, text: &str, count: usize) {
-    eventually(text, || times(stage, text) >= count);
+    let mut shown = String::new();
+    eventually(text, || {
+        let log = fs::read_to_string(stage.path("log")).unwrap();
+        // For the report of a test that fails.
+        print!("{}", log.strip_prefix(&shown).unwrap_or(&log));
+        shown = log;
+        shown.matches(text).count() >= count
+    });
 }
 
 #[test]
