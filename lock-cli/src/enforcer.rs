@@ -157,7 +157,8 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
     };
     let mut order = ExitOrder::new();
     let (messages, reader) = read_messages();
-    let mut is_orphan = false;
+    // Whether the command has outlived `run`, once that is gone.
+    let mut outlived_run = None;
     let mut pause = Duration::ZERO;
     let mut killed = None;
     loop {
@@ -172,7 +173,8 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
-                is_orphan = true;
+                // Before this process sends a signal.
+                outlived_run.get_or_insert_with(|| order.has_outlived_run());
                 if killed.is_some_and(|at| now() > KILL_TIMEOUT.saturating_add(at)) {
                     return BY_DEADLINE;
                 }
@@ -185,8 +187,10 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
         }
         let group = watchdog.group.and_then(Pid::from_raw);
         if watchdog.ending.is_some() && group.is_none_or(is_gone) {
-            if is_orphan && let Ok(Some(message)) = reader.join() {
-                orphan::release(&message, order.has_outlived_run());
+            if let Some(outlived_run) = outlived_run
+                && let Ok(Some(message)) = reader.join()
+            {
+                orphan::release(&message, outlived_run);
             }
             return if watchdog.by_deadline { BY_DEADLINE } else { 0 };
         }

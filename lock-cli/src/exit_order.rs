@@ -65,17 +65,18 @@ mod linux {
             self.events = watch();
         }
 
-        /// Whether the command is known to have outlived `run`.
-        pub(crate) fn has_outlived_run(self) -> bool {
+        /// Whether the command is known to have outlived `run`, whose pipe is closed.
+        pub(crate) fn has_outlived_run(&self) -> bool {
+            // Without any event, the command still runs, and the signal is on its way.
             let mut first = [Event {
                 flags: EventFlags::empty(),
-                data: EventData::new_u64(COMMAND),
+                data: EventData::new_u64(RUN),
             }];
-            if let Some((set, _)) = &self.events {
-                let _ = epoll::wait(set, &mut first, Some(&Timespec::default()));
-            }
+            let at_once = Some(&Timespec::default());
+            let mut events = self.events.iter();
+            let is_known = events.any(|(set, _)| epoll::wait(set, &mut first, at_once).is_ok());
             let [Event { data, .. }] = first;
-            data.u64() == RUN
+            is_known && data.u64() == RUN
         }
     }
 }
@@ -92,7 +93,7 @@ impl ExitOrder {
 
     pub(crate) const fn watch(&mut self, _command: Pid) {}
 
-    pub(crate) const fn has_outlived_run(self) -> bool {
+    pub(crate) const fn has_outlived_run(&self) -> bool {
         false
     }
 }

@@ -4,8 +4,8 @@ use std::slice;
 use std::time::Duration;
 
 use fencelock::{
-    DistributedLock, JobState, LocalHandoff, LockError, LockGuard, LockOptions, LockSetGuard,
-    LossReason, Period, PeriodGuard, RenewalPolicy,
+    DistributedLock, Holder, JobState, LocalHandoff, LockError, LockGuard, LockOptions,
+    LockSetGuard, LossReason, Period, PeriodGuard, RenewalPolicy,
 };
 use tokio::time::timeout;
 
@@ -87,6 +87,8 @@ pub(crate) async fn acquire(
     if waits && (run.leads || log::is_verbose()) {
         match take(store, run, period, false).await {
             Err(error) if error.is_retryable() => tell(match error.holder() {
+                // This process may not know yet that its lost lock is released.
+                Some(holder) if *holder == Holder::new() => "waiting for the lock".to_owned(),
                 Some(holder) => format!("waiting for the lock, which is {holder}"),
                 None => "waiting for the store".to_owned(),
             }),
@@ -115,7 +117,8 @@ pub(crate) async fn acquire(
         }
         (Ok(None), _, period) => {
             let period = period.map(ToString::to_string).unwrap_or_default();
-            let message = format!("nothing to do: the job has run for {period}");
+            let message =
+                format!("nothing to do: {period} is used up, see `fencelock status --all`");
             Err(Failure::new(
                 run.done_code.unwrap_or(run.busy_code),
                 message,

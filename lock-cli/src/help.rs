@@ -214,7 +214,8 @@ To end only the holder that you mean, look at it with `fencelock status --all` o
                 fencing tokens refuses it
   --label TEXT  ends all holders with this label, and leaves the others. While others hold the lock,
                 no token is reserved, so a resource still accepts the writes of the old holder
-The store compares and deletes in one step. If no holder matches, the exit code is 75.
+The store compares and deletes in one step. If the lock is held, but no holder matches, the exit
+code is 75.
 
 On Redis, a key can also hold your application's data, for example if --prefix is missing. A string
 with a JSON object or array, or with more than 512 bytes, is only deleted with --delete-data. Values

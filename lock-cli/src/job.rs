@@ -1,7 +1,7 @@
 //! What `status --all` says about the scheduled job of a lock.
 
 use fencelock::backend::kit::Quoted;
-use fencelock::{DistributedLock, JobRun, LockError};
+use fencelock::{DistributedLock, JobRun, JobState, LockError};
 use serde_json::{Value, json};
 
 use crate::failure::message;
@@ -37,7 +37,12 @@ impl Job {
                 .as_deref()
                 .map(|it| format!(", by {}", Quoted(it)));
             let (period, by) = (&run.period, by.unwrap_or_default());
-            format!("job for {period}: {} since {}{by}", run.state, run.since)
+            let when = if run.state == JobState::Running {
+                "since"
+            } else {
+                "at"
+            };
+            format!("job for {period}: {} {when} {}{by}", run.state, run.since)
         };
         let kept = "job: done, and the lock is only kept until it expires";
         let kept = self.is_only_kept.then(|| kept.to_owned());

@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use clap::CommandFactory as _;
+use clap::{Command, CommandFactory as _};
 use clap_complete::Shell;
 
 use crate::args::Arguments;
@@ -18,6 +18,12 @@ pub(crate) fn completions(shell: Shell) -> Result<u8, Failure> {
 
 pub(crate) fn man(directory: Option<&Path>) -> Result<u8, Failure> {
     let command = Arguments::command().disable_help_subcommand(true);
+    let command = for_man(command).mut_subcommands(|task| {
+        // The usual synopsis has neither `--` nor the values of options.
+        let usage = task.clone().render_usage().to_string();
+        let usage = usage.replacen("Usage:", "fencelock", 1);
+        for_man(task).override_usage(usage)
+    });
     let Some(directory) = directory else {
         return printed(clap_mangen::Man::new(command).render(&mut io::stdout()));
     };
@@ -26,6 +32,28 @@ pub(crate) fn man(directory: Option<&Path>) -> Result<u8, Failure> {
     let action = format!("write the manual to {}", directory.display());
     written.map_err(|error| Failure::system(&action, &error))?;
     Ok(0)
+}
+
+/// Joins the lines of each paragraph, because `man` breaks them at another width. Lines that are
+/// indented further, or have columns, stay.
+fn for_man(command: Command) -> Command {
+    let Some(help) = command.get_after_long_help().map(ToString::to_string) else {
+        return command;
+    };
+    let is_prose = |line: &str| {
+        let text = line.strip_prefix("  ").unwrap_or(line);
+        !text.is_empty() && !text.starts_with(' ') && !text.contains("  ")
+    };
+    let (mut text, mut previous) = (String::new(), "");
+    for line in help.lines() {
+        if is_prose(previous) && is_prose(line) && !previous.ends_with(':') {
+            text = format!("{} {}\n", text.trim_end(), line.trim_start());
+        } else {
+            text = format!("{text}{line}\n");
+        }
+        previous = line;
+    }
+    command.after_long_help(text)
 }
 
 /// A reader that has had enough, such as `head`, is no error.

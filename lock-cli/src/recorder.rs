@@ -72,8 +72,10 @@ impl LockBackend for Recorder {
 
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
         // A leader takes its lock again after a loss.
-        self.record().last_error = None;
         let (key, owner) = (request.key, request.owner);
+        if !key.__is_helper() {
+            self.record().last_error = None;
+        }
         let answer = self.backend.try_acquire(request).await;
         if let Ok(Attempt::Granted(_)) = answer {
             self.record().owners.insert(key.clone(), owner.clone());

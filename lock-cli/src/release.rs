@@ -141,13 +141,27 @@ async fn force(
     key: LockKey,
     condition: ForceCondition,
 ) -> Result<ForceOutcome, BackendError> {
-    if is_selective(&condition) {
-        return server.force_release_if(&key, &condition).await;
+    let outcome = force_lock(&server, &key, &condition).await?;
+    // The note that the lock was only kept goes too, so that the next job can write its own. It is
+    // only for `status --all`, and the user may lack the right to it.
+    if let (ForceOutcome::Released(_), Some(note)) = (&outcome, key.__helper("kept")) {
+        let _ = server.force_release(&note).await;
+    }
+    Ok(outcome)
+}
+
+async fn force_lock(
+    server: &Server,
+    key: &LockKey,
+    condition: &ForceCondition,
+) -> Result<ForceOutcome, BackendError> {
+    if is_selective(condition) {
+        return server.force_release_if(key, condition).await;
     }
     let forced = if condition.deletes_data {
-        server.force_release(&key).await?
+        server.force_release(key).await?
     } else {
-        server.force_release_unless_data(&key).await?
+        server.force_release_unless_data(key).await?
     };
     Ok(forced.map_or(ForceOutcome::Free, |forced| {
         ForceOutcome::Released(ForcedHolders::new(vec![forced.holder], 0, forced.fencing))

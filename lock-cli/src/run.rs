@@ -171,6 +171,12 @@ async fn hold(
             () = sleep(left.min(interval)) => {}
         }
     };
+    // A service manager signals the command too, which may have ended before this process saw it.
+    while let Some(signal) = signals.pending().await {
+        running.receive(signal);
+    }
+    // After SIGTERM, many programs exit with 0 although their work is not done.
+    let was_stopped = signals.must_end && !run.hold.signal_command_only;
     // The store may recover while the command ends.
     let last_error = store.backend.last_error();
     running.end().await;
@@ -195,8 +201,6 @@ async fn hold(
             log::step(&format_args!(
                 "the command has ended with the exit code {code}"
             ));
-            // After SIGTERM, many programs exit with 0 although their work is not done.
-            let was_stopped = signals.must_end && !run.hold.signal_command_only;
             let has_succeeded = code == 0 && !was_stopped;
             return Ok(Ended::Exited(
                 code,
@@ -215,8 +219,13 @@ async fn hold(
     if let Some(error) = last_error {
         print_error(&format_args!("the store's last error: {}", message(&error)));
     }
-    // The store may still have the entry. Dropping the guard releases it.
-    drop(guard);
+    // The store may still have the entry. Dropping the guard releases it. If the store works, the
+    // loss of a job is noted.
+    if let Held::Job(job) = guard
+        && store.backend.last_error().is_none()
+    {
+        job.failed().await;
+    }
     Ok(Ended::Lost)
 }
 

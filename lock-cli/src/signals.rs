@@ -84,6 +84,16 @@ impl Signals {
         }
     }
 
+    /// The next signal, if one has come already.
+    pub(crate) async fn pending(&mut self) -> Option<Signal> {
+        select! {
+            biased;
+            signal = self.next() => Some(signal),
+            // Lets the runtime deliver it.
+            () = tokio::task::yield_now() => None,
+        }
+    }
+
     /// Waits for the next signal. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         let signal = poll_fn(|context| {

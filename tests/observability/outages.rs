@@ -1,6 +1,7 @@
 //! Retries that go on for long report the first error and the recovery.
 
 use fencelock::{BackendError, Locks, MemoryBackend, Per, Period};
+use lock_testkit::{Effect, Op, Scripted};
 use tokio::time::{sleep, timeout};
 
 use crate::{Log, ONE_AT_A_TIME, TTL};
@@ -77,4 +78,19 @@ async fn a_job_that_still_runs_after_its_period_is_reported() {
             .concat()
             .contains("running=\"day 1970-01-01\"")
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_tells_once_that_it_has_no_wakeups() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, store) = (Log::default(), Scripted::honest());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let lock = || Locks::new(store.clone()).lock("k");
+    let _holder = lock().acquire().await.unwrap();
+    let refused = || Effect::FailBefore(BackendError::transient("refused"));
+    store.on(Op::Subscribe).next(refused()).next(refused());
+    lock().acquire().await.unwrap_err();
+    for line in ["wake-ups fail", "wake-ups work again"] {
+        assert_eq!(log.text().matches(line).count(), 1, "{}", log.text());
+    }
 }

@@ -26,7 +26,7 @@ fn a_job_runs_until_it_has_succeeded_today() {
         let (code, said) = told(job("--wait forever", "touch ran"));
         let day = stage.read("period");
         assert!(
-            code == 75 && said.contains(&format!("has run for day {day}")),
+            code == 75 && said.contains(&format!("day {day} is used up")),
             "{said}"
         );
         assert_eq!(told(job("--busy-code 0", "touch ran")), (0, String::new()));
@@ -116,6 +116,9 @@ fn status_tells_a_lock_that_is_kept_from_a_job_that_runs() {
         fs::write(stage.path("go"), "").unwrap();
         assert_eq!(tool.code(), 0);
         assert!(status().contains("done"), "{}", status());
+        printed(stage.tool(["release", "--force", "--key", "k"]));
+        assert_eq!(code(stage.run("--every 2h", "true")), 0);
+        assert!(status().contains("done"), "{}", status());
     }
 }
 
@@ -157,5 +160,35 @@ fn the_rights_of_released_users_are_enough() {
         };
         assert_eq!(job(), (0, String::new()));
         assert_eq!(job().0, 75);
+    }
+}
+
+#[test]
+fn sigterm_after_the_end_of_a_job_does_not_undo_its_success() {
+    // The process that is left in the group tells when fencelock has seen the end of the job.
+    let script = "(trap 'echo > ended' TERM; echo > ready; while ! [ -e go ]; do sleep 0.02; done) & \
+        while ! [ -e ready ]; do sleep 0.02; done";
+    for stage in Stage::of_each_store() {
+        let daily = daily();
+        let tool = Tool::start(stage.run(&format!("{daily} --ttl 1h --grace 10m"), script));
+        stage.read("ended");
+        fs::remove_file(stage.path("ended")).unwrap();
+        tool.signal(Signal::TERM);
+        stage.read("ended");
+        fs::write(stage.path("go"), "").unwrap();
+        assert_eq!(tool.code(), 0);
+        assert_eq!(code(stage.run(&daily, "exit 5")), 75);
+    }
+}
+
+#[test]
+fn a_job_that_is_ended_with_its_lock_is_noted_as_failed() {
+    for stage in Stage::of_each_store() {
+        let tool = Tool::start(stage.run(&format!("{} --ttl 9", daily()), HANGS));
+        let day = stage.read("period");
+        printed(stage.tool(["release", "--force", "--key", "k"]));
+        assert_eq!(tool.code(), 79);
+        let status = printed(stage.tool(["status", "--all", "--key", "k"]));
+        assert!(status.contains(&format!("day {day}: failed")), "{status}");
     }
 }

@@ -68,7 +68,7 @@ fn each_command_has_a_manual_page() {
     printed(stage.tool(["man", "man1"]));
     let page = stage.read("man1/fencelock-run.1");
     assert!(
-        page.contains("once\\-per") && page.contains("Exit codes"),
+        page.contains("once\\-per") && page.contains("ten times per ttl"),
         "{page}"
     );
 }

@@ -12,7 +12,6 @@ use crate::api::election::{Election, Term};
 use crate::api::guard::LockGuard;
 use crate::telemetry;
 use crate::types::error::LockError;
-use crate::types::fencing::FencingToken;
 
 /// A candidate that takes part in an election in the background. Created by [`Election::spawn`].
 ///
@@ -40,14 +39,16 @@ use crate::types::fencing::FencingToken;
 pub struct Candidate {
     state: watch::Sender<State>,
     task: Arc<Task>,
-    /// The number of the last term that this handle has returned.
-    seen: Option<FencingToken>,
+    /// The value of [`State::terms`] for the last term that this handle has returned.
+    seen: u64,
 }
 
 #[derive(Default)]
 struct State {
     /// The lock of the latest term. It may be lost.
     guard: Option<LockGuard>,
+    /// How many terms have begun. A token can repeat, if a store without a clock loses its data.
+    terms: u64,
     /// How the candidacy has ended. There is no guard from then on.
     end: Option<Result<(), LockError>>,
 }
@@ -73,7 +74,7 @@ impl Candidate {
         Self {
             state,
             task: Arc::new(Task(task)),
-            seen: None,
+            seen: 0,
         }
     }
 
@@ -101,14 +102,17 @@ impl Candidate {
     /// Dropping the future has no effect: the next call returns the term.
     pub async fn next_term(&mut self) -> Option<Term> {
         let mut changes = self.state.subscribe();
-        while changes.borrow_and_update().end.is_none() {
-            if let Some(term) = self.term().filter(|term| Some(term.token()) != self.seen) {
-                self.seen = Some(term.token());
+        loop {
+            let (term, count) = match &*changes.borrow_and_update() {
+                State { end: Some(_), .. } => return None,
+                State { guard, terms, .. } => (guard.as_ref().and_then(Term::new), *terms),
+            };
+            if let Some(term) = term.filter(|term| count != self.seen && term.is_held()) {
+                self.seen = count;
                 return Some(term);
             }
             changes.changed().await.ok()?;
         }
-        None
     }
 
     /// Ends the present term, if there is one, and waits for the release of its lock. The next
@@ -175,6 +179,7 @@ impl Campaign {
             self.0.send_modify(|state| {
                 if state.end.is_none() {
                     state.guard = guard.take();
+                    state.terms = state.terms.saturating_add(1);
                 }
             });
             if guard.is_some() {

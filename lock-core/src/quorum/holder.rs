@@ -48,6 +48,11 @@ impl Quorum {
             }
             let left = inspections.time_for_slow_members();
             if inspections.next_within(left).await.is_none() && left.is_zero() {
+                // A note about a job is true even if it has reached only this member. Nothing
+                // restores it at the others, so an error would last for as long as the note.
+                if let Some((_, note)) = named(&inspections).next().filter(|_| key.__is_helper()) {
+                    return Ok(Some(note.clone().with_fencing(None)));
+                }
                 let message = "the lock may be held: the stores that have not answered decide";
                 let kind = BackendErrorKind::Transient;
                 return Err(with_causes(kind, message.to_owned(), &errors));

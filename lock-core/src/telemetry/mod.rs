@@ -264,6 +264,22 @@ pub(crate) fn store_works_again() {
     });
 }
 
+/// A waiter cannot subscribe, and tries the lock from time to time.
+pub(crate) fn wakeups_fail(error: &BackendError) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::info!(target: "fencelock", reason = without_keys(error), "wake-ups fail; polling");
+    });
+}
+
+/// A waiter has subscribed, after [`wakeups_fail`].
+pub(crate) fn wakeups_work_again() {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::info!(target: "fencelock", "wake-ups work again");
+    });
+}
+
 /// A candidate has become the leader, or is no longer.
 pub(crate) fn leadership(change: &'static str, term: u64) {
     catch_panic(|| {

@@ -4,10 +4,12 @@ mod periods;
 mod years;
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fencelock::{
-    BackendError, JobState, LockError, Locks, MemoryBackend, Moment, OncePer, Per, Period,
+    BackendError, JobState, LockBackend, LockError, Locks, MemoryBackend, Moment, OncePer, Per,
+    Period, Quorum,
 };
 use lock_testkit::{Effect, Op, Scripted};
 use tokio::time::{sleep, timeout};
@@ -241,7 +243,7 @@ async fn a_job_is_dropped_when_its_lock_is_lost_and_runs_again() {
     });
     assert!(lost.await.unwrap_err().is_lost());
     sleep(SECOND).await;
-    assert!(store.is_empty());
+    assert_eq!(states(&store).await[0].0, JobState::Failed);
     assert!(runs(job).await);
 }
 
@@ -264,11 +266,37 @@ async fn a_job_that_cannot_work_is_refused_before_anything_is_sent() {
 async fn a_lock_that_is_only_kept_differs_from_its_next_holder() {
     let store = MemoryBackend::new();
     let lock = Locks::new(store.clone()).lock("job");
-    lock.acquire().await.unwrap().keep_for(HOUR).await.unwrap();
+    lock.acquire()
+        .await
+        .unwrap()
+        .keep_for(31 * SECOND)
+        .await
+        .unwrap();
     assert!(!lock.is_only_kept().await.unwrap());
     lock.note_as_kept().await.unwrap();
     assert!(lock.is_only_kept().await.unwrap());
     store.evict("job");
-    let _running = lock.acquire().await.unwrap();
+    let _running = lock.clone().with_label("next").acquire().await.unwrap();
     assert!(!lock.is_only_kept().await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quorum_knows_its_periods_while_one_store_after_the_other_is_down() {
+    let (stores, clock) = (
+        [(); 3].map(|()| MemoryBackend::new()),
+        Clock::at("2027-03-01T02:00:00Z"),
+    );
+    let job = |down: usize| {
+        let clients = stores.each_ref().map(MemoryBackend::client);
+        clients[down % 3].fail_until_healed(BackendError::transient("down"));
+        let quorum = Quorum::new(clients.map(|it| Arc::new(it) as Arc<dyn LockBackend>));
+        Locks::new(quorum.unwrap())
+            .lock("job")
+            .once_in(clock.period(Per::Day))
+    };
+    for day in 0..10 {
+        assert!(runs(job(day)).await);
+        assert!(!runs(job(day + 1)).await);
+        sleep(24 * HOUR).await;
+    }
 }

@@ -20,6 +20,8 @@ fn a_period_has_the_name_that_the_local_calendar_shows() {
         (Per::Hour, "Europe/Berlin", "hour 2027-01-03T23:00Z"),
         (Per::Hour, "Asia/Kolkata", "hour 2027-01-03T22:30Z"),
         (Per::Day, "UTC", "day 2027-01-03"),
+        (Per::Day, "JST-9", "day 2027-01-04"),
+        (Per::Day, ":Asia/Tokyo", "day 2027-01-04"),
         (Per::Day, "Europe/Berlin", "day 2027-01-04"),
         (Per::Week, "UTC", "week 2026-W53"),
         (Per::Week, "Europe/Berlin", "week 2027-W01"),

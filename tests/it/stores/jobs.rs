@@ -44,3 +44,15 @@ async fn candidates_take_turns_when_they_resign_or_stop() {
         assert!(second.next_term().await.unwrap().token() > next.token());
     }
 }
+
+#[tokio::test]
+async fn a_term_with_the_number_of_the_last_one_is_a_new_term() {
+    let server = RedisServer::start();
+    let connector = fencelock::Connector::new(server.url()).without_server_clock();
+    let locks = connector.connect_lazy().unwrap().locks();
+    let mut candidate = locks.election("k").with_ttl(9 * SECOND).spawn();
+    let first = candidate.next_term().await.unwrap();
+    server.cli(&["FLUSHALL"]);
+    let next = tokio::time::timeout(60 * SECOND, candidate.next_term()).await;
+    assert!(next.unwrap().is_some() && !first.is_held());
+}

@@ -1,6 +1,7 @@
 //! The guard of a job whose period is still to do.
 
 use std::ops::Deref;
+use std::time::Duration;
 
 use super::notes::{FAILED, Found, JobState};
 use super::period::Period;
@@ -58,7 +59,7 @@ impl PeriodGuard {
     }
 
     /// Releases the lock, and leaves the period to the next caller. Before, it notes the failure
-    /// for [`job_runs`](DistributedLock::job_runs), if the store allows it.
+    /// for [`job_runs`](DistributedLock::job_runs), if the store allows it. Call it after a loss too.
     ///
     /// # Cancel safety
     ///
@@ -66,18 +67,20 @@ impl PeriodGuard {
     pub async fn failed(self) {
         let (lock, period) = (&self.lock, &self.period);
         if let Ok(Found::Room(key)) = lock.find_note(FAILED, period).await {
-            let _ = lock.write_note(&self, key, JobState::Failed, period).await;
+            let _ = lock
+                .write_note(key, JobState::Failed, period, Duration::ZERO)
+                .await;
         }
         self.release().await;
     }
 
     /// Ends the hold after the job. Only a loss is an error then: see [`LockGuard::finish`].
     pub(crate) async fn finish(self, has_failed: bool) -> Result<(), LockError> {
-        if has_failed {
+        let held = self.check();
+        if has_failed || held.is_err() {
             self.failed().await;
-            return Ok(());
+            return if has_failed { Ok(()) } else { held };
         }
-        self.check()?;
         if let Err(error) = self.done().await {
             telemetry::not_kept(&error);
         }
@@ -85,11 +88,14 @@ impl PeriodGuard {
     }
 
     async fn record(&self) -> Result<(), LockError> {
+        self.check()?;
         let Some(key) = self.room else {
-            return self.check();
+            return Ok(());
         };
-        let (lock, period) = (&self.lock, &self.period);
-        lock.write_note(self, key, JobState::Done, period).await
+        // After the deadline, another machine may run the job and write its own note.
+        let (lock, wait) = (&self.lock, self.remaining());
+        lock.write_note(key, JobState::Done, &self.period, wait)
+            .await
     }
 
     async fn release(self) {

@@ -267,7 +267,7 @@ impl OncePer {
         let lock = self.lock.clone();
         let running = guard.run(lock.note_as_running(&period)).await?;
         if self.any_result {
-            lock.write_note(&guard, room, JobState::Started, &period)
+            lock.write_note(room, JobState::Started, &period, guard.remaining())
                 .await?;
             guard.check()?;
         }
@@ -299,7 +299,7 @@ where
     let Some(guard) = guard else {
         return Ok(None);
     };
-    let result = guard.run_until_lost(body(&guard)).await?;
-    Box::pin(guard.finish(result.is_err())).await?;
-    result.map(Some)
+    let result = guard.run_until_lost(body(&guard)).await;
+    Box::pin(guard.finish(!matches!(result, Ok(Ok(_))))).await?;
+    result?.map(Some)
 }

@@ -42,12 +42,14 @@ pub enum JobState {
     /// The job has started with [`any_result`](super::OncePer::any_result), which uses up its
     /// period.
     Started,
-    /// The job has failed. It may run again.
+    /// The job has failed, or has lost its lock. It may run again. A process that dies or panics
+    /// leaves no such note.
     Failed,
 }
 
 impl JobState {
-    const ALL: [Self; 4] = [Self::Running, Self::Done, Self::Started, Self::Failed];
+    /// In the order in which they can follow each other within a second.
+    const ALL: [Self; 4] = [Self::Started, Self::Failed, Self::Done, Self::Running];
 
     const fn name(self) -> &'static str {
         match self {
@@ -125,7 +127,10 @@ impl DistributedLock {
         keys.retain(|key| self.key.__helper(key).is_some());
         let notes = self.read_notes(&keys).await?;
         let mut runs: Vec<_> = notes.iter().flatten().filter_map(JobRun::parse).collect();
-        runs.sort_by_key(|run| (run.since.clone(), run.state != JobState::Failed));
+        runs.sort_by_key(|run| {
+            let rank = JobState::ALL.iter().position(|state| *state == run.state);
+            (run.since.clone(), rank)
+        });
         Ok(runs)
     }
 
@@ -141,10 +146,12 @@ impl DistributedLock {
     ///
     /// If the future is dropped, the note may be missing.
     pub async fn note_as_kept(&self) -> Result<(), LockError> {
-        let Some(time) = self.status().await?.and_then(|holder| holder.remaining) else {
+        let Some(holder) = self.status().await? else {
             return Ok(());
         };
-        self.note(KEPT)?.try_acquire().await?.keep_for(time).await
+        let note = self.note(KEPT)?.with_label(kept_label(&holder));
+        let time = holder.remaining.unwrap_or_default();
+        note.try_acquire().await?.keep_for(time).await
     }
 
     /// Whether the lock is busy only because it is kept after work that is done: see
@@ -158,13 +165,14 @@ impl DistributedLock {
     ///
     /// Dropping the future has no effect.
     pub async fn is_only_kept(&self) -> Result<bool, LockError> {
-        let remaining = |holder: Option<Holder>| holder?.remaining;
-        let (Some(lock), Ok(note)) = (remaining(self.status().await?), self.note(KEPT)) else {
+        let (Some(holder), Ok(note)) = (self.status().await?, self.note(KEPT)) else {
             return Ok(false);
         };
-        // A note outlasts a lock that was released by force, and says nothing of the next holder.
-        let note = remaining(note.status().await?);
-        Ok(note.is_some_and(|note| note.abs_diff(lock) <= KEPT_TOLERANCE))
+        // A note can outlast a lock that was released by force, and is not about the next holder.
+        let note = note.status().await?.unwrap_or_default();
+        let times = note.remaining.zip(holder.remaining);
+        Ok(note.label == Some(kept_label(&holder))
+            && times.is_some_and(|(note, lock)| note.abs_diff(lock) <= KEPT_TOLERANCE))
     }
 
     /// The lock under the helper key `kind`. Of this lock's options it has only the times.
@@ -218,16 +226,14 @@ impl DistributedLock {
         note.with_wait(wait).acquire().await.ok()
     }
 
-    /// Writes a note about `period`. If the store fails, tries again for as long as
-    /// `guard` has left: after that, another machine may run the job and write its own note.
+    /// Writes a note about `period`. If the store fails, tries again for `wait`.
     pub(super) async fn write_note(
         &self,
-        guard: &LockGuard,
         key: &str,
         state: JobState,
         period: &Period,
+        wait: Duration,
     ) -> Result<(), LockError> {
-        guard.check()?;
         let time = period.time_to_remember();
         if time.is_zero() {
             return Ok(());
@@ -237,9 +243,7 @@ impl DistributedLock {
             self.options().ttl(),
         );
         // The first request is enough for a day, in case the second one fails.
-        let note = note
-            .with_ttl(time.min(MAX_TTL).max(ttl))
-            .with_wait(guard.remaining());
+        let note = note.with_ttl(time.min(MAX_TTL).max(ttl)).with_wait(wait);
         match note.acquire().await?.keep_for(time).await {
             Err(error) if error.is_lost() => return Err(error),
             Err(error) if time > MAX_TTL => telemetry::not_kept(&error),
@@ -255,4 +259,11 @@ impl DistributedLock {
         }
         Ok(self.note(key)?.with_label(label))
     }
+}
+
+/// The label of the note [`KEPT`] for this holder. It has no token, which a store may forget
+/// during a long period.
+fn kept_label(holder: &Holder) -> String {
+    let label = holder.label.as_deref().unwrap_or_default();
+    shortened(format!("kept {label}"), MAX_LABEL_BYTES)
 }

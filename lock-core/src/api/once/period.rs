@@ -110,7 +110,9 @@ impl Period {
     ///
     /// [`LockError::Invalid`] if the time zone is unknown, or the time is after the year 9998.
     pub fn at(per: Per, now: SystemTime, zone: &str) -> Result<Self, LockError> {
-        let found = TimeZone::get(zone).map_err(|_| unknown_zone(zone))?;
+        // As in the variable `TZ`.
+        let found = TimeZone::get(zone.trim_start_matches(':')).or_else(|_| TimeZone::posix(zone));
+        let found = found.map_err(|_| unknown_zone(zone))?;
         Self::new(per, now, found)
     }
 

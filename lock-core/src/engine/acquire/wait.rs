@@ -18,7 +18,7 @@ use crate::runtime::duration::scale;
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::telemetry::outage_log::Retrying;
-use crate::types::error::LockError;
+use crate::types::error::{BackendError, LockError};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
@@ -361,6 +361,15 @@ impl<'a> RetryLoop<'a> {
             timer::timeout(limit, subscribe).await
         };
         let is_active = matches!(answer, Some(Some(Ok(_))));
+        let has_failed = matches!(session.subscription, Subscription::Failed(_));
+        match &answer {
+            Some(Some(Ok(_))) if has_failed => telemetry::wakeups_work_again(),
+            Some(Some(Err(error))) if !has_failed => telemetry::wakeups_fail(error),
+            None if !has_failed && !self.is_time_over() => {
+                telemetry::wakeups_fail(&BackendError::no_answer("subscribe", limit));
+            }
+            _ => {}
+        }
         session.subscription = match answer.flatten() {
             Some(Ok(wakeup)) => Subscription::Active(wakeup, place),
             // The delays of the retry policy are used instead.

@@ -70,6 +70,12 @@ impl LockKey {
         })
     }
 
+    /// Whether this is the result of [`__helper`](Self::__helper).
+    #[must_use]
+    pub fn __is_helper(&self) -> bool {
+        reserved_ending(&self.full).is_some()
+    }
+
     /// The part of `key` that a cluster hashes instead of all of it: the text between the first `{`
     /// and the next `}`, if that is not empty.
     #[must_use]
