@@ -1,5 +1,5 @@
-//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL and files. A lock renews itself,
-//! cancels your work when it is lost, and has a fencing token.
+//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL, Kubernetes, object stores and
+//! files. A lock renews itself, cancels your work when it is lost, and has a fencing token.
 //!
 //! ```
 //! use fencelock::LockError;
@@ -50,6 +50,10 @@
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
 //! | `postgres-sqlx-0_8`, `postgres-sqlx-0_9` | `PostgresBackend::from_sqlx`, for that version of sqlx. 0.9 needs Rust 1.94 |
 //! | `files` | `FileBackend`, for the processes of one machine, without a server |
+//! | `kubernetes` | `KubernetesBackend`, on Leases, with the application's client |
+//! | `kubernetes-client` | `kubernetes://` URLs, with kube |
+//! | `object-store` | `ObjectStoreBackend`, on the application's `ObjectStore` |
+//! | `s3`, `gcs`, `azure` | `s3://`, `gs://` and `az://` URLs |
 //! | `memory` | `MemoryBackend`, for tests and for a single process |
 //! | `tls` | TLS for all stores that are enabled, with the crypto provider ring |
 //! | `macros` | the attribute `#[locked]` |
@@ -84,6 +88,10 @@ const STORES: &[Kind] = &[
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
     store!("postgres", POSTGRES_URLS, PostgresBackend, set_up: migrate, listener: with_listener),
     store!("files", &["file://", "file:"], FileBackend),
+    store!("kubernetes-client", &["kubernetes://"], KubernetesBackend),
+    store!("s3", &["s3://"], ObjectStoreBackend),
+    store!("gcs", &["gs://"], ObjectStoreBackend),
+    store!("azure", &["az://"], ObjectStoreBackend),
     store!("memory", &["memory://"], client: connect::kind::MEMORY),
 ];
 
@@ -143,9 +151,25 @@ pub use lock_macros::locked;
 #[doc(inline)]
 pub use lock_files::{FileBackend, FileBackendBuilder};
 
+#[cfg(feature = "kubernetes")]
+#[doc(inline)]
+pub use lock_kubernetes::KubernetesBackend;
+
+#[cfg(feature = "kubernetes-client")]
+#[doc(inline)]
+pub use lock_kubernetes::KubernetesBackendBuilder;
+
 #[cfg(feature = "memory")]
 #[doc(inline)]
 pub use lock_memory::MemoryBackend;
+
+#[cfg(feature = "object-store")]
+#[doc(inline)]
+pub use lock_object_store::ObjectStoreBackend;
+
+#[cfg(any(feature = "azure", feature = "gcs", feature = "s3"))]
+#[doc(inline)]
+pub use lock_object_store::ObjectStoreBackendBuilder;
 
 #[cfg(feature = "postgres")]
 #[doc(inline)]
@@ -163,6 +187,9 @@ pub use lock_redis::{RedisBackend, RedisBackendBuilder};
 #[cfg(feature = "fred")]
 #[doc(no_inline)]
 pub use lock_fred::fred;
+#[cfg(feature = "object-store")]
+#[doc(no_inline)]
+pub use lock_object_store::object_store;
 #[cfg(feature = "postgres-deadpool")]
 #[doc(no_inline)]
 pub use lock_postgres::deadpool_postgres;
@@ -196,6 +223,12 @@ macro_rules! chapters_of_stores {
         #[cfg(all(feature = "fred", not(feature = "redis")))]
         #[doc(inline)]
         pub use lock_fred::guide as redis;
+        #[cfg(feature = "kubernetes")]
+        #[doc(inline)]
+        pub use lock_kubernetes::guide as kubernetes;
+        #[cfg(feature = "object-store")]
+        #[doc(inline)]
+        pub use lock_object_store::guide as object_stores;
         #[cfg(feature = "postgres")]
         #[doc(inline)]
         pub use lock_postgres::guide as postgres;

@@ -23,11 +23,14 @@
 //! | `adapter/cache.rs` | the last view of each key |
 //! | `renewals.rs` | a batch of renewals, as single requests |
 //! | `check.rs` | the check of a store |
+//! | `kit/` | names, URLs and requests, for the stores that speak HTTP |
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
 
 mod adapter;
 mod check;
 mod format;
+#[doc(hidden)]
+pub mod kit;
 mod renewals;
 pub mod rules;
 mod store;

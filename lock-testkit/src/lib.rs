@@ -203,6 +203,7 @@ pub mod server;
 mod skip;
 mod sweep;
 pub mod tcp_proxy;
+pub mod wrong_clocks;
 
 pub use ability::Ability;
 pub use case::Case;

@@ -85,6 +85,11 @@ impl<S: RecordStore> RecordBackend<S> {
         &self.store
     }
 
+    /// The store, to change its settings.
+    pub const fn store_mut(&mut self) -> &mut S {
+        &mut self.store
+    }
+
     /// Checks that the store keeps the contract of [`RecordStore`]: it refuses three kinds of
     /// writes, lets one of several simultaneous writers win, and stamps each write.
     ///

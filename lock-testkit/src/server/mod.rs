@@ -32,7 +32,7 @@ pub use options::RedisOptions;
 pub use pgbouncer::PgBouncer;
 pub use postgres::PostgresServer;
 pub use process::{Directory, Port, Process};
-pub use program::Program;
+pub use program::{Program, is_installed};
 // `redis` alone would be ambiguous in the benchmarks, which include this file.
 pub use self::redis::RedisServer;
 pub use replicas::RedisReplicas;

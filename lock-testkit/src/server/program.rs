@@ -53,3 +53,20 @@ impl Program {
         }
     }
 }
+
+/// Whether `variable` is set, which names the folder of a server's programs. If not, marks the test
+/// as [skipped](skip()).
+///
+/// # Panics
+///
+/// If it is not set and `CI` is: CI must not skip tests.
+#[must_use]
+pub fn is_installed(variable: &str) -> bool {
+    let is_set = std::env::var_os(variable).is_some();
+    if !is_set {
+        let why = format!("{variable} is not set: run scripts/test --all");
+        assert!(std::env::var_os("CI").is_none(), "{why}");
+        skip(why);
+    }
+    is_set
+}

@@ -1,0 +1,137 @@
+//! One request to the API server, and its errors.
+
+use std::error::Error;
+use std::io;
+use std::iter::successors;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::BodyExt as _;
+use http_body_util::combinators::UnsyncBoxBody;
+use lock_core::{BackendError, BackendErrorKind};
+use lock_record::kit::REQUEST_LIMIT;
+use serde_json::Value;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use crate::lease::at;
+
+pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
+pub(crate) type Body = UnsyncBoxBody<Bytes, BackendError>;
+
+/// A client of the API server, for the Leases of one namespace.
+#[async_trait]
+pub(crate) trait Api: Send + Sync + 'static {
+    /// Sends `call`, and returns when the header of the answer has arrived.
+    async fn open(&self, call: Call) -> Result<Response<Body>, BackendError>;
+
+    /// Sends `call`, and reads the whole answer. Only so many of these run at the same time.
+    async fn ask(self: Arc<Self>, call: Call) -> Result<Answer, BackendError>;
+
+    /// The runtime on which the client works, if it is not that of the application.
+    fn runtime(&self) -> Option<&Handle> {
+        None
+    }
+}
+
+/// A request about Leases.
+pub(crate) struct Call {
+    pub(crate) method: Method,
+    /// What follows `/leases` in the URL.
+    pub(crate) rest: String,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Call {
+    pub(crate) fn get(rest: String) -> Self {
+        let (method, body) = (Method::GET, Vec::new());
+        Self { method, rest, body }
+    }
+
+    pub(crate) fn with_lease(method: Method, rest: String, lease: &Value) -> Self {
+        let body = lease.to_string().into_bytes();
+        Self { method, rest, body }
+    }
+
+    pub(crate) fn into_request(self, namespace: &str) -> Result<Request<Vec<u8>>, BackendError> {
+        let leases = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases");
+        let request = Request::builder().method(self.method);
+        let request = request.uri(leases + &self.rest);
+        let request = request.header(ACCEPT, "application/json");
+        let request = request.header(CONTENT_TYPE, "application/json");
+        let invalid = |error| BackendError::new(BackendErrorKind::Invalid, format!("{error}"));
+        request.body(self.body).map_err(invalid)
+    }
+}
+
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
+    /// Null if the body is not JSON.
+    pub(crate) body: Value,
+}
+
+impl Answer {
+    pub(crate) async fn of(
+        response: impl Future<Output = Result<Response<Body>, BackendError>>,
+    ) -> Result<Self, BackendError> {
+        let read = async {
+            let (header, body) = response.await?.into_parts();
+            let body = body.collect().await?.to_bytes();
+            Ok(Self {
+                status: header.status,
+                body: serde_json::from_slice(&body).unwrap_or_default(),
+            })
+        };
+        let late = |late| Err(no_answer(&late));
+        timeout(REQUEST_LIMIT, read).await.unwrap_or_else(late)
+    }
+
+    /// The object that the server returns, or its error.
+    pub(crate) fn into_object(self) -> Result<Value, BackendError> {
+        if self.status.is_success() && at(&self.body, "/metadata").is_object() {
+            return Ok(self.body);
+        }
+        Err(self.into_error())
+    }
+
+    /// The server's message names the missing right or namespace.
+    pub(crate) fn into_error(self) -> BackendError {
+        let (status, message) = (self.status, at(&self.body, "/message").as_str());
+        let message = message.unwrap_or("this is no answer of Kubernetes");
+        let message = format!("the API server answers {status}: {message}");
+        match status.as_u16() {
+            408 | 429 => BackendError::unknown(message),
+            300..500 => BackendError::permanent(message),
+            _ => BackendError::unknown(message),
+        }
+    }
+}
+
+/// The error of a request that may have reached the server.
+pub(crate) fn no_answer(error: &(dyn Error + 'static)) -> BackendError {
+    BackendError::unknown(format!("no answer from the API server: {}", cause(error)))
+}
+
+/// The error of a request that changes nothing.
+pub(crate) fn not_applied(error: BackendError) -> BackendError {
+    match error.kind() {
+        BackendErrorKind::Unknown => BackendError::transient(error.to_string()),
+        _ => error,
+    }
+}
+
+/// The cause of `error`, without the details. kube puts lines of the kubeconfig file and the output
+/// of credential plugins there.
+pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
+    let causes = successors(Some(error), |&error| error.source());
+    let first_cause = causes.last().unwrap_or(error);
+    let text = first_cause.to_string();
+    if first_cause.is::<io::Error>() {
+        return text;
+    }
+    let summary = text.split([':', '\'', '"', '`', '\n']).next();
+    summary.unwrap_or_default().trim().to_owned()
+}

@@ -1,0 +1,142 @@
+//! The backend and its options.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
+use lock_core::{BackendError, BackendErrorKind};
+use lock_record::RecordBackend;
+use lock_record::kit::REQUESTS_AT_ONCE;
+use tokio::sync::Semaphore;
+
+use crate::api::{Answer, Api, Body, BoxError, Call, no_answer};
+use crate::lease::is_dns_label;
+use crate::store::Leases;
+
+/// Locks on the Leases of one namespace. See the [guide](crate::guide).
+#[derive(Debug)]
+pub struct KubernetesBackend(pub(crate) RecordBackend<Leases>);
+
+lock_record::forward_backend!(KubernetesBackend);
+
+impl KubernetesBackend {
+    /// Uses a client of the application, such as a `kube::Client` of any version. It sends nothing
+    /// yet.
+    ///
+    /// `send` gets a clone of `client`, and a request with a path but without a server. It adds the
+    /// server and the credentials, and returns the answer with its body unread.
+    ///
+    /// ```
+    /// use lock_kubernetes::KubernetesBackend;
+    ///
+    /// # fn doc(client: kube::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let leases = KubernetesBackend::new("shop", client, |client, request| async move {
+    ///     client.send(request.map(Into::into)).await
+    /// })?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Invalid`](BackendErrorKind::Invalid) if `namespace` is no valid name.
+    pub fn new<C, R, B, E>(
+        namespace: impl Into<String>,
+        client: C,
+        send: impl Fn(C, Request<Vec<u8>>) -> R + Send + Sync + 'static,
+    ) -> Result<Self, BackendError>
+    where
+        C: Clone + Send + Sync + 'static,
+        R: Future<Output = Result<Response<B>, E>> + Send + 'static,
+        B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        let namespace = checked_namespace(namespace.into())?;
+        let send = move |request| {
+            let response = send(client.clone(), request);
+            async { boxed(response.await) }
+        };
+        let api = Arc::new(ApplicationClient {
+            namespace,
+            send,
+            turns: Semaphore::new(REQUESTS_AT_ONCE),
+        });
+        Ok(Self(RecordBackend::new(Leases::new(api, None))))
+    }
+
+    /// Waiters open no watch, but try again from time to time.
+    #[must_use]
+    pub fn without_wakeups(mut self) -> Self {
+        self.0.store_mut().watches = None;
+        self
+    }
+
+    /// How far the clocks of the API servers may differ. Default: 2 s.
+    ///
+    /// **Warning:** if they differ by more, a lock can have two holders.
+    #[must_use]
+    pub fn with_margin(self, margin: Duration) -> Self {
+        Self(self.0.with_margin(margin))
+    }
+
+    /// Does not trust the clocks of the API servers: an entry ends only after this client has
+    /// watched it for its whole ttl. A single attempt then never gets the lock of a holder that
+    /// died.
+    #[must_use]
+    pub fn without_stamps(self) -> Self {
+        Self(self.0.without_stamps())
+    }
+
+    /// Replaces the wall clock, for tests. `now` returns the time since 1970.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_wall_clock(mut self, now: fn() -> Duration) -> Self {
+        self.0.store_mut().wall_clock = Arc::new(now);
+        Self(self.0.with_wall_clock(now))
+    }
+}
+
+/// A namespace becomes a part of a path, so it must be a valid name.
+pub(crate) fn checked_namespace(namespace: String) -> Result<String, BackendError> {
+    if namespace.len() <= 63 && is_dns_label(&namespace) {
+        return Ok(namespace);
+    }
+    let message = "invalid namespace: write up to 63 small letters, digits and dashes";
+    Err(BackendError::new(BackendErrorKind::Invalid, message))
+}
+
+/// The answer of any client, in our types.
+pub(crate) fn boxed<B>(
+    response: Result<Response<B>, impl Into<BoxError>>,
+) -> Result<Response<Body>, BackendError>
+where
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    let response = response.map_err(|error| no_answer(&*error.into()))?;
+    let broken = |error: B::Error| no_answer(&*error.into());
+    Ok(response.map(|body| body.map_err(broken).boxed_unsync()))
+}
+
+struct ApplicationClient<F> {
+    namespace: String,
+    send: F,
+    turns: Semaphore,
+}
+
+#[async_trait]
+impl<F, R> Api for ApplicationClient<F>
+where
+    F: Fn(Request<Vec<u8>>) -> R + Send + Sync + 'static,
+    R: Future<Output = Result<Response<Body>, BackendError>> + Send,
+{
+    async fn open(&self, call: Call) -> Result<Response<Body>, BackendError> {
+        (self.send)(call.into_request(&self.namespace)?).await
+    }
+
+    async fn ask(self: Arc<Self>, call: Call) -> Result<Answer, BackendError> {
+        let _turn = self.turns.acquire().await;
+        Answer::of(self.open(call)).await
+    }
+}

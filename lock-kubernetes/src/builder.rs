@@ -1,0 +1,82 @@
+//! `kubernetes://` URLs.
+
+use std::sync::Arc;
+
+use lock_core::BackendError;
+#[cfg(doc)]
+use lock_core::BackendErrorKind;
+use lock_record::kit::{Url, invalid_url};
+use lock_record::{RecordBackend, RecordStore as _};
+
+use crate::backend::{KubernetesBackend, checked_namespace};
+use crate::client::{Cluster, OwnClient};
+use crate::store::Leases;
+
+/// The settings of a [`KubernetesBackend`] with a client of its own.
+#[derive(Debug, Clone)]
+#[must_use = "call connect"]
+pub struct KubernetesBackendBuilder {
+    url: Result<Url, BackendError>,
+}
+
+impl KubernetesBackend {
+    /// Settings for a URL: `kubernetes://[namespace][?context=..&kubeconfig=..&margin=..]`.
+    pub fn builder(url: impl AsRef<str>) -> KubernetesBackendBuilder {
+        let url = Url::parse(url.as_ref(), &["context", "kubeconfig"]);
+        KubernetesBackendBuilder { url }
+    }
+}
+
+impl KubernetesBackendBuilder {
+    /// For `fencelock::Connector`, which gives a password to all stores. Kubernetes takes none.
+    #[doc(hidden)]
+    pub fn with_credentials(self, _ask: impl Sized) -> Self {
+        self
+    }
+
+    /// Reads the kubeconfig file or the pod's service account, and checks that the namespace exists
+    /// and that Leases may be created there.
+    ///
+    /// # Errors
+    ///
+    /// | Kind | Cause |
+    /// |---|---|
+    /// | [`Invalid`](BackendErrorKind::Invalid) | the URL is invalid |
+    /// | [`Permanent`](BackendErrorKind::Permanent) | there is no usable configuration, the server refuses the credentials, or the right or the namespace is missing |
+    /// | [`Transient`](BackendErrorKind::Transient) | the server does not answer |
+    ///
+    /// # Cancel safety
+    ///
+    /// It changes nothing in the cluster.
+    pub async fn connect(self) -> Result<KubernetesBackend, BackendError> {
+        let backend = self.connect_lazy()?;
+        backend.0.store().now().await?;
+        Ok(backend)
+    }
+
+    /// Returns a backend that reads its configuration at its first call.
+    ///
+    /// # Errors
+    ///
+    /// [`Invalid`](BackendErrorKind::Invalid) if the URL is invalid, and
+    /// [`Transient`](BackendErrorKind::Transient) if the system has no thread left.
+    pub fn connect_lazy(self) -> Result<KubernetesBackend, BackendError> {
+        let url = self.url?;
+        if url.scheme != "kubernetes" || !url.path.is_empty() {
+            return Err(invalid_url("write kubernetes:// or kubernetes://NAMESPACE"));
+        }
+        let namespace = Some(url.name.clone()).filter(|name| !name.is_empty());
+        let cluster = Cluster {
+            namespace: namespace.map(checked_namespace).transpose()?,
+            context: url.option("context").map(str::to_owned),
+            kubeconfig: url.option("kubeconfig").map(str::to_owned),
+        };
+        let address = Some(cluster.to_string());
+        let leases = Leases::new(Arc::new(OwnClient::new(cluster)?), address);
+        let backend = KubernetesBackend(RecordBackend::new(leases));
+        Ok(match url.margin {
+            Some(margin) => backend.with_margin(margin),
+            None => backend,
+        })
+    }
+}

@@ -1,0 +1,188 @@
+//! The client of kube for a URL. It runs on the thread of the library.
+
+use std::error::Error;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use http::{Response, StatusCode};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+use lock_core::BackendError;
+use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::{Connect, Reconnecting};
+use lock_record::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::api::{Answer, Api, Body, Call, cause};
+use crate::backend::{boxed, checked_namespace};
+
+/// How long a credential plugin may take.
+const PLUGIN_LIMIT: Duration = Duration::from_secs(60);
+
+/// What a URL names.
+#[derive(Clone)]
+pub(crate) struct Cluster {
+    pub(crate) namespace: Option<String>,
+    pub(crate) context: Option<String>,
+    pub(crate) kubeconfig: Option<String>,
+}
+
+pub(crate) struct Connection {
+    client: Client,
+    namespace: String,
+    server: String,
+}
+
+impl Cluster {
+    /// A kubeconfig file that cannot be read is an error. Using the pod's account in its place
+    /// could put the locks into another cluster.
+    fn config(&self) -> Result<Config, BackendError> {
+        let is_named = self.kubeconfig.is_some() || self.context.is_some();
+        let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let in_home = std::env::home_dir().is_some_and(|it| it.join(".kube/config").exists());
+        if !is_named && !is_set("KUBECONFIG") && !in_home {
+            let what = "there is no kubeconfig file, and no service account of a pod";
+            return Config::incluster().map_err(|error| self.unusable(what, &error));
+        }
+        let file = self.kubeconfig.as_ref();
+        let file = file.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
+        let file =
+            file.map_err(|error| self.unusable("cannot read the kubeconfig file", &error))?;
+        let options = KubeConfigOptions {
+            context: self.context.clone(),
+            ..KubeConfigOptions::default()
+        };
+        let config = Handle::current().block_on(Config::from_custom_kubeconfig(file, &options));
+        config.map_err(|error| self.unusable("cannot use the kubeconfig file", &error))
+    }
+
+    /// Blocks: it reads files, and may run a credential plugin.
+    fn open(&self) -> Result<Connection, BackendError> {
+        let refuse = |why| BackendError::permanent(format!("cannot connect to {self}: {why}"));
+        lock_tls::check_default_provider().map_err(refuse)?;
+        let mut config = self.config()?;
+        if config.accept_invalid_certs {
+            return Err(refuse(
+                "replace insecure-skip-tls-verify by certificate-authority in the kubeconfig file",
+            ));
+        }
+        let host = config.cluster_url.host().unwrap_or_default().to_owned();
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        // As kubectl does. kube would send these requests to HTTPS_PROXY too.
+        if host == "localhost" || address.is_ok_and(|address| address.is_loopback()) {
+            config.proxy_url = None;
+        }
+        // lock-core decides when to try again.
+        config.default_retry = false;
+        config.connect_timeout = Some(REQUEST_LIMIT);
+        let namespace = self.namespace.as_ref().unwrap_or(&config.default_namespace);
+        let namespace = checked_namespace(namespace.clone())?;
+        let port = config.cluster_url.port_u16().unwrap_or(443);
+        let client = Client::try_from(config);
+        Ok(Connection {
+            client: client.map_err(|error| self.unusable("cannot log in", &error))?,
+            namespace,
+            server: format!("{host}:{port}"),
+        })
+    }
+
+    fn unusable(&self, what: &str, error: &(dyn Error + 'static)) -> BackendError {
+        let cause = cause(error);
+        BackendError::permanent(format!("cannot connect to {self}: {what}: {cause}"))
+    }
+}
+
+impl fmt::Display for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let namespace = self.namespace.as_deref().unwrap_or_default();
+        write!(f, "kubernetes://{namespace}")?;
+        if let Some(context) = &self.context {
+            write!(f, " in the context {context}")?;
+        }
+        match &self.kubeconfig {
+            Some(file) => write!(f, " of {file}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Connect for Cluster {
+    type Connection = Connection;
+
+    async fn connect(&self) -> Result<Connection, BackendError> {
+        let cluster = self.clone();
+        match timeout(PLUGIN_LIMIT, spawn_blocking(move || cluster.open())).await {
+            Ok(Ok(connection)) => connection,
+            _ => Err(BackendError::transient(format!(
+                "cannot connect to {self}: the credential plugin gives no answer"
+            ))),
+        }
+    }
+
+    /// The certificate of a credential plugin expires.
+    fn is_usable(&self, connection: &Connection) -> bool {
+        let end = *connection.client.valid_until();
+        end.is_none_or(|end| SystemTime::from(end).elapsed().is_err())
+    }
+}
+
+impl Connection {
+    async fn send(&self, call: Call) -> Result<Response<Body>, BackendError> {
+        let request = call.into_request(&self.namespace)?;
+        boxed(self.client.send(request.map(Into::into)).await)
+    }
+}
+
+pub(crate) struct OwnClient {
+    pool: Reconnecting<Cluster>,
+    runtime: SharedRuntime,
+    turns: Semaphore,
+}
+
+impl OwnClient {
+    pub(crate) fn new(cluster: Cluster) -> Result<Self, BackendError> {
+        let no_thread = || BackendError::transient("the system has no thread left");
+        let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
+        Ok(Self {
+            pool: Reconnecting::on(runtime.clone(), cluster),
+            runtime,
+            turns: Semaphore::new(REQUESTS_AT_ONCE),
+        })
+    }
+}
+
+#[async_trait]
+impl Api for OwnClient {
+    async fn open(&self, call: Call) -> Result<Response<Body>, BackendError> {
+        let request = send_over(&self.pool, &self.runtime, |open| async move {
+            open.send(call).await
+        });
+        request.await
+    }
+
+    async fn ask(self: Arc<Self>, call: Call) -> Result<Answer, BackendError> {
+        let this = Arc::clone(&self);
+        let request = send_over(&self.pool, &self.runtime, |open| async move {
+            let _turn = this.turns.acquire().await;
+            let answer = Answer::of(open.send(call)).await.map_err(|error| {
+                BackendError::new(error.kind(), format!("{}: {error}", open.server))
+            })?;
+            if answer.status == StatusCode::UNAUTHORIZED {
+                // The kubeconfig file may have new credentials by now.
+                this.pool.discard(&open);
+            }
+            Ok(answer)
+        });
+        request.await
+    }
+
+    fn runtime(&self) -> Option<&Handle> {
+        Some(self.runtime.handle())
+    }
+}

@@ -1,0 +1,35 @@
+//! Locks and leader election on the Leases of Kubernetes.
+//!
+//! Applications use [`KubernetesBackend`] through the feature `kubernetes` of `fencelock`. The
+//! [`guide`] has the Role, an operator's leader loop, and the costs.
+//!
+//! # Finding your way in the code
+//!
+//! The rules of a lock are in `lock-record`. A file imports only files further down.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `builder.rs`, `client.rs` | `kubernetes://` URLs, and the client of kube for them |
+//! | `backend.rs` | the backend and its options |
+//! | `store.rs` | reads, writes and lists Leases, and asks for the server's time |
+//! | `watch.rs` | wake-ups |
+//! | `api.rs` | one request to the API server, and its errors |
+//! | `lease.rs` | the name and the content of a Lease |
+
+mod api;
+mod backend;
+#[cfg(feature = "client")]
+mod builder;
+#[cfg(feature = "client")]
+mod client;
+mod lease;
+mod store;
+mod watch;
+
+pub use backend::KubernetesBackend;
+#[cfg(feature = "client")]
+pub use builder::KubernetesBackendBuilder;
+pub use lock_core;
+
+#[doc = include_str!("guide.md")]
+pub mod guide {}

@@ -1,0 +1,157 @@
+//! Reads, writes and lists Leases, and asks for the server's time.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use async_trait::async_trait;
+use http::{Method, StatusCode};
+use lock_core::{BackendError, Capabilities, LockKey, Wakeups};
+use lock_record::{Draft, RecordStore, Stamp, Stored};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+
+use crate::api::{Answer, Api, Call, not_applied};
+use crate::lease::{self, LABEL, at, name_of};
+use crate::watch::Watches;
+
+/// The pause of a waiter that a watch wakes, and the first pause of one that polls.
+const PAUSE_WITH_WATCH: Duration = Duration::from_secs(15);
+const PAUSE_WITHOUT_WATCH: Duration = Duration::from_secs(1);
+
+pub(crate) struct Leases {
+    api: Arc<dyn Api>,
+    address: Option<String>,
+    pub(crate) watches: Option<Arc<Watches>>,
+    /// Only for the times in the spec, which people and other libraries read.
+    pub(crate) wall_clock: Arc<dyn Fn() -> Duration + Send + Sync>,
+    may_update: AtomicBool,
+}
+
+impl Leases {
+    pub(crate) fn new(api: Arc<dyn Api>, address: Option<String>) -> Self {
+        Self {
+            watches: Some(Arc::new(Watches::new(Arc::clone(&api)))),
+            api,
+            address,
+            wall_clock: Arc::new(|| UNIX_EPOCH.elapsed().unwrap_or_default()),
+            may_update: AtomicBool::new(false),
+        }
+    }
+
+    async fn ask(&self, call: Call) -> Result<Answer, BackendError> {
+        Arc::clone(&self.api).ask(call).await
+    }
+
+    /// Sends a request that changes nothing, and returns the object in its answer.
+    async fn fetch(&self, call: Call) -> Result<Value, BackendError> {
+        let answer = self.ask(call).await;
+        answer.and_then(Answer::into_object).map_err(not_applied)
+    }
+
+    /// Without the right to update, a new Lease could be neither renewed nor released.
+    async fn check_update(&self, name: &str, lease: &Value) -> Result<(), BackendError> {
+        if self.may_update.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let call = Call::with_lease(Method::PUT, format!("/{name}?dryRun=All"), lease);
+        let answer = self.ask(call).await.map_err(not_applied)?;
+        if answer.status == StatusCode::FORBIDDEN {
+            return Err(answer.into_error());
+        }
+        let is_allowed = answer.status.is_success();
+        self.may_update.fetch_or(is_allowed, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl RecordStore for Leases {
+    type Version = Arc<Value>;
+
+    async fn read(&self, key: &LockKey) -> Result<Option<Stored<Arc<Value>>>, BackendError> {
+        let answer = self.ask(Call::get(format!("/{}", name_of(key)))).await;
+        let answer = answer.map_err(not_applied)?;
+        // A proxy's 404 has no such reason, and says nothing about the Lease.
+        if at(&answer.body, "/reason") == "NotFound" {
+            return Ok(None);
+        }
+        let lease = answer.into_object().map_err(not_applied)?;
+        Ok(Some(lease::to_stored(lease)))
+    }
+
+    async fn write(
+        &self,
+        key: &LockKey,
+        expected: Option<&Arc<Value>>,
+        draft: Draft<'_>,
+    ) -> Result<Option<Arc<Value>>, BackendError> {
+        let name = name_of(key);
+        let (method, path, mut lease) = match expected {
+            Some(old) => (Method::PUT, format!("/{name}"), Value::clone(old)),
+            None => {
+                let lease = lease::empty(&json!({"name": name}));
+                self.check_update(&name, &lease).await?;
+                (Method::POST, String::new(), lease)
+            }
+        };
+        lease::fill(&mut lease, draft, (self.wall_clock)());
+        let call = Call::with_lease(method, path + "?fieldManager=fencelock", &lease);
+        let answer = self.ask(call).await?;
+        match answer.status {
+            StatusCode::CONFLICT => Ok(None),
+            StatusCode::NOT_FOUND if expected.is_some() => Ok(None),
+            _ => Ok(Some(Arc::new(answer.into_object()?))),
+        }
+    }
+
+    /// The server stamps a Lease that it only pretends to create.
+    async fn now(&self) -> Result<Option<Stamp>, BackendError> {
+        let probe = lease::empty(&json!({"generateName": "fencelock-clock-"}));
+        let call = Call::with_lease(Method::POST, "?dryRun=All".to_owned(), &probe);
+        let probe = self.fetch(call).await?;
+        Ok(lease::stamp(at(&probe, "/metadata/creationTimestamp")))
+    }
+
+    async fn list(&self, _: &str) -> Result<Vec<Stored<Arc<Value>>>, BackendError> {
+        let (mut all, mut next) = (Vec::new(), String::new());
+        loop {
+            let query = format!("?labelSelector={LABEL}&limit=500&continue={next}");
+            let page = self.fetch(Call::get(query)).await?;
+            let leases = at(&page, "/items").as_array().into_iter().flatten();
+            all.extend(leases.cloned().map(lease::to_stored));
+            match at(&page, "/metadata/continue").as_str() {
+                None | Some("") => return Ok(all),
+                Some(token) => next = utf8_percent_encode(token, NON_ALPHANUMERIC).to_string(),
+            }
+        }
+    }
+
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        Some(self.watches.clone()?)
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let pause = match self.watches {
+            Some(_) => PAUSE_WITH_WATCH,
+            None => PAUSE_WITHOUT_WATCH,
+        };
+        Capabilities::new()
+            .with_survives_restart(true)
+            .with_any_runtime(self.api.runtime().is_some())
+            .with_pause(Some(pause))
+    }
+
+    fn address(&self) -> Option<String> {
+        self.address.clone()
+    }
+}
+
+impl fmt::Debug for Leases {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut leases = f.debug_struct("Leases");
+        leases.field("address", &self.address);
+        leases.finish_non_exhaustive()
+    }
+}

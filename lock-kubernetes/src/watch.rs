@@ -1,0 +1,147 @@
+//! Wake-ups: a watch of one Lease for each subscription.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use http::StatusCode;
+use http_body_util::BodyExt as _;
+use lock_core::backend::kit::{Backoff, current_runtime, warn};
+use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
+use lock_record::kit::REQUEST_LIMIT;
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::api::{Answer, Api, Body, Call};
+use crate::lease::name_of;
+
+/// Each watch needs a connection. Further waiters poll.
+const MAX_WATCHES: usize = 256;
+
+/// After this time without an event, the connection may be silent, and the watch is opened again.
+/// A holder with the default ttl causes an event every 10 s.
+const QUIET_LIMIT: Duration = Duration::from_secs(20);
+
+/// How often a waiter without a watch is woken, and how long it goes without one.
+const POLL_PAUSE: Duration = Duration::from_secs(2);
+const POLLS_WITHOUT_WATCH: usize = 30;
+
+pub(crate) struct Watches {
+    api: Arc<dyn Api>,
+    places: Arc<Semaphore>,
+}
+
+impl Watches {
+    pub(crate) fn new(api: Arc<dyn Api>) -> Self {
+        let places = Arc::new(Semaphore::new(MAX_WATCHES));
+        Self { api, places }
+    }
+}
+
+#[async_trait]
+impl Wakeups for Watches {
+    /// A watch begins with the current state of its Lease, so no release is missed while it opens.
+    async fn subscribe(
+        &self,
+        key: &LockKey,
+        _: Option<&Place>,
+    ) -> Result<Box<dyn Wakeup>, BackendError> {
+        let runtime = self.api.runtime().cloned();
+        let runtime = runtime.map_or_else(current_runtime, Ok)?;
+        let (changed, mut task) = (Arc::new(Notify::new()), JoinSet::new());
+        let watch = Watch {
+            api: Arc::clone(&self.api),
+            places: Arc::clone(&self.places),
+            name: name_of(key),
+            changed: Arc::clone(&changed),
+        };
+        task.spawn_on(watch.run(), &runtime);
+        Ok(Box::new(Subscription {
+            changed,
+            _task: task,
+        }))
+    }
+
+    async fn leave(&self, _: &LockKey, _: &Place) -> Result<(), BackendError> {
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Watches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Watches")
+    }
+}
+
+struct Watch {
+    api: Arc<dyn Api>,
+    places: Arc<Semaphore>,
+    name: String,
+    changed: Arc<Notify>,
+}
+
+impl Watch {
+    async fn run(self) {
+        let mut backoff = Backoff::default();
+        loop {
+            let start = Moment::now();
+            if !self.follow().await {
+                for _ in 0..POLLS_WITHOUT_WATCH {
+                    sleep(POLL_PAUSE).await;
+                    self.changed.notify_one();
+                }
+            } else if start.elapsed() >= QUIET_LIMIT {
+                backoff.reset();
+            } else {
+                sleep(backoff.next_pause()).await;
+                // The next watch may fail too, and a deleted Lease has no state to report.
+                self.changed.notify_one();
+            }
+        }
+    }
+
+    /// Passes the events of one watch on until it ends. Returns false if no watch is to be had.
+    async fn follow(&self) -> bool {
+        let Ok(_place) = self.places.try_acquire() else {
+            return false;
+        };
+        let name = &self.name;
+        let call = Call::get(format!("?watch=1&fieldSelector=metadata.name%3D{name}"));
+        let Ok(Ok(response)) = timeout(REQUEST_LIMIT, self.api.open(call)).await else {
+            return true;
+        };
+        if response.status() == StatusCode::FORBIDDEN {
+            if let Ok(answer) = Answer::of(async { Ok(response) }).await {
+                warn(&format!("waiters poll, because {}", answer.into_error()));
+            }
+            return false;
+        }
+        if response.status().is_success() {
+            self.pass_on(response.into_body()).await;
+        }
+        true
+    }
+
+    /// Renewals wake the waiter too: it then knows when the entry ends without the server's clock.
+    async fn pass_on(&self, mut events: Body) {
+        while let Ok(Some(Ok(_))) = timeout(QUIET_LIMIT, events.frame()).await {
+            self.changed.notify_one();
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Subscription {
+    changed: Arc<Notify>,
+    /// Dropping it ends the watch.
+    _task: JoinSet<()>,
+}
+
+#[async_trait]
+impl Wakeup for Subscription {
+    async fn notified(&mut self) {
+        self.changed.notified().await;
+    }
+}

@@ -1,0 +1,18 @@
+//! Tests on a real kube-apiserver, which they start.
+#![cfg(all(unix, feature = "client"))]
+#![allow(
+    clippy::arithmetic_side_effects,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "tests"
+)]
+
+mod client_go;
+mod common;
+mod conformance;
+mod leases;
+mod rights;
+mod server;
+mod urls;

@@ -1,0 +1,110 @@
+//! The Role of the guide is enough, and a missing right or namespace is named.
+
+use lock_core::{ForceRelease as _, LockBackend as _, LockKey, Released};
+use lock_kubernetes::KubernetesBackend;
+use serde_json::json;
+
+use crate::common::*;
+
+/// Gives the user `app` the Role of the guide, without the verb `missing`.
+async fn grant(namespace: &Namespace, missing: &str) {
+    let guide = include_str!("../../src/guide.md");
+    let role = guide.split("```yaml\n").nth(1).unwrap();
+    let role = role.split("---").next().unwrap();
+    let role = role.replace(&format!("\"{missing}\""), "\"patch\"");
+    let (server, name) = (namespace.server, &namespace.name);
+    let rbac = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{name}");
+    server.admin("POST", &format!("{rbac}/roles"), &role);
+    let binding = json!({
+        "metadata": {"name": "app"},
+        "roleRef": {"kind": "Role", "name": "fencelock"},
+        "subjects": [{"kind": "User", "name": "app"}],
+    });
+    server.admin(
+        "POST",
+        &format!("{rbac}/rolebindings"),
+        &binding.to_string(),
+    );
+    let leases = crate::server::leases(name);
+    let probe = if missing == "get" {
+        leases
+    } else {
+        leases + "/k"
+    };
+    let has_role = async || server.call("app", "GET", &probe, "").0 != 403;
+    eventually("the server knows the Role", has_role).await;
+}
+
+#[tokio::test]
+async fn the_role_of_the_guide_is_enough() {
+    let Some(namespace) = Namespace::new() else {
+        return;
+    };
+    grant(&namespace, "none").await;
+    let lock = patient(namespace.backend("app")).lock("k");
+    let guard = lock.try_acquire().await.unwrap();
+    guard.extend(MINUTE).await.unwrap();
+    assert_eq!(namespace.backend("app").list("", 9).await.unwrap().len(), 1);
+    assert_eq!(guard.release().await.unwrap(), Released::Released);
+}
+
+#[tokio::test]
+async fn the_first_attempt_names_a_missing_right() {
+    for verb in ["get", "create", "update"] {
+        let Some(namespace) = Namespace::new() else {
+            return;
+        };
+        grant(&namespace, verb).await;
+        let lock = patient(namespace.backend("app")).lock("k");
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(!error.is_retryable(), "{error}");
+        let named = format!("cannot {verb} resource \"leases\"");
+        assert!(error.to_string().contains(&named), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_without_the_right_to_watch_is_woken_to_poll() {
+    let Some(namespace) = Namespace::new() else {
+        return;
+    };
+    grant(&namespace, "watch").await;
+    let wakeups = namespace.backend("app").wakeups().unwrap();
+    let mut subscription = wakeups
+        .subscribe(&LockKey::new("k").unwrap(), None)
+        .await
+        .unwrap();
+    tokio::time::timeout(MINUTE, subscription.notified())
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn connecting_and_the_first_attempt_name_a_missing_namespace() {
+    let Some(Namespace { server, .. }) = Namespace::new() else {
+        return;
+    };
+    let builder = KubernetesBackend::builder(server.url("admin", server.port(), "nowhere"));
+    let at_connect = builder.clone().connect().await.unwrap_err();
+    let lock = patient(builder.connect_lazy().unwrap()).lock("k");
+    let at_attempt = lock.try_acquire().await.unwrap_err();
+    assert!(!at_attempt.is_retryable());
+    for error in [at_connect.to_string(), at_attempt.to_string()] {
+        assert!(
+            error.contains("namespaces \"nowhere\" not found"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_token_is_refused_and_not_repeated() {
+    let Some(Namespace { server, name }) = Namespace::new() else {
+        return;
+    };
+    let builder = KubernetesBackend::builder(server.url("hunter2", server.port(), &name));
+    let error = builder.connect().await.unwrap_err();
+    assert_eq!(error.kind(), lock_core::BackendErrorKind::Permanent);
+    let text = format!("{error} {error:?}");
+    assert!(text.contains("401") && !text.contains("hunter2"), "{text}");
+}

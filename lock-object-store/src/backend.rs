@@ -1,0 +1,88 @@
+//! The backend and its options.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::BackendError;
+#[cfg(doc)]
+use lock_core::BackendErrorKind;
+use lock_record::RecordBackend;
+use object_store::ObjectStore;
+use object_store::path::Path;
+
+use crate::folder::Folder;
+use crate::store::Objects;
+
+/// Locks in one folder of an object store. See the [guide](crate::guide).
+#[derive(Debug)]
+pub struct ObjectStoreBackend(pub(crate) RecordBackend<Objects>);
+
+lock_record::forward_backend!(ObjectStoreBackend);
+
+impl ObjectStoreBackend {
+    /// Uses `folder` in a store of the application. Checks with four writes to probe objects that
+    /// the server honours conditions.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    ///
+    /// use lock_object_store::ObjectStoreBackend;
+    /// use lock_object_store::object_store::memory::InMemory;
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = ObjectStoreBackend::open(Arc::new(InMemory::new()), "locks").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// | Kind | Cause |
+    /// |---|---|
+    /// | [`Unsupported`](BackendErrorKind::Unsupported) | the store ignores the conditions of writes, or has none |
+    /// | [`Permanent`](BackendErrorKind::Permanent) | the server refuses the credentials, or the bucket is missing |
+    /// | [`Transient`](BackendErrorKind::Transient) | the server does not answer |
+    ///
+    /// # Cancel safety
+    ///
+    /// A probe object may or may not have been written.
+    pub async fn open(
+        store: Arc<dyn ObjectStore>,
+        folder: impl Into<Path>,
+    ) -> Result<Self, BackendError> {
+        let path = folder.into();
+        let place = format!("{store}/{path}");
+        let folder = Arc::new(Folder::open(store, path, place).await?);
+        Ok(Self(RecordBackend::new(Objects::Given(folder))))
+    }
+
+    /// How far the clocks of the store's servers may differ. Default: 2 s.
+    ///
+    /// **Warning:** if they differ by more, a lock can have two holders.
+    #[must_use]
+    pub fn with_margin(self, margin: Duration) -> Self {
+        Self(self.0.with_margin(margin))
+    }
+
+    /// Does not trust the clocks of the store's servers: an entry ends only after this client has
+    /// watched it for its whole ttl. A single attempt then never gets the lock of a holder that
+    /// died.
+    #[must_use]
+    pub fn without_stamps(self) -> Self {
+        Self(self.0.without_stamps())
+    }
+
+    /// For `fencelock::Connector`. An object store has no wake-ups anyway.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn without_wakeups(self) -> Self {
+        self
+    }
+
+    /// Replaces the wall clock, for tests. `now` returns the time since 1970.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_wall_clock(self, now: fn() -> Duration) -> Self {
+        Self(self.0.with_wall_clock(now))
+    }
+}

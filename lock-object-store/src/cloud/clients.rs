@@ -1,0 +1,158 @@
+//! The client of each cloud. An option of the URL goes before a variable.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use lock_core::{BackendError, BackendErrorKind};
+use object_store::ObjectStore;
+
+use super::http::{Connector, RETRIES};
+use super::{Bucket, is_endpoint, is_name};
+
+type Client = Result<Arc<dyn ObjectStore>, BackendError>;
+
+#[cfg(feature = "s3")]
+pub(super) fn s3(bucket: &Bucket) -> Client {
+    use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
+
+    let Bucket { url, variables, .. } = bucket;
+    // The role of the machine would silently take the place of the profile.
+    if variables.get("AWS_PROFILE").is_some() && variables.get("AWS_ACCESS_KEY_ID").is_none() {
+        let why = "AWS_PROFILE is not read: \
+                   set the variables that `aws configure export-credentials --format env` prints";
+        return Err(bucket.invalid(why));
+    }
+    bucket.check_variables("AWS_")?;
+    let mut builder = AmazonS3Builder::new();
+    let in_url = [(Key::S3Endpoint, "endpoint"), (Key::Region, "region")];
+    let in_url = in_url.map(|(key, option)| Some((key, url.option(option)?)));
+    for (key, value) in variables
+        .settings("AWS_")
+        .chain(in_url.into_iter().flatten())
+    {
+        builder = builder.with_config(key, value);
+    }
+    if builder
+        .get_config_value(&Key::Region)
+        .is_some_and(|it| !is_name(&it))
+    {
+        return Err(bucket.invalid("the region in a variable is no name"));
+    }
+    let endpoint = builder.get_config_value(&Key::S3Endpoint);
+    bucket.check_endpoint(endpoint.or(builder.get_config_value(&Key::Endpoint)))?;
+    let authorities = variables.get("AWS_CA_BUNDLE").map(str::to_owned);
+    let builder = builder.with_http_connector(Connector { authorities });
+    bucket.built(
+        builder
+            .with_retry(RETRIES)
+            .with_bucket_name(&url.name)
+            .build(),
+    )
+}
+
+#[cfg(feature = "gcs")]
+pub(super) fn gcs(bucket: &Bucket) -> Client {
+    use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Key};
+
+    let Bucket { url, variables, .. } = bucket;
+    bucket.check_variables("GOOGLE_")?;
+    let mut builder = GoogleCloudStorageBuilder::new();
+    let in_url = url
+        .option("endpoint")
+        .map(|endpoint| (Key::BaseUrl, endpoint));
+    for (key, value) in variables.settings("GOOGLE_").chain(in_url) {
+        builder = builder.with_config(key, value);
+    }
+    bucket.check_endpoint(builder.get_config_value(&Key::BaseUrl))?;
+    let builder = builder.with_http_connector(Connector::default());
+    bucket.built(
+        builder
+            .with_retry(RETRIES)
+            .with_bucket_name(&url.name)
+            .build(),
+    )
+}
+
+#[cfg(feature = "azure")]
+pub(super) fn azure(bucket: &Bucket) -> Client {
+    use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
+
+    let Bucket { url, variables, .. } = bucket;
+    bucket.check_variables("AZURE_STORAGE_")?;
+    let connection = variables.get("AZURE_STORAGE_CONNECTION_STRING");
+    let field = |name: &str| {
+        let mut fields = connection?.split(';').filter_map(|it| it.split_once('='));
+        Some(fields.find(|it| it.0.trim().eq_ignore_ascii_case(name))?.1)
+    };
+    let in_cloud = field("AccountName").zip(field("EndpointSuffix"));
+    let in_cloud = in_cloud.map(|(account, suffix)| format!("https://{account}.blob.{suffix}"));
+    // The names of the command `az`, which object_store does not know.
+    let others = [
+        (Key::AccountName, variables.get("AZURE_STORAGE_ACCOUNT")),
+        (Key::AccessKey, variables.get("AZURE_STORAGE_KEY")),
+        (Key::MsiEndpoint, variables.get("IDENTITY_ENDPOINT")),
+        (Key::AccountName, field("AccountName")),
+        (Key::AccessKey, field("AccountKey")),
+        (Key::SasKey, field("SharedAccessSignature")),
+        (Key::Endpoint, field("BlobEndpoint").or(in_cloud.as_deref())),
+        (Key::AccountName, url.option("account")),
+        (Key::Endpoint, url.option("endpoint")),
+    ];
+    let others = others.map(|(key, value)| Some((key, value?)));
+    let mut builder = MicrosoftAzureBuilder::new();
+    for (key, value) in variables
+        .settings("AZURE_")
+        .chain(others.into_iter().flatten())
+    {
+        builder = builder.with_config(key, value);
+    }
+    if builder
+        .get_config_value(&Key::AccountName)
+        .is_none_or(|it| !is_name(&it))
+    {
+        return Err(bucket.invalid("set AZURE_STORAGE_ACCOUNT, or add ?account=NAME"));
+    }
+    bucket.check_endpoint(builder.get_config_value(&Key::Endpoint))?;
+    let builder = builder.with_http_connector(Connector::default());
+    bucket.built(
+        builder
+            .with_retry(RETRIES)
+            .with_container_name(&url.name)
+            .build(),
+    )
+}
+
+impl Bucket {
+    fn check_variables(&self, prefix: &str) -> Result<(), BackendError> {
+        match self.variables.with_line_break(prefix) {
+            Some(name) => Err(self.invalid(format!("{name} has a control character"))),
+            None => Ok(()),
+        }
+    }
+
+    fn check_endpoint(&self, endpoint: Option<String>) -> Result<(), BackendError> {
+        if endpoint.is_none_or(|endpoint| is_endpoint(&endpoint)) {
+            return Ok(());
+        }
+        Err(self.invalid("the endpoint in a variable must be a plain http:// or https:// URL"))
+    }
+
+    /// An error of a builder can quote the value that it refuses, which may be a key.
+    fn built(&self, client: object_store::Result<impl ObjectStore>) -> Client {
+        let client = client.map_err(|error| {
+            let text = error.to_string();
+            self.invalid(
+                text.split(['"', '`', '\''])
+                    .next()
+                    .unwrap_or_default()
+                    .trim(),
+            )
+        })?;
+        Ok(Arc::new(client))
+    }
+
+    fn invalid(&self, why: impl Display) -> BackendError {
+        let message = format!("cannot connect to {self}: {why}");
+        BackendError::new(BackendErrorKind::Invalid, message)
+    }
+}

@@ -1,0 +1,51 @@
+//! The HTTP client of the clouds. That of object_store needs aws-lc, or a crypto provider that is
+//! installed for the whole program.
+
+use std::time::Duration;
+
+use lock_record::kit::REQUEST_LIMIT;
+use object_store::client::{HttpClient, HttpConnector};
+use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+
+/// Few and short repetitions, which outlast the limit of GCS: one write a second to an object.
+pub(super) const RETRIES: RetryConfig = RetryConfig {
+    backoff: BackoffConfig {
+        init_backoff: Duration::from_millis(100),
+        max_backoff: Duration::from_millis(500),
+        base: 2.0,
+    },
+    max_retries: 10,
+    retry_timeout: Duration::from_millis(1200),
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Connector {
+    /// A file with the authorities as PEM, in place of those of the system.
+    pub(super) authorities: Option<String>,
+}
+
+impl Connector {
+    fn client(&self) -> Result<reqwest::Client, Box<dyn std::error::Error + Send + Sync>> {
+        let authorities = self.authorities.as_ref().map(std::fs::read).transpose();
+        let settings = lock_tls::Settings {
+            authorities: authorities.map_err(|error| format!("AWS_CA_BUNDLE: {error}"))?,
+            ..lock_tls::Settings::default()
+        };
+        let client = reqwest::Client::builder()
+            .tls_backend_preconfigured(settings.client_config()?)
+            .user_agent(concat!("fencelock/", env!("CARGO_PKG_VERSION")))
+            .http1_only()
+            .timeout(REQUEST_LIMIT);
+        Ok(client.build()?)
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        let failed = |source| object_store::Error::Generic {
+            store: "TLS",
+            source,
+        };
+        self.client().map(HttpClient::new).map_err(failed)
+    }
+}

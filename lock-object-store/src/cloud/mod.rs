@@ -1,0 +1,104 @@
+//! The bucket of a URL.
+#![cfg_attr(
+    not(all(feature = "azure", feature = "gcs", feature = "s3")),
+    allow(dead_code, unused_imports, reason = "each part is used by some clouds")
+)]
+
+mod clients;
+mod http;
+mod variables;
+
+use std::fmt;
+use std::sync::Arc;
+
+use lock_core::BackendError;
+use lock_core::backend::kit::Connect;
+use lock_record::kit::{Url, invalid_url};
+use object_store::ObjectStore;
+use object_store::path::Path;
+
+use crate::folder::Folder;
+pub(crate) use variables::Variables;
+
+type NewClient = fn(&Bucket) -> Result<Arc<dyn ObjectStore>, BackendError>;
+
+pub(crate) struct Bucket {
+    url: Url,
+    folder: Path,
+    variables: Variables,
+    new_client: NewClient,
+}
+
+impl Bucket {
+    pub(crate) fn new(url: &Url, variables: Variables) -> Result<Self, BackendError> {
+        let new_client: Option<NewClient> = match url.scheme.as_str() {
+            #[cfg(feature = "s3")]
+            "s3" => Some(clients::s3),
+            #[cfg(feature = "gcs")]
+            "gs" => Some(clients::gcs),
+            #[cfg(feature = "azure")]
+            "az" => Some(clients::azure),
+            _ => None,
+        };
+        let schemes = "write s3://, gs:// or az://, with the feature s3, gcs or azure";
+        let new_client = new_client.ok_or_else(|| invalid_url(schemes))?;
+        if !is_name(&url.name) {
+            return Err(invalid_url("write the name of a bucket after the scheme"));
+        }
+        for (option, scheme) in [("region", "s3"), ("account", "az")] {
+            let value = url.option(option);
+            if value.is_some_and(|value| url.scheme != scheme || !is_name(value)) {
+                return Err(invalid_url(format!("{option} is a name, for {scheme}://")));
+            }
+        }
+        if url.option("endpoint").is_some_and(|it| !is_endpoint(it)) {
+            return Err(invalid_url(
+                "endpoint is an http:// or https:// URL without credentials and options",
+            ));
+        }
+        let no_folder = |_| invalid_url("the folder has an empty part, or . or .. as a part");
+        Ok(Self {
+            url: url.clone(),
+            folder: Path::parse(&url.path).map_err(no_folder)?,
+            variables,
+            new_client,
+        })
+    }
+}
+
+/// Whether `text` stays one part of a host or of a path.
+fn is_name(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_allowed)
+}
+
+/// object_store panics at an address that it cannot parse.
+fn is_endpoint(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.~:/[]".contains(c);
+    let is_http = text.starts_with("http://") || text.starts_with("https://");
+    is_http && text.chars().all(is_allowed) && reqwest::Url::parse(text).is_ok()
+}
+
+impl fmt::Display for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}/{}", self.url.scheme, self.url.name, self.folder)?;
+        match self.url.option("endpoint").or(self.url.option("account")) {
+            Some(server) => write!(f, " at {server}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Connect for Bucket {
+    type Connection = Arc<Folder>;
+
+    async fn connect(&self) -> Result<Arc<Folder>, BackendError> {
+        let client = (self.new_client)(self)?;
+        let folder = Folder::open(client, self.folder.clone(), self.to_string());
+        folder.await.map(Arc::new)
+    }
+
+    fn is_usable(&self, _: &Arc<Folder>) -> bool {
+        true
+    }
+}

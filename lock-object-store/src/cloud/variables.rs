@@ -1,0 +1,52 @@
+//! The variables with which each cloud's tools are configured.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+/// Variables that are not empty, without blanks around their values. `Debug` prints none.
+#[derive(Clone)]
+pub(crate) struct Variables(BTreeMap<String, String>);
+
+impl Variables {
+    pub(crate) fn new(
+        all: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Self {
+        let all = all.into_iter();
+        let all = all.map(|(name, value)| (name.into(), value.into().trim().to_owned()));
+        let mut all: BTreeMap<_, _> = all.collect();
+        all.retain(|_, value| !value.is_empty());
+        Self(all)
+    }
+
+    pub(crate) fn of_process() -> Self {
+        let all = std::env::vars_os();
+        Self::new(
+            all.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())),
+        )
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// The name of a variable that begins with `prefix` and cannot be sent in a header, at which
+    /// object_store would panic. A key of a service account is JSON, and is not sent.
+    pub(super) fn with_line_break(&self, prefix: &str) -> Option<&str> {
+        let is_broken = |value: &str| value.contains(char::is_control) && !value.starts_with('{');
+        let mut named = self.0.iter().filter(|it| it.0.starts_with(prefix));
+        named.find(|it| is_broken(it.1)).map(|it| it.0.as_str())
+    }
+
+    /// The variables that begin with `prefix`, as the settings of object_store that they name.
+    pub(super) fn settings<K: FromStr>(&self, prefix: &str) -> impl Iterator<Item = (K, &str)> {
+        let named = self.0.iter().filter(move |it| it.0.starts_with(prefix));
+        named.filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, &**value)))
+    }
+}
+
+impl fmt::Debug for Variables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Variables")
+    }
+}

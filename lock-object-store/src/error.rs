@@ -1,0 +1,55 @@
+//! The errors of object_store, without secrets.
+
+use std::error::Error as _;
+use std::iter::successors;
+
+use lock_core::{BackendError, BackendErrorKind};
+use object_store::Error;
+
+/// Whether a request may change a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effect {
+    None,
+    Write,
+}
+
+/// The error of a request to `place`.
+pub(crate) fn failed(place: &str, error: &Error, effect: Effect) -> BackendError {
+    let (cause, is_refusal) = cause(error);
+    let (kind, advice) = match error {
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => (
+            BackendErrorKind::Permanent,
+            ": check the credentials, and the rights to get, put and list objects",
+        ),
+        Error::NotFound { .. } => (BackendErrorKind::Permanent, ": create the bucket"),
+        Error::NotImplemented { .. } | Error::NotSupported { .. } => (
+            BackendErrorKind::Unsupported,
+            ": locks need conditional writes",
+        ),
+        _ if is_refusal => (BackendErrorKind::Permanent, ""),
+        // The client repeats requests, so even after a refused connection a copy may be applied.
+        _ if effect == Effect::Write => (BackendErrorKind::Unknown, ""),
+        _ => (BackendErrorKind::Transient, ""),
+    };
+    BackendError::new(kind, format!("{place}: {cause}{advice}"))
+}
+
+/// The cause of `error`, and whether the server has refused the request for good.
+///
+/// Of a server's answer only the status and the code remain. S3 repeats the signed request there,
+/// with its session token. object_store has no public type for that answer, so this reads its text.
+fn cause(error: &Error) -> (String, bool) {
+    let first_cause = successors(error.source(), |&error| error.source()).last();
+    let text = first_cause.map_or_else(|| error.to_string(), ToString::to_string);
+    let Some((_, answer)) = text.split_once("status code: ") else {
+        let is_redirect = text.contains("redirect without LOCATION");
+        return (text, is_redirect);
+    };
+    let (status, body) = answer.split_once(':').unwrap_or((answer, ""));
+    let code = body.split_once("<Code>").map(|(_, rest)| rest);
+    let code = code.and_then(|rest| rest.split(|c: char| !c.is_ascii_alphanumeric()).next());
+    let is_refusal = status.starts_with("400") && code != Some("RequestTimeout");
+    let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
+    let is_refusal = is_refusal || status.starts_with("501");
+    (format!("the server answers {status}{code}"), is_refusal)
+}

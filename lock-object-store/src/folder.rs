@@ -1,0 +1,180 @@
+//! Reads, writes and lists the objects of one folder, and checks the server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join3;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use lock_core::backend::kit::warn;
+use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_record::kit::{REQUESTS_AT_ONCE, hashed_name, is_hashed_name};
+use lock_record::{Stamp, Stored};
+use object_store::path::Path;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
+use tokio::sync::Semaphore;
+
+use crate::error::{Effect, failed};
+
+/// Clients spread their probes over so many objects, because GCS allows one write a second to each.
+const PROBES: u8 = 64;
+
+/// A larger object is no record, and is not downloaded.
+const MAX_RECORD_BYTES: u64 = 4 << 20;
+
+pub(crate) struct Folder {
+    store: Arc<dyn ObjectStore>,
+    path: Path,
+    /// For errors.
+    pub(crate) place: String,
+    /// The server accepts a write with a version for an object that does not exist.
+    swaps_missing: bool,
+    turns: Semaphore,
+}
+
+impl Folder {
+    /// Checks that the server refuses three kinds of writes.
+    pub(crate) async fn open(
+        store: Arc<dyn ObjectStore>,
+        path: Path,
+        place: String,
+    ) -> Result<Self, BackendError> {
+        let mut folder = Self {
+            store,
+            path,
+            place,
+            swaps_missing: false,
+            turns: Semaphore::new(REQUESTS_AT_ONCE),
+        };
+        let probe = folder.write_probe().await?;
+        let missing = format!("_missing-{}", random_text());
+        let missing = folder.path.clone().join(missing);
+        // Valid on all three clouds, and the version of no object.
+        let wrong = PutMode::Update(UpdateVersion {
+            e_tag: Some("\"0x8D0000000000000\"".to_owned()),
+            version: Some("1".to_owned()),
+        });
+        let put = |path, mode| folder.put(path, random_text(), mode, Effect::None);
+        let (created, swapped, revived) = try_join3(
+            put(&probe, PutMode::Create),
+            put(&probe, wrong.clone()),
+            put(&missing, wrong),
+        )
+        .await?;
+        if revived.is_some() {
+            let _ = folder.store.delete(&missing).await;
+        }
+        let place = &folder.place;
+        if created.is_some() || swapped.is_some() {
+            let why = "the server ignores the conditions of writes, so its locks would not exclude";
+            let kind = BackendErrorKind::Unsupported;
+            return Err(BackendError::new(kind, format!("{place}: {why}")));
+        }
+        if revived.is_some() {
+            warn(&format!(
+                "{place} accepts a conditional write to a missing object: \
+                 do not delete the object of a lock that is in use"
+            ));
+        }
+        folder.swaps_missing = revived.is_some();
+        Ok(folder)
+    }
+
+    pub(crate) fn path_of(&self, key: &LockKey) -> Path {
+        self.path.clone().join(hashed_name(key))
+    }
+
+    pub(crate) async fn read(
+        &self,
+        path: &Path,
+    ) -> Result<Option<Stored<UpdateVersion>>, BackendError> {
+        let _turn = self.turns.acquire().await;
+        let object = match self.store.get(path).await {
+            Err(Error::NotFound { .. }) => return Ok(None),
+            object => object.map_err(|error| self.not_applied(&error))?,
+        };
+        let (e_tag, version) = (object.meta.e_tag.clone(), object.meta.version.clone());
+        let (written, mut text) = (stamp(&object.meta), String::new());
+        if object.meta.size <= MAX_RECORD_BYTES {
+            let bytes = object.bytes().await;
+            let bytes = bytes.map_err(|error| self.not_applied(&error))?;
+            text = String::from_utf8_lossy(&bytes).into_owned();
+        }
+        let version = UpdateVersion { e_tag, version };
+        Ok(Some(Stored::new(Some(text), version, written)))
+    }
+
+    pub(crate) async fn write(
+        &self,
+        path: &Path,
+        expected: Option<UpdateVersion>,
+        text: String,
+    ) -> Result<Option<UpdateVersion>, BackendError> {
+        let _turn = self.turns.acquire().await;
+        if self.swaps_missing && expected.is_some() {
+            match self.store.head(path).await {
+                Err(Error::NotFound { .. }) => return Ok(None),
+                found => drop(found.map_err(|error| self.not_applied(&error))?),
+            }
+        }
+        let mode = expected.map_or(PutMode::Create, PutMode::Update);
+        self.put(path, text, mode, Effect::Write).await
+    }
+
+    /// object_store does not pass the server's time on, so this reads the stamp of a new write.
+    pub(crate) async fn now(&self) -> Result<Option<Stamp>, BackendError> {
+        let probe = self.store.head(&self.write_probe().await?).await;
+        Ok(stamp(&probe.map_err(|error| self.not_applied(&error))?))
+    }
+
+    pub(crate) async fn list(&self) -> Result<Vec<Stored<UpdateVersion>>, BackendError> {
+        let listed = self.store.list_with_delimiter(Some(&self.path)).await;
+        let objects = listed.map_err(|error| self.not_applied(&error))?.objects;
+        let mut paths: Vec<_> = objects.into_iter().map(|it| it.location).collect();
+        paths.retain(|path| path.filename().is_some_and(is_hashed_name));
+        let reads = stream::iter(paths).map(|path| async move { self.read(&path).await });
+        let records: Vec<_> = reads.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+        Ok(records.into_iter().flatten().collect())
+    }
+
+    async fn write_probe(&self) -> Result<Path, BackendError> {
+        let name = format!("_probe-{}", fastrand::u8(..PROBES));
+        let path = self.path.clone().join(name);
+        let written = self.store.put(&path, random_text().into()).await;
+        written.map_err(|error| self.not_applied(&error))?;
+        Ok(path)
+    }
+
+    /// `None` if the server refuses the condition.
+    async fn put(
+        &self,
+        path: &Path,
+        text: String,
+        mode: PutMode,
+        effect: Effect,
+    ) -> Result<Option<UpdateVersion>, BackendError> {
+        let is_swap = matches!(mode, PutMode::Update(_));
+        match self.store.put_opts(path, text.into(), mode.into()).await {
+            Ok(written) => Ok(Some(written.into())),
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(None),
+            Err(Error::NotFound { .. }) if is_swap => Ok(None),
+            Err(error) => Err(failed(&self.place, &error, effect)),
+        }
+    }
+
+    fn not_applied(&self, error: &Error) -> BackendError {
+        failed(&self.place, error, Effect::None)
+    }
+}
+
+fn random_text() -> String {
+    format!("{:016x}", fastrand::u64(..))
+}
+
+/// object_store reports 1970 for a server that sends no `Last-Modified`.
+fn stamp(object: &ObjectMeta) -> Option<Stamp> {
+    let seconds = u64::try_from(object.last_modified.timestamp()).ok()?;
+    (seconds > 0).then_some(Stamp {
+        since_epoch: Duration::from_secs(seconds),
+        resolution: Duration::from_secs(1),
+    })
+}

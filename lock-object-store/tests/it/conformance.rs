@@ -1,0 +1,205 @@
+//! The conformance suite and the deployment cases on MinIO, and samples on other servers.
+
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lock_core::{BackendError, ForceRelease, LockKey};
+use lock_object_store::ObjectStoreBackend;
+use lock_record::kit::hashed_name;
+use lock_testkit::deployment::Deployment;
+use lock_testkit::server::Port;
+use lock_testkit::tcp_proxy::TcpProxy;
+use lock_testkit::{Ability, CASES, Case, Fixture, Gap};
+
+use crate::connect;
+use crate::server::{Kind, Server, new_folder};
+
+const KINDS: [Kind; 3] = [Kind::Minio, Kind::SeaweedFs, Kind::Azurite];
+
+/// MinIO accepts a write with a version for a missing object. So a renewal that is on its way can
+/// undo a deletion, which fails these cases. They run on SeaweedFS.
+const FAIL_ON_MINIO: &[&str] = &[];
+
+/// A folder on the server `KINDS[KIND]`.
+struct Folder<const KIND: usize> {
+    kind: Kind,
+    url: String,
+    name: String,
+    /// For the cases that cut connections or refuse them.
+    network: Option<(TcpProxy, Port)>,
+    /// For the cases that pause or restart the server.
+    own_server: Option<Mutex<Server>>,
+}
+
+impl<const KIND: usize> Folder<KIND> {
+    fn new(kind: Kind, needs: &[Gap]) -> Self {
+        let needs_any = |gaps: [Gap; 2]| gaps.iter().any(|gap| needs.contains(gap));
+        let own_server = needs_any([Gap::Restart, Gap::Stall]).then(|| Server::start(kind));
+        let server = own_server.as_ref().unwrap_or_else(|| kind.shared());
+        let network = needs_any([Gap::Stop, Gap::CutConnections]);
+        let network = network.then(|| (TcpProxy::start(server.port()), Port::free()));
+        let port = network.as_ref().map_or(server.port(), |it| it.0.port());
+        let name = new_folder();
+        Self {
+            kind,
+            url: server.url(port, &name) + "&margin=0s",
+            name,
+            network,
+            own_server: own_server.map(Mutex::new),
+        }
+    }
+
+    fn call(&self, method: &str, key: &LockKey, body: &str) -> bool {
+        let path = format!("/{}/{}", self.name, hashed_name(key));
+        matches!(self.kind.shared().call(method, &path, body), 200..300 | 404)
+    }
+}
+
+impl<const KIND: usize> Fixture for Folder<KIND> {
+    type Backend = ObjectStoreBackend;
+    const RESOLUTION: Duration = Duration::from_secs(2);
+    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const GAPS: &[Gap] = &[Gap::Wakeups, Gap::Order, Gap::Expire];
+
+    fn is_here() -> bool {
+        KINDS[KIND].is_here() && Kind::SeaweedFs.is_here()
+    }
+
+    async fn start() -> Self {
+        Self::new(KINDS[KIND], &[])
+    }
+
+    async fn start_for(case: &Case) -> Self {
+        match KINDS[KIND] {
+            Kind::Minio if FAIL_ON_MINIO.contains(&case.test) => {
+                Self::new(Kind::SeaweedFs, case.needs)
+            }
+            kind => Self::new(kind, case.needs),
+        }
+    }
+
+    async fn client(&self) -> ObjectStoreBackend {
+        connect(&self.url).await.unwrap()
+    }
+
+    async fn evict(&self, key: &LockKey) -> bool {
+        self.call("DELETE", key, "")
+    }
+
+    async fn obstruct(&self, key: &LockKey) -> bool {
+        self.call("PUT", key, "no lock")
+    }
+
+    async fn restart(&self) -> bool {
+        self.own_server.as_ref().unwrap().lock().unwrap().restart();
+        true
+    }
+
+    async fn stop(&self) -> bool {
+        let (proxy, dead) = self.network.as_ref().unwrap();
+        proxy.redirect(([127, 0, 0, 1], dead.number()).into());
+        proxy.cut();
+        true
+    }
+
+    async fn stall(&self, stalled: bool) -> bool {
+        let pid = self.own_server.as_ref().unwrap().lock().unwrap().pid();
+        let kill = format!("kill -s {} {pid}", if stalled { "STOP" } else { "CONT" });
+        Command::new("sh")
+            .args(["-c", &kill])
+            .status()
+            .unwrap()
+            .success()
+    }
+
+    async fn cut_connections(&self) -> bool {
+        self.network.as_ref().unwrap().0.cut();
+        true
+    }
+
+    async fn operator(&self) -> Option<Arc<dyn ForceRelease>> {
+        Some(Arc::new(self.client().await))
+    }
+
+    fn address(&self) -> Option<String> {
+        Some(self.url.clone())
+    }
+
+    async fn join(url: String) -> Option<Self> {
+        Some(Self {
+            kind: KINDS[KIND],
+            url,
+            name: String::new(),
+            network: None,
+            own_server: None,
+        })
+    }
+}
+
+mod minio {
+    lock_testkit::conformance!(super::Folder<0>);
+}
+
+/// The cases that depend most on the server: its conditions, its stamps and its names.
+macro_rules! sample {
+    ($server:ident, $Fixture:ty) => {
+        sample! { $server, $Fixture:
+            a_held_key_is_busy_for_everybody_else
+            of_many_concurrent_attempts_one_is_granted
+            an_entry_ends_by_itself
+            renewing_after_an_eviction_does_not_resurrect
+            renewing_after_a_takeover_leaves_the_new_holder_alone
+            a_late_release_leaves_the_next_holder_alone
+            tokens_rise_across_expiry
+            tokens_rise_across_eviction
+            a_hand_over_replaces_the_owner_once
+            force_frees_the_lock_and_names_its_holder
+            a_value_that_is_not_a_lock_is_a_conflict
+            readers_share_a_token_and_the_next_writer_gets_a_greater_one
+        }
+    };
+    ($server:ident, $Fixture:ty: $($case:ident)+) => {
+        mod $server {
+            use super::*;
+            $(
+                #[test]
+                fn $case() {
+                    let case = CASES.iter().find(|case| case.test == stringify!($case));
+                    case.unwrap().run::<$Fixture>();
+                }
+            )+
+        }
+    };
+}
+
+sample!(seaweedfs, Folder<1>);
+sample!(azurite, Folder<2>);
+
+/// A folder on the shared MinIO.
+struct OneServer(String);
+
+impl Deployment for OneServer {
+    type Backend = ObjectStoreBackend;
+
+    fn is_here() -> bool {
+        Kind::Minio.is_here()
+    }
+
+    async fn start() -> Self {
+        Self(new_folder())
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![Kind::Minio.shared().port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<ObjectStoreBackend, BackendError> {
+        connect(&Kind::Minio.shared().url(ports[0], &self.0)).await
+    }
+}
+
+// A bucket has one address and no password.
+mod deployment {
+    lock_testkit::deployment_cases!(super::OneServer: connections, late_copies, distance);
+}

@@ -1,0 +1,130 @@
+//! The S3 client of an application, on a bucket in memory and in virtual time.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use http_body_util::BodyExt as _;
+use lock_core::{Locks, Released};
+use lock_object_store::ObjectStoreBackend;
+use object_store::ClientOptions;
+use object_store::aws::AmazonS3Builder;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
+};
+
+use crate::SECOND;
+
+/// One client's way to the bucket.
+#[derive(Debug, Clone, Default)]
+struct Link {
+    /// Their text is their ETag too.
+    objects: Arc<Mutex<HashMap<String, String>>>,
+    /// Reads and writes.
+    counts: Arc<Mutex<(usize, usize)>>,
+    /// Applies each conditional write, and answers 500.
+    loses_answers: bool,
+}
+
+impl Link {
+    fn to_same_bucket(&self) -> Self {
+        let objects = Arc::clone(&self.objects);
+        Self {
+            objects,
+            ..Self::default()
+        }
+    }
+
+    async fn locks(&self) -> Locks {
+        let client = AmazonS3Builder::new()
+            .with_endpoint("http://127.0.0.1:1")
+            .with_access_key_id("dummy-id")
+            .with_secret_access_key("dummy-secret")
+            .with_bucket_name("locks")
+            .with_http_connector(self.clone());
+        let backend = ObjectStoreBackend::open(Arc::new(client.build().unwrap()), "locks").await;
+        *self.counts.lock().unwrap() = (0, 0);
+        Locks::new(backend.unwrap())
+    }
+}
+
+impl HttpConnector for Link {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl HttpService for Link {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (request, body) = request.into_parts();
+        let body = String::from_utf8(body.collect().await?.to_bytes().into()).unwrap();
+        let (path, headers) = (request.uri.path(), &request.headers);
+        let (mut objects, mut counts) = (self.objects.lock().unwrap(), self.counts.lock().unwrap());
+        let old = objects.get(path).cloned();
+        let is_create = headers.contains_key("if-none-match");
+        let expected = headers.get("if-match").map(|tag| tag.to_str().unwrap());
+        let is_conditional = is_create || expected.is_some();
+        let status = if request.method != "PUT" {
+            counts.0 += 1;
+            if old.is_some() { 200 } else { 404 }
+        } else {
+            counts.1 += 1;
+            if is_conditional && expected != old.as_deref() {
+                412
+            } else {
+                objects.insert(path.to_owned(), body);
+                if is_conditional && self.loses_answers {
+                    500
+                } else {
+                    200
+                }
+            }
+        };
+        let text = objects.get(path).cloned().unwrap_or_default();
+        let response = http::Response::builder()
+            .status(status)
+            .header("etag", &text)
+            .header("content-length", text.len())
+            .header("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT");
+        Ok(response.body(text.into()).unwrap())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_the_client_repeats_is_one_grant() {
+    let link = Link {
+        loses_answers: true,
+        ..Link::default()
+    };
+    let lock = link.locks().await.lock("k");
+    let other = link.to_same_bucket().locks().await.lock("k");
+    let guard = lock.try_acquire().await.unwrap();
+    assert!(other.try_acquire().await.unwrap_err().is_busy());
+    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    // The sample of the clock, and two copies each of the attempt and of the release.
+    assert_eq!(link.counts.lock().unwrap().1, 5);
+    assert!(other.try_acquire().await.is_ok());
+}
+
+/// The guide has these figures.
+#[tokio::test(start_paused = true)]
+async fn an_hour_of_waiting_costs_less_than_an_hour_of_holding() {
+    for (ttl, holder_writes, standby_reads) in [(30, 340..400, 800..950), (300, 34..42, 130..210)] {
+        let holder = Link::default();
+        let standby = holder.to_same_bucket();
+        let lock = holder.locks().await.lock("k").with_ttl(ttl * SECOND);
+        let guard = lock.try_acquire().await.unwrap();
+        let lock = standby.locks().await.lock("k").with_ttl(ttl * SECOND);
+        assert!(lock.with_wait(3600 * SECOND).acquire().await.is_err());
+        assert!(guard.is_held());
+
+        let [holder, standby] = [holder, standby].map(|link| *link.counts.lock().unwrap());
+        println!("ttl {ttl} s, reads and writes: holder {holder:?}, standby {standby:?}");
+        assert!(holder.0 <= 2 && holder_writes.contains(&holder.1));
+        assert!(standby_reads.contains(&standby.0) && standby.1 <= 61);
+        // A write costs 12.5 times as much as a read.
+        let cost = |(reads, writes)| 2 * reads + 25 * writes;
+        assert!(ttl > 30 || cost(standby) < cost(holder));
+    }
+}

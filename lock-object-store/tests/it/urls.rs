@@ -1,0 +1,136 @@
+//! URLs and variables, and servers that do not keep the rules.
+
+use std::sync::{Arc, Mutex};
+
+use lock_core::{BackendError, BackendErrorKind};
+use lock_object_store::ObjectStoreBackend;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+use crate::server::KEYS;
+
+#[test]
+fn an_invalid_url_is_refused_and_not_repeated() {
+    for url in [
+        "s3:hunter2",
+        "ftp://hunter2",
+        "s3:///hunter2",
+        "s3://id:hunter2@bucket",
+        "s3://id:hunter2/x@bucket",
+        "s3://..%2Fhunter2",
+        "s3://bucket/../hunter2",
+        "s3://bucket/a//hunter2",
+        "s3://bucket/%0Ahunter2",
+        "s3://bucket?secret=hunter2",
+        "s3://bucket?endpoint=hunter2",
+        "s3://bucket?endpoint=http://id:hunter2@127.0.0.1",
+        "s3://bucket?endpoint=http://127.0.0.1:hunter2",
+        "s3://bucket?region=a/hunter2",
+        "gs://bucket?region=hunter2",
+        "az://container?account=hunter2/",
+    ] {
+        let builder = ObjectStoreBackend::builder(url).with_variables(KEYS);
+        let error = builder.connect_lazy().unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::Invalid, "{url}");
+        assert!(!error.to_string().contains("hunter2"), "{error}");
+    }
+}
+
+/// Connects to a server that gives `answer` to each request. Returns what it has received too.
+async fn refusal(
+    scheme: &str,
+    variables: &[(&str, &str)],
+    answer: &'static str,
+) -> (BackendError, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!(
+        "{scheme}://locks?endpoint=http://{}",
+        listener.local_addr().unwrap()
+    );
+    let received = Arc::new(Mutex::new(String::new()));
+    let log = Arc::clone(&received);
+    tokio::runtime::Handle::current().spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            // A probe has 16 characters.
+            let mut request = String::new();
+            while request
+                .split_once("\r\n\r\n")
+                .is_none_or(|it| it.1.len() < 16)
+            {
+                let Ok(byte) = client.read_u8().await else {
+                    break;
+                };
+                request.push(byte.into());
+            }
+            log.lock().unwrap().push_str(&request);
+            let _ = client.write_all(answer.as_bytes()).await;
+        }
+    });
+    let all = KEYS
+        .into_iter()
+        .chain([("GOOGLE_BEARER_TOKEN", "dummy-token")]);
+    let builder = ObjectStoreBackend::builder(url);
+    let builder = builder.with_variables(all.chain(variables.iter().copied()));
+    let error = builder.connect().await.unwrap_err();
+    let received = received.lock().unwrap().clone();
+    (error, received)
+}
+
+const ACCEPTED: &str =
+    "HTTP/1.1 200 OK\r\nETag: \"1\"\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+
+#[tokio::test]
+async fn a_server_that_ignores_conditions_is_refused() {
+    for (scheme, condition, credentials) in [
+        ("s3", "if-none-match: *", "Credential=dummy-id/"),
+        ("gs", "x-goog-if-generation-match: 0", "Bearer dummy-token"),
+        ("az", "if-none-match: *", "SharedKey test:"),
+    ] {
+        let (error, received) = refusal(scheme, &[], ACCEPTED).await;
+        assert_eq!(error.kind(), BackendErrorKind::Unsupported, "{error}");
+        assert!(error.to_string().contains("ignores the conditions"));
+        assert!(received.contains(condition), "{received}");
+        assert!(received.contains(credentials), "{received}");
+    }
+}
+
+#[tokio::test]
+async fn an_error_does_not_repeat_what_the_server_echoes() {
+    let answer = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n<Error>\
+        <Code>SignatureDoesNotMatch</Code><Request>x-amz-security-token:hunter2</Request></Error>";
+    let (error, _) = refusal("s3", &[("AWS_SESSION_TOKEN", "hunter2\n")], answer).await;
+    let text = format!("{error} {error:?}");
+    assert!(
+        text.contains("403 Forbidden (SignatureDoesNotMatch)"),
+        "{text}"
+    );
+    assert!(!text.contains("hunter2"), "{text}");
+}
+
+#[tokio::test]
+async fn an_unusable_variable_is_refused_before_anything_is_sent() {
+    // If the profile were overlooked, half a key would still keep the client from looking further.
+    let profile = [("AWS_PROFILE", "shop"), ("AWS_ACCESS_KEY_ID", "")];
+    for (scheme, variables, named) in [
+        ("s3", &profile[..], "AWS_PROFILE"),
+        ("s3", &[("AWS_CA_BUNDLE", "/nowhere")], "AWS_CA_BUNDLE"),
+        (
+            "s3",
+            &[("AWS_SESSION_TOKEN", "a\nhunter2")],
+            "AWS_SESSION_TOKEN",
+        ),
+        ("s3", &[("AWS_REGION", "a hunter2")], "region"),
+        (
+            "az",
+            &[("AZURE_STORAGE_ACCOUNT", "")],
+            "AZURE_STORAGE_ACCOUNT",
+        ),
+        ("az", &[("AZURE_STORAGE_KEY", "hunter2!")], "Key"),
+    ] {
+        let (error, received) = refusal(scheme, variables, ACCEPTED).await;
+        assert_eq!(error.kind(), BackendErrorKind::Invalid, "{error}");
+        let text = error.to_string();
+        assert!(text.contains(named) && !text.contains("hunter2"), "{text}");
+        assert_eq!(received, "");
+    }
+}

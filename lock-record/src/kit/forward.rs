@@ -1,0 +1,73 @@
+//! The traits of lock-core for a backend that wraps a `RecordBackend`.
+
+/// Implements `LockBackend` and `ForceRelease` for a tuple struct around a `RecordBackend`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! forward_backend {
+    ($Backend:ty) => {
+        const _: () = {
+            use std::sync::Arc;
+
+            use $crate::lock_core::*;
+
+            #[$crate::kit::async_trait]
+            impl LockBackend for $Backend {
+                async fn try_acquire<'a>(
+                    &self,
+                    request: AcquireRequest<'a>,
+                ) -> Result<Attempt, BackendError> {
+                    self.0.try_acquire(request).await
+                }
+
+                async fn renew<'a>(
+                    &self,
+                    renewals: &'a [RenewRequest<'a>],
+                ) -> Vec<Result<Ownership, BackendError>> {
+                    self.0.renew(renewals).await
+                }
+
+                async fn release(
+                    &self,
+                    key: &LockKey,
+                    owner: &Owner,
+                ) -> Result<Ownership, BackendError> {
+                    self.0.release(key, owner).await
+                }
+
+                async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+                    self.0.inspect(key).await
+                }
+
+                fn capabilities(&self) -> Capabilities {
+                    self.0.capabilities()
+                }
+
+                fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+                    self.0.wakeups()
+                }
+
+                fn address(&self) -> Option<String> {
+                    self.0.address()
+                }
+            }
+
+            #[$crate::kit::async_trait]
+            impl ForceRelease for $Backend {
+                async fn force_release(
+                    &self,
+                    key: &LockKey,
+                ) -> Result<Option<Forced>, BackendError> {
+                    self.0.force_release(key).await
+                }
+
+                async fn list(
+                    &self,
+                    prefix: &str,
+                    at_most: usize,
+                ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+                    self.0.list(prefix, at_most).await
+                }
+            }
+        };
+    };
+}

@@ -1,0 +1,11 @@
+//! What `lock-kubernetes` and `lock-object-store` share. This API can change in any version.
+
+mod forward;
+mod name;
+mod pool;
+mod url;
+
+pub use async_trait::async_trait;
+pub use name::{hashed_name, is_hashed_name};
+pub use pool::{REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
+pub use url::{Url, invalid_url};

@@ -1,0 +1,48 @@
+//! Requests over an HTTP client with a pool of connections, on the thread of the library.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::{Connect, Open, Reconnecting};
+use lock_core::{BackendError, Moment};
+use tokio::task::JoinSet;
+
+/// How many requests a backend sends at the same time. Each needs a connection of its own.
+pub const REQUESTS_AT_ONCE: usize = 32;
+
+/// How long a request may take if no operation timeout ends it earlier.
+pub const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+
+/// Runs `request` with the client of `pool`, on `runtime`, so that it goes on while the caller's
+/// runtime is blocked. A client whose requests stay without an answer is replaced with all its
+/// connections: otherwise each silent one would cost an operation timeout.
+///
+/// # Errors
+///
+/// Those of connecting, and those of `request`.
+///
+/// # Cancel safety
+///
+/// Dropping the future ends the request, which may or may not have been applied.
+pub async fn send_over<C: Connect, T: Send + 'static, R>(
+    pool: &Reconnecting<C>,
+    runtime: &SharedRuntime,
+    request: impl FnOnce(Arc<Open<C::Connection>>) -> R,
+) -> Result<T, BackendError>
+where
+    R: Future<Output = Result<T, BackendError>> + Send + 'static,
+{
+    let client = pool.get().await?;
+    let pending = pool.pending_reply(&client, Moment::now());
+    let mut task = JoinSet::new();
+    task.spawn_on(request(Arc::clone(&client)), runtime.handle());
+    let answer = task.join_next().await.and_then(Result::ok);
+    let panicked = || Err(BackendError::unknown("the store's client has panicked"));
+    let answer = answer.unwrap_or_else(panicked);
+    // An error can be the end of the request's own time limit.
+    if answer.is_ok() {
+        pending.finish();
+    }
+    answer
+}
