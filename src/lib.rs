@@ -250,6 +250,10 @@ mod readme {
     mod lock_core {}
     #[doc = include_str!("../lock-files/README.md")]
     mod lock_files {}
+    #[doc = include_str!("../lock-kubernetes/README.md")]
+    mod lock_kubernetes {}
+    #[doc = include_str!("../lock-object-store/README.md")]
+    mod lock_object_store {}
     #[doc = include_str!("../lock-macros/README.md")]
     mod lock_macros {}
     #[doc = include_str!("../lock-macros/src/locked.md")]

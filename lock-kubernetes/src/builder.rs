@@ -5,8 +5,8 @@ use std::sync::Arc;
 use lock_core::BackendError;
 #[cfg(doc)]
 use lock_core::BackendErrorKind;
+use lock_record::RecordBackend;
 use lock_record::kit::{Url, invalid_url};
-use lock_record::{RecordBackend, RecordStore as _};
 
 use crate::backend::{KubernetesBackend, checked_namespace};
 use crate::client::{Cluster, OwnClient};
@@ -50,7 +50,7 @@ impl KubernetesBackendBuilder {
     /// It changes nothing in the cluster.
     pub async fn connect(self) -> Result<KubernetesBackend, BackendError> {
         let backend = self.connect_lazy()?;
-        backend.0.store().now().await?;
+        backend.0.sample_clock().await?;
         Ok(backend)
     }
 

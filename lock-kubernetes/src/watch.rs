@@ -42,7 +42,7 @@ impl Watches {
 
 #[async_trait]
 impl Wakeups for Watches {
-    /// A watch begins with the current state of its Lease, so no release is missed while it opens.
+    /// Waits for one attempt to open the watch. If that fails, the waiter is woken to poll.
     async fn subscribe(
         &self,
         key: &LockKey,
@@ -51,13 +51,16 @@ impl Wakeups for Watches {
         let runtime = self.api.runtime().cloned();
         let runtime = runtime.map_or_else(current_runtime, Ok)?;
         let (changed, mut task) = (Arc::new(Notify::new()), JoinSet::new());
+        let tried = Arc::new(Notify::new());
         let watch = Watch {
+            tried: Arc::clone(&tried),
             api: Arc::clone(&self.api),
             places: Arc::clone(&self.places),
             name: name_of(key),
             changed: Arc::clone(&changed),
         };
         task.spawn_on(watch.run(), &runtime);
+        tried.notified().await;
         Ok(Box::new(Subscription {
             changed,
             _task: task,
@@ -79,6 +82,7 @@ struct Watch {
     api: Arc<dyn Api>,
     places: Arc<Semaphore>,
     name: String,
+    tried: Arc<Notify>,
     changed: Arc<Notify>,
 }
 
@@ -87,7 +91,9 @@ impl Watch {
         let mut backoff = Backoff::default();
         loop {
             let start = Moment::now();
-            if !self.follow().await {
+            let may_watch = self.follow().await;
+            self.tried.notify_one();
+            if !may_watch {
                 for _ in 0..POLLS_WITHOUT_WATCH {
                     sleep(POLL_PAUSE).await;
                     self.changed.notify_one();
@@ -119,6 +125,8 @@ impl Watch {
             return false;
         }
         if response.status().is_success() {
+            // A watch begins with the current state of its Lease, so no release is missed.
+            self.tried.notify_one();
             self.pass_on(response.into_body()).await;
         }
         true

@@ -52,8 +52,11 @@ impl ObjectStoreBackend {
     ) -> Result<Self, BackendError> {
         let path = folder.into();
         let place = format!("{store}/{path}");
-        let folder = Arc::new(Folder::open(store, path, place).await?);
-        Ok(Self(RecordBackend::new(Objects::Given(folder))))
+        let mut folder = Folder::new(store, path, place);
+        folder.swaps_missing = folder.check().await?;
+        let backend = RecordBackend::new(Objects::Given(Arc::new(folder)));
+        backend.sample_clock().await?;
+        Ok(Self(backend))
     }
 
     /// How far the clocks of the store's servers may differ. Default: 2 s.

@@ -59,9 +59,7 @@ impl ObjectStoreBackendBuilder {
     /// The check goes on to its end. It writes only probe objects.
     pub async fn connect(self) -> Result<ObjectStoreBackend, BackendError> {
         let backend = self.connect_lazy()?;
-        if let Objects::Own(pool, _) = backend.0.store() {
-            pool.get().await?;
-        }
+        backend.0.sample_clock().await?;
         Ok(backend)
     }
 

@@ -27,33 +27,32 @@ pub(crate) struct Folder {
     /// For errors.
     pub(crate) place: String,
     /// The server accepts a write with a version for an object that does not exist.
-    swaps_missing: bool,
+    pub(crate) swaps_missing: bool,
     turns: Semaphore,
 }
 
 impl Folder {
-    /// Checks that the server refuses three kinds of writes.
-    pub(crate) async fn open(
-        store: Arc<dyn ObjectStore>,
-        path: Path,
-        place: String,
-    ) -> Result<Self, BackendError> {
-        let mut folder = Self {
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, path: Path, place: String) -> Self {
+        Self {
             store,
             path,
             place,
             swaps_missing: false,
             turns: Semaphore::new(REQUESTS_AT_ONCE),
-        };
-        let probe = folder.write_probe().await?;
+        }
+    }
+
+    /// Tries three writes that the server must refuse. Returns the value for `swaps_missing`.
+    pub(crate) async fn check(&self) -> Result<bool, BackendError> {
+        let probe = self.write_probe().await?;
         let missing = format!("_missing-{}", random_text());
-        let missing = folder.path.clone().join(missing);
+        let missing = self.path.clone().join(missing);
         // Valid on all three clouds, and the version of no object.
         let wrong = PutMode::Update(UpdateVersion {
             e_tag: Some("\"0x8D0000000000000\"".to_owned()),
             version: Some("1".to_owned()),
         });
-        let put = |path, mode| folder.put(path, random_text(), mode, Effect::None);
+        let put = |path, mode| self.put(path, random_text(), mode, Effect::None);
         let (created, swapped, revived) = try_join3(
             put(&probe, PutMode::Create),
             put(&probe, wrong.clone()),
@@ -61,22 +60,21 @@ impl Folder {
         )
         .await?;
         if revived.is_some() {
-            let _ = folder.store.delete(&missing).await;
+            let _ = self.store.delete(&missing).await;
         }
-        let place = &folder.place;
+        let place = &self.place;
         if created.is_some() || swapped.is_some() {
             let why = "the server ignores the conditions of writes, so its locks would not exclude";
             let kind = BackendErrorKind::Unsupported;
             return Err(BackendError::new(kind, format!("{place}: {why}")));
         }
         if revived.is_some() {
-            warn(&format!(
-                "{place} accepts a conditional write to a missing object: \
-                 do not delete the object of a lock that is in use"
-            ));
+            warn(
+                "the object store accepts a conditional write to a missing object: \
+                 do not delete the object of a lock that is in use",
+            );
         }
-        folder.swaps_missing = revived.is_some();
-        Ok(folder)
+        Ok(revived.is_some())
     }
 
     pub(crate) fn path_of(&self, key: &LockKey) -> Path {

@@ -54,6 +54,12 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// a turn. Default: up to 64 times within 5 ms, as in applications.
     const PASSING_ON: PassingOn = PassingOn::at_most(64);
 
+    /// Whether a request costs the store milliseconds of processor time. Default: `false`.
+    ///
+    /// The cases that send thousands of requests, or that need a server of their own to pause or
+    /// restart, then run only with the environment variable `FENCELOCK_LOAD`, and one at a time.
+    const SLOW: bool = false;
+
     /// Whether the store is available here. If not, the cases are skipped. Default: `true`.
     ///
     /// An implementation that returns `false` names the reason with [`skip`](crate::skip()). In CI

@@ -191,6 +191,7 @@ mod history;
 mod honest;
 mod leak;
 mod linear;
+mod load;
 #[cfg(target_os = "linux")]
 pub mod nemesis;
 pub mod proxy;

@@ -13,6 +13,7 @@ use crate::child_processes::{self, ChildContext};
 use crate::erased::Erased;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
+use crate::load;
 use crate::skip::skip_as;
 
 impl Case {
@@ -57,6 +58,7 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
         skip_as(case.path(), why);
         return;
     }
+    let _turn = F::SLOW.then(|| load::wait_for_turn(&case));
     let run = async {
         let fixture = match ChildContext::from_env() {
             None => F::start_for(&case).await,
@@ -116,6 +118,9 @@ pub fn __run_test<F: Fixture>(test: &'static str) {
 fn skipped<F: Fixture>(case: &Case) -> Option<String> {
     if !F::is_here() {
         return Some("the store is not available".to_owned());
+    }
+    if F::SLOW && load::is_left_out(case) {
+        return Some("it loads a slow store, and FENCELOCK_LOAD is not set".to_owned());
     }
     let lacks = case.lacks::<F>();
     (!lacks.is_empty()).then(|| format!("of the declared gaps {lacks:?}"))

@@ -25,6 +25,8 @@ mod operator;
 mod periods;
 mod postgres;
 mod quorum;
+#[cfg(all(feature = "azure", feature = "kubernetes", feature = "s3"))]
+mod records;
 mod run;
 mod shared;
 #[cfg(target_os = "linux")]

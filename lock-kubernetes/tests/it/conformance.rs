@@ -56,6 +56,7 @@ impl Cluster {
 impl Fixture for Cluster {
     type Backend = KubernetesBackend;
     const RESOLUTION: Duration = Duration::from_secs(2);
+    const SLOW: bool = true;
     const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
     const GAPS: &[Gap] = &[Gap::Order, Gap::Expire];
 

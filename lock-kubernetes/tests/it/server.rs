@@ -4,14 +4,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use lock_testkit::server::{Authority, Directory, Port, Process, is_installed};
 use serde_json::{Value, json};
 
 const KUBERNETES: &str = "FENCELOCK_KUBERNETES_BIN";
-const ETCD: &str = "FENCELOCK_ETCD_BIN";
+const ETCD: &str = "FENCELOCK_KUBERNETES_ETCD_BIN";
 
 /// The token of each user is its name. Only `app` has no rights.
 const USERS: &str = "admin,admin,1,system:masters
@@ -41,8 +41,8 @@ pub(crate) struct ApiServer {
 impl ApiServer {
     /// The server of all tests that do not disturb it. It ends with the test process.
     pub(crate) fn shared() -> &'static Self {
-        static SHARED: OnceLock<ApiServer> = OnceLock::new();
-        SHARED.get_or_init(|| Self::start(""))
+        static SHARED: LazyLock<ApiServer> = LazyLock::new(|| ApiServer::start(""));
+        &SHARED
     }
 
     /// With further options for kube-apiserver.
@@ -80,7 +80,7 @@ impl ApiServer {
             "--etcd-servers {client} --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
              --secure-port {port} --endpoint-reconciler-type none --tls-cert-file certificate \
              --tls-private-key-file key --token-auth-file users --authorization-mode RBAC \
-             --service-account-issuer test --service-account-key-file key \
+             --service-account-issuer test --service-account-key-file certificate \
              --service-account-signing-key-file key {}",
             self.options
         );

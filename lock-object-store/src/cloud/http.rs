@@ -1,11 +1,17 @@
 //! The HTTP client of the clouds. That of object_store needs aws-lc, or a crypto provider that is
 //! installed for the whole program.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use lock_record::kit::REQUEST_LIMIT;
-use object_store::client::{HttpClient, HttpConnector};
+use lock_tls::{Advice, Settings, client_config};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use rustls::ClientConfig;
 
 /// Few and short repetitions, which outlast the limit of GCS: one write a second to an object.
 pub(super) const RETRIES: RetryConfig = RetryConfig {
@@ -26,13 +32,22 @@ pub(super) struct Connector {
 
 impl Connector {
     fn client(&self) -> Result<reqwest::Client, Box<dyn std::error::Error + Send + Sync>> {
-        let authorities = self.authorities.as_ref().map(std::fs::read).transpose();
-        let settings = lock_tls::Settings {
-            authorities: authorities.map_err(|error| format!("AWS_CA_BUNDLE: {error}"))?,
-            ..lock_tls::Settings::default()
+        // Reading the system's authorities would block the library's thread each time.
+        static USUAL: LazyLock<Result<ClientConfig, Advice>> = LazyLock::new(client_config);
+        let tls = match &self.authorities {
+            None => USUAL.clone()?,
+            Some(file) => {
+                let pem = std::fs::read(file).map_err(|error| format!("AWS_CA_BUNDLE: {error}"))?;
+                let authorities = Some(pem);
+                Settings {
+                    authorities,
+                    ..Settings::default()
+                }
+                .client_config()?
+            }
         };
         let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(settings.client_config()?)
+            .tls_backend_preconfigured(tls)
             .user_agent(concat!("fencelock/", env!("CARGO_PKG_VERSION")))
             .http1_only()
             .timeout(REQUEST_LIMIT);
@@ -46,6 +61,24 @@ impl HttpConnector for Connector {
             store: "TLS",
             source,
         };
-        self.client().map(HttpClient::new).map_err(failed)
+        Ok(HttpClient::new(Service(self.client().map_err(failed)?)))
+    }
+}
+
+#[derive(Debug)]
+struct Service(reqwest::Client);
+
+#[async_trait]
+impl HttpService for Service {
+    /// object_store would send a write again after its connection was cut. lock-core decides that.
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_write = request.method() == "PUT";
+        self.0
+            .call(request)
+            .await
+            .map_err(|error| match error.kind() {
+                HttpErrorKind::Request if is_write => HttpError::new(HttpErrorKind::Unknown, error),
+                _ => error,
+            })
     }
 }

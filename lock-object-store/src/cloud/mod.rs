@@ -16,6 +16,7 @@ use lock_core::backend::kit::Connect;
 use lock_record::kit::{Url, invalid_url};
 use object_store::ObjectStore;
 use object_store::path::Path;
+use tokio::sync::OnceCell;
 
 use crate::folder::Folder;
 pub(crate) use variables::Variables;
@@ -27,6 +28,8 @@ pub(crate) struct Bucket {
     folder: Path,
     variables: Variables,
     new_client: NewClient,
+    /// A client that replaces a silent one does not check the server again.
+    check: OnceCell<bool>,
 }
 
 impl Bucket {
@@ -62,6 +65,7 @@ impl Bucket {
             folder: Path::parse(&url.path).map_err(no_folder)?,
             variables,
             new_client,
+            check: OnceCell::new(),
         })
     }
 }
@@ -94,8 +98,9 @@ impl Connect for Bucket {
 
     async fn connect(&self) -> Result<Arc<Folder>, BackendError> {
         let client = (self.new_client)(self)?;
-        let folder = Folder::open(client, self.folder.clone(), self.to_string());
-        folder.await.map(Arc::new)
+        let mut folder = Folder::new(client, self.folder.clone(), self.to_string());
+        folder.swaps_missing = *self.check.get_or_try_init(|| folder.check()).await?;
+        Ok(Arc::new(folder))
     }
 
     fn is_usable(&self, _: &Arc<Folder>) -> bool {

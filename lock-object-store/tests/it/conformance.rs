@@ -1,4 +1,4 @@
-//! The conformance suite and the deployment cases on MinIO, and samples on other servers.
+//! The conformance suite and the deployment cases on MinIO, and a sample on Azurite.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -15,10 +15,10 @@ use lock_testkit::{Ability, CASES, Case, Fixture, Gap};
 use crate::connect;
 use crate::server::{Kind, Server, new_folder};
 
-const KINDS: [Kind; 3] = [Kind::Minio, Kind::SeaweedFs, Kind::Azurite];
+const KINDS: [Kind; 2] = [Kind::Minio, Kind::Azurite];
 
 /// MinIO accepts a write with a version for a missing object. So a renewal that is on its way can
-/// undo a deletion, which fails these cases. They run on SeaweedFS.
+/// undo a deletion, which fails these cases. They run on Azurite.
 const FAIL_ON_MINIO: &[&str] = &[];
 
 /// A folder on the server `KINDS[KIND]`.
@@ -59,11 +59,12 @@ impl<const KIND: usize> Folder<KIND> {
 impl<const KIND: usize> Fixture for Folder<KIND> {
     type Backend = ObjectStoreBackend;
     const RESOLUTION: Duration = Duration::from_secs(2);
+    const SLOW: bool = true;
     const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
     const GAPS: &[Gap] = &[Gap::Wakeups, Gap::Order, Gap::Expire];
 
     fn is_here() -> bool {
-        KINDS[KIND].is_here() && Kind::SeaweedFs.is_here()
+        KINDS.into_iter().all(Kind::is_here)
     }
 
     async fn start() -> Self {
@@ -73,7 +74,7 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
     async fn start_for(case: &Case) -> Self {
         match KINDS[KIND] {
             Kind::Minio if FAIL_ON_MINIO.contains(&case.test) => {
-                Self::new(Kind::SeaweedFs, case.needs)
+                Self::new(Kind::Azurite, case.needs)
             }
             kind => Self::new(kind, case.needs),
         }
@@ -173,8 +174,7 @@ macro_rules! sample {
     };
 }
 
-sample!(seaweedfs, Folder<1>);
-sample!(azurite, Folder<2>);
+sample!(azurite, Folder<1>);
 
 /// A folder on the shared MinIO.
 struct OneServer(String);
@@ -201,5 +201,27 @@ impl Deployment for OneServer {
 
 // A bucket has one address and no password.
 mod deployment {
-    lock_testkit::deployment_cases!(super::OneServer: connections, late_copies, distance);
+    lock_testkit::deployment_cases!(super::OneServer: connections, distance);
+
+    /// The cases for a late release and a late extension do not apply. They look for the owner in
+    /// the request, but a release writes a record without it, and that extension needs no write.
+    macro_rules! late_copies {
+        ($($case:ident)+) => {$(
+            #[test]
+            fn $case() {
+                let name = concat!("late_copies::", stringify!($case));
+                lock_testkit::deployment::Case::named(name).run::<super::OneServer>();
+            }
+        )+};
+    }
+
+    late_copies! {
+        a_late_attempt_does_not_shorten_an_extended_entry
+        a_late_attempt_leaves_the_next_holder_alone
+        a_late_attempt_for_a_free_lock_ends_with_its_ttl
+        a_late_hand_over_takes_the_lock_from_no_holder
+        a_late_renewal_neither_shortens_nor_creates_an_entry
+        a_late_renew_for_ends_no_entry_before_its_guard
+        a_late_keep_for_keeps_the_entry_for_its_period
+    }
 }

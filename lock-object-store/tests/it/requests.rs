@@ -102,8 +102,8 @@ async fn a_write_that_the_client_repeats_is_one_grant() {
     let guard = lock.try_acquire().await.unwrap();
     assert!(other.try_acquire().await.unwrap_err().is_busy());
     assert_eq!(guard.release().await.unwrap(), Released::Released);
-    // The sample of the clock, and two copies each of the attempt and of the release.
-    assert_eq!(link.counts.lock().unwrap().1, 5);
+    // Two copies each of the attempt and of the release.
+    assert_eq!(link.counts.lock().unwrap().1, 4);
     assert!(other.try_acquire().await.is_ok());
 }
 

@@ -23,7 +23,6 @@ pub(crate) const SAS: &str = "sv=2019-12-12&ss=b&srt=sco&sp=rwdlac&se=2999-01-01
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Minio,
-    SeaweedFs,
     Azurite,
 }
 
@@ -31,7 +30,6 @@ impl Kind {
     const fn program(self) -> (&'static str, &'static str) {
         match self {
             Self::Minio => ("FENCELOCK_MINIO_BIN", "minio"),
-            Self::SeaweedFs => ("FENCELOCK_SEAWEEDFS_BIN", "weed"),
             Self::Azurite => ("FENCELOCK_AZURITE_BIN", "azurite-blob"),
         }
     }
@@ -42,7 +40,7 @@ impl Kind {
 
     /// The server of all tests that do not disturb it. It ends with the test process.
     pub(crate) fn shared(self) -> &'static Server {
-        static SHARED: [OnceLock<Server>; 3] = [const { OnceLock::new() }; 3];
+        static SHARED: [OnceLock<Server>; 2] = [const { OnceLock::new() }; 2];
         SHARED[self as usize].get_or_init(|| Server::start(self))
     }
 }
@@ -51,7 +49,7 @@ pub(crate) struct Server {
     process: Option<Process>,
     kind: Kind,
     directory: Directory,
-    ports: [Port; 8],
+    port: Port,
 }
 
 impl Server {
@@ -60,7 +58,7 @@ impl Server {
             process: None,
             kind,
             directory: Directory::new(),
-            ports: std::array::from_fn(|_| Port::free()),
+            port: Port::free(),
         };
         server.restart();
         server
@@ -68,16 +66,9 @@ impl Server {
 
     pub(crate) fn restart(&mut self) {
         self.process = None;
-        let [port, a, b, c, d, e, f, g] = self.ports.each_ref().map(Port::number);
+        let port = self.port();
         let arguments = match self.kind {
             Kind::Minio => format!("server --address 127.0.0.1:{port} --certs-dir certs data"),
-            Kind::SeaweedFs => format!(
-                "server -dir . -ip 127.0.0.1 -ip.bind 127.0.0.1 -master.telemetry=false \
-                 -master.port {a} -master.port.grpc {b} -volume.port {c} -volume.port.grpc {d} \
-                 -filer.port {e} -filer.port.grpc {f} -s3 -s3.port {port} -s3.port.grpc {g} \
-                 -s3.port.iceberg 0 -master.volumeSizeLimitMB 16 -filer.localSocket filer.sock \
-                 -s3.localSocket s3.sock"
-            ),
             Kind::Azurite => format!(
                 "--blobHost 127.0.0.1 --blobPort {port} --inMemoryPersistence --disableTelemetry \
                  --skipApiVersionCheck --silent"
@@ -85,11 +76,13 @@ impl Server {
         };
         let (variable, name) = self.kind.program();
         let mut command = Command::new(Path::new(&std::env::var_os(variable).unwrap()).join(name));
-        command.args(arguments.split_whitespace()).envs(KEYS).envs([
+        command.args(arguments.split_whitespace()).envs([
             ("MINIO_ROOT_USER", "dummy-id"),
             ("MINIO_ROOT_PASSWORD", "dummy-secret"),
             ("MINIO_UPDATE", "off"),
             ("MINIO_BROWSER", "off"),
+            ("MINIO_API_ODIRECT", "off"),
+            ("MINIO_SCANNER_SPEED", "slowest"),
             ("AZURITE_ACCOUNTS", "test:ZHVtbXk="),
         ]);
         let mut process = Process::start(&command, self.directory.path(), "KILL").unwrap();
@@ -103,7 +96,7 @@ impl Server {
     }
 
     pub(crate) fn port(&self) -> u16 {
-        self.ports[0].number()
+        self.port.number()
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -114,7 +107,7 @@ impl Server {
     pub(crate) fn url(&self, port: u16, folder: &str) -> String {
         match self.kind {
             Kind::Azurite => format!("az://locks/{folder}?endpoint=http://127.0.0.1:{port}/test"),
-            _ => format!("s3://locks/{folder}?endpoint=http://127.0.0.1:{port}"),
+            Kind::Minio => format!("s3://locks/{folder}?endpoint=http://127.0.0.1:{port}"),
         }
     }
 

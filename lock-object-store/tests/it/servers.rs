@@ -27,7 +27,7 @@ async fn clients_with_wrong_clocks_never_overlap() {
 
 #[tokio::test]
 async fn a_list_has_the_held_locks_of_its_folder() {
-    for kind in [Kind::Minio, Kind::SeaweedFs, Kind::Azurite] {
+    for kind in [Kind::Minio, Kind::Azurite] {
         let Some(url) = new_url(kind) else { return };
         let locks = patient(connect(&url).await.unwrap());
         let inner = patient(connect(&url.replace('?', "/inner?")).await.unwrap());

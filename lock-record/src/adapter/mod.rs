@@ -90,6 +90,19 @@ impl<S: RecordStore> RecordBackend<S> {
         &mut self.store
     }
 
+    /// Asks for the store's time now, so that the first attempt needs fewer requests.
+    ///
+    /// # Errors
+    ///
+    /// The error of the store.
+    ///
+    /// # Cancel safety
+    ///
+    /// It touches no record.
+    pub async fn sample_clock(&self) -> Result<(), BackendError> {
+        self.clock.refresh(&self.store).await
+    }
+
     /// Checks that the store keeps the contract of [`RecordStore`]: it refuses three kinds of
     /// writes, lets one of several simultaneous writers win, and stamps each write.
     ///
@@ -142,7 +155,16 @@ impl<S: RecordStore> LockBackend for RecordBackend<S> {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
         let purpose = request.from.map_or(Purpose::Attempt, Purpose::Entry);
         let request = request.with_place(None);
-        let step = |state: &mut LockState<_>, now| state.attempt(&request, now, || None);
+        let step = |state: &mut LockState<_>, now| {
+            let mut step = state.attempt(&request, now, || None)?;
+            // The answer names the entry that lasts longest. A semaphore has room when the first
+            // one ends, and no wake-up tells of that.
+            if let (Attempt::Busy(busy), 2..) = (&mut step.answer, request.at_most) {
+                let ends = state.entries.iter().map(|entry| entry.remaining.most);
+                busy.recheck = ends.min();
+            }
+            Ok(step)
+        };
         self.run(request.key, purpose, step).await
     }
 

@@ -1,0 +1,66 @@
+//! The command on Kubernetes and in object stores.
+
+#[allow(clippy::expect_used, reason = "a test")]
+#[path = "../../../lock-object-store/tests/it/server.rs"]
+mod bucket;
+#[allow(clippy::expect_used, reason = "a test")]
+#[path = "../../../lock-kubernetes/tests/it/server.rs"]
+mod cluster;
+
+use std::process::{Command, Stdio};
+
+use crate::common::{Tool, eventually, output, printed};
+
+/// Runs a job, and looks at its lock from other processes. The command gets no variables of ours,
+/// so it finds no real credentials.
+fn use_command(variables: &[(&str, &str)]) {
+    let tool = |arguments: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_fencelock"));
+        command.args(arguments.split(' ')).env_clear();
+        command
+            .envs(variables.iter().copied())
+            .env("PATH", "/usr/bin:/bin");
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    };
+    let mut job = tool("run --key job:7 --label web-1 --ttl 10m --wait 1m -- cat");
+    job.stdin(Stdio::piped());
+    let job = Tool::start(job);
+    eventually("the lock is listed", || {
+        printed(tool("list")).contains("job:7")
+    });
+    let status = output(tool("status --key job:7"));
+    assert!(
+        String::from_utf8_lossy(&status.stdout).contains("web-1"),
+        "{status:?}"
+    );
+    let busy = output(tool("run --key job:7 -- true"));
+    assert_eq!(busy.status.code(), Some(75), "{busy:?}");
+
+    // This closes the input of `cat`.
+    assert_eq!(job.code(), 0);
+    assert_eq!(
+        printed(tool("run --key job:7 --wait 1m -- echo next")),
+        "next\n"
+    );
+}
+
+#[test]
+fn the_command_works_on_kubernetes() {
+    if cluster::is_here() {
+        let server = cluster::ApiServer::start("");
+        let file = server.kubeconfig("admin", server.port(), &server.new_namespace());
+        use_command(&[("LOCK_URL", "kubernetes://"), ("KUBECONFIG", &file)]);
+    }
+}
+
+#[test]
+fn the_command_works_on_s3_and_on_azure() {
+    for kind in [bucket::Kind::Minio, bucket::Kind::Azurite] {
+        if kind.is_here() {
+            let server = bucket::Server::start(kind);
+            let url = server.url(server.port(), "folder");
+            use_command(&[&bucket::KEYS[..], &[("LOCK_URL", &url)]].concat());
+        }
+    }
+}
