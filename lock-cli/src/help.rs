@@ -60,6 +60,14 @@ URLs, for --url and LOCK_URL:
     postgres://[user[:password]@]host[:port][/database][?schema=..&sslmode=require&sslrootcert=FILE]
     host=.. port=.. dbname=.. user=..
 
+  Leases in Kubernetes, with KUBECONFIG, ~/.kube/config or the pod's service account:
+    kubernetes://[namespace][?context=..]
+
+  A folder in a bucket, with credentials from the variables AWS_*, GOOGLE_* or AZURE_*:
+    s3://bucket/folder[?endpoint=..&region=..]
+    gs://bucket/folder
+    az://container/folder[?account=..]
+
   Files in a directory, for the processes of this machine only:
     file:///directory
   With --local, they are in .local/state/fencelock, in the home directory of the password database.

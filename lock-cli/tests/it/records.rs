@@ -34,6 +34,15 @@ fn use_command(variables: &[(&str, &str)]) {
         String::from_utf8_lossy(&status.stdout).contains("web-1"),
         "{status:?}"
     );
+    assert!(
+        String::from_utf8_lossy(&output(tool("status --key job:7 --all")).stdout).contains("web-1")
+    );
+    assert!(printed(tool("check")).contains("took and released"));
+    let other = output(tool("release --key job:7 --force --if-token 1"));
+    assert!(
+        !other.status.success() && printed(tool("list")).contains("job:7"),
+        "{other:?}"
+    );
     let busy = output(tool("run --key job:7 -- true"));
     assert_eq!(busy.status.code(), Some(75), "{busy:?}");
 

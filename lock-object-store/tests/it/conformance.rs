@@ -10,16 +10,12 @@ use lock_record::kit::hashed_name;
 use lock_testkit::deployment::Deployment;
 use lock_testkit::server::Port;
 use lock_testkit::tcp_proxy::TcpProxy;
-use lock_testkit::{Ability, CASES, Case, Fixture, Gap};
+use lock_testkit::{Ability, Case, Fixture, Gap};
 
 use crate::connect;
 use crate::server::{Kind, Server, new_folder};
 
 const KINDS: [Kind; 2] = [Kind::Minio, Kind::Azurite];
-
-/// MinIO accepts a write with a version for a missing object. So a renewal that is on its way can
-/// undo a deletion, which fails these cases. They run on Azurite.
-const FAIL_ON_MINIO: &[&str] = &[];
 
 /// A folder on the server `KINDS[KIND]`.
 struct Folder<const KIND: usize> {
@@ -72,12 +68,14 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
     }
 
     async fn start_for(case: &Case) -> Self {
-        match KINDS[KIND] {
-            Kind::Minio if FAIL_ON_MINIO.contains(&case.test) => {
-                Self::new(Kind::Azurite, case.needs)
-            }
-            kind => Self::new(kind, case.needs),
-        }
+        // MinIO accepts a write with a version for a missing object, so a renewal that is on its
+        // way undoes a deletion. That fails `a_lock_that_was_deleted_is_lost_and_not_brought_back`
+        // and `with_says_that_the_lock_was_lost` at times, and can fail each case that deletes.
+        let deletes = case.needs.contains(&Gap::Evict);
+        Self::new(
+            if deletes { Kind::Azurite } else { KINDS[KIND] },
+            case.needs,
+        )
     }
 
     async fn client(&self) -> ObjectStoreBackend {
@@ -142,39 +140,30 @@ mod minio {
     lock_testkit::conformance!(super::Folder<0>);
 }
 
-/// The cases that depend most on the server: its conditions, its stamps and its names.
-macro_rules! sample {
-    ($server:ident, $Fixture:ty) => {
-        sample! { $server, $Fixture:
-            a_held_key_is_busy_for_everybody_else
-            of_many_concurrent_attempts_one_is_granted
-            an_entry_ends_by_itself
-            renewing_after_an_eviction_does_not_resurrect
-            renewing_after_a_takeover_leaves_the_new_holder_alone
-            a_late_release_leaves_the_next_holder_alone
-            tokens_rise_across_expiry
-            tokens_rise_across_eviction
-            a_hand_over_replaces_the_owner_once
-            force_frees_the_lock_and_names_its_holder
-            a_value_that_is_not_a_lock_is_a_conflict
-            readers_share_a_token_and_the_next_writer_gets_a_greater_one
+macro_rules! on_azurite {
+    ($($case:ident)+) => {$(
+        #[test]
+        fn $case() {
+            let case = lock_testkit::CASES.iter().find(|case| case.test == stringify!($case));
+            case.unwrap().run::<super::Folder<1>>();
         }
-    };
-    ($server:ident, $Fixture:ty: $($case:ident)+) => {
-        mod $server {
-            use super::*;
-            $(
-                #[test]
-                fn $case() {
-                    let case = CASES.iter().find(|case| case.test == stringify!($case));
-                    case.unwrap().run::<$Fixture>();
-                }
-            )+
-        }
-    };
+    )+};
 }
 
-sample!(azurite, Folder<1>);
+/// The cases that depend most on the server's conditions and stamps.
+mod azurite {
+    on_azurite! {
+        a_held_key_is_busy_for_everybody_else
+        an_entry_ends_by_itself
+        renewing_after_a_takeover_leaves_the_new_holder_alone
+        a_late_release_leaves_the_next_holder_alone
+        tokens_rise_across_expiry
+        a_hand_over_replaces_the_owner_once
+        force_frees_the_lock_and_names_its_holder
+        a_value_that_is_not_a_lock_is_a_conflict
+        readers_share_a_token_and_the_next_writer_gets_a_greater_one
+    }
+}
 
 /// A folder on the shared MinIO.
 struct OneServer(String);
@@ -205,23 +194,20 @@ mod deployment {
 
     /// The cases for a late release and a late extension do not apply. They look for the owner in
     /// the request, but a release writes a record without it, and that extension needs no write.
-    macro_rules! late_copies {
-        ($($case:ident)+) => {$(
-            #[test]
-            fn $case() {
-                let name = concat!("late_copies::", stringify!($case));
-                lock_testkit::deployment::Case::named(name).run::<super::OneServer>();
-            }
-        )+};
-    }
-
-    late_copies! {
-        a_late_attempt_does_not_shorten_an_extended_entry
-        a_late_attempt_leaves_the_next_holder_alone
-        a_late_attempt_for_a_free_lock_ends_with_its_ttl
-        a_late_hand_over_takes_the_lock_from_no_holder
-        a_late_renewal_neither_shortens_nor_creates_an_entry
-        a_late_renew_for_ends_no_entry_before_its_guard
-        a_late_keep_for_keeps_the_entry_for_its_period
+    /// Each case has many clients, so they run in turn.
+    #[test]
+    fn late_copies_change_no_held_lock() {
+        for name in [
+            "a_late_attempt_does_not_shorten_an_extended_entry",
+            "a_late_attempt_leaves_the_next_holder_alone",
+            "a_late_attempt_for_a_free_lock_ends_with_its_ttl",
+            "a_late_hand_over_takes_the_lock_from_no_holder",
+            "a_late_renewal_neither_shortens_nor_creates_an_entry",
+            "a_late_renew_for_ends_no_entry_before_its_guard",
+            "a_late_keep_for_keeps_the_entry_for_its_period",
+        ] {
+            let case = lock_testkit::deployment::Case::named(&format!("late_copies::{name}"));
+            case.run::<super::OneServer>();
+        }
     }
 }
