@@ -16,12 +16,11 @@
 mod server;
 
 use std::fs;
-use std::pin::pin;
 use std::process::Command;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::{Stream, StreamExt as _};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, WatchEvent, WatchParams};
 use kube::config::Kubeconfig;
@@ -135,14 +134,13 @@ impl Contest<'_> {
         for signal in ["TERM", "KILL"] {
             let mut times = Vec::new();
             for round in 0..ROUNDS {
-                let events = leases.watch(&WatchParams::default(), "0").await.unwrap();
-                let mut events = pin!(events);
-                let old = next_holder(&mut events, "").await;
+                let mut events = stream::empty().boxed();
+                let old = next_holder(&leases, &mut events, "").await;
                 // The rounds begin at different points between two renewals.
                 sleep(TTL / 3 * round / ROUNDS).await;
                 let start = Moment::now();
                 server::signal(leader.0.id(), signal);
-                next_holder(&mut events, &old).await;
+                next_holder(&leases, &mut events, &old).await;
                 times.push(start.elapsed().as_secs_f64());
                 leader = std::mem::replace(&mut standby, self.start("standby"));
                 sleep(TTL * 2 / 3).await;
@@ -200,12 +198,21 @@ impl Contest<'_> {
 
 /// Waits until the Lease has a holder other than `old`.
 async fn next_holder(
-    events: &mut (impl Stream<Item = kube::Result<WatchEvent<Lease>>> + Unpin),
+    leases: &Api<Lease>,
+    events: &mut BoxStream<'static, kube::Result<WatchEvent<Lease>>>,
     old: &str,
 ) -> String {
     loop {
-        let event = timeout(4 * TTL, events.next()).await.unwrap();
-        if let WatchEvent::Added(lease) | WatchEvent::Modified(lease) = event.unwrap().unwrap() {
+        let Some(event) = timeout(4 * TTL, events.next()).await.unwrap() else {
+            // The server may end a watch at any time. A new one begins with the current state.
+            *events = leases
+                .watch(&WatchParams::default(), "0")
+                .await
+                .unwrap()
+                .boxed();
+            continue;
+        };
+        if let WatchEvent::Added(lease) | WatchEvent::Modified(lease) = event.unwrap() {
             let holder = lease.spec.unwrap().holder_identity.unwrap_or_default();
             if !holder.is_empty() && holder != old {
                 return holder;

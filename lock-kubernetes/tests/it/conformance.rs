@@ -57,7 +57,12 @@ impl Fixture for Cluster {
     type Backend = KubernetesBackend;
     const RESOLUTION: Duration = Duration::from_secs(2);
     const SLOW: bool = true;
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
     const GAPS: &[Gap] = &[Gap::Order, Gap::Expire];
 
     fn is_here() -> bool {

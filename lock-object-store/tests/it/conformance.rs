@@ -56,7 +56,12 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
     type Backend = ObjectStoreBackend;
     const RESOLUTION: Duration = Duration::from_secs(2);
     const SLOW: bool = true;
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+    ];
     const GAPS: &[Gap] = &[Gap::Wakeups, Gap::Order, Gap::Expire];
 
     fn is_here() -> bool {

@@ -8,6 +8,7 @@ macro_rules! forward_backend {
         const _: () = {
             use std::sync::Arc;
 
+            use $crate::lock_core::backend::force::*;
             use $crate::lock_core::*;
 
             #[$crate::kit::async_trait]
@@ -58,6 +59,18 @@ macro_rules! forward_backend {
                     key: &LockKey,
                 ) -> Result<Option<Forced>, BackendError> {
                     self.0.force_release(key).await
+                }
+
+                async fn force_release_if(
+                    &self,
+                    key: &LockKey,
+                    condition: &ForceCondition,
+                ) -> Result<ForceOutcome, BackendError> {
+                    self.0.force_release_if(key, condition).await
+                }
+
+                async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+                    self.0.details(key).await
                 }
 
                 async fn list(
