@@ -191,6 +191,7 @@ mod history;
 mod honest;
 mod leak;
 mod linear;
+mod load;
 #[cfg(target_os = "linux")]
 pub mod nemesis;
 pub mod proxy;
@@ -203,6 +204,7 @@ pub mod server;
 mod skip;
 mod sweep;
 pub mod tcp_proxy;
+pub mod wrong_clocks;
 
 pub use ability::Ability;
 pub use case::Case;
