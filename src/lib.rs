@@ -83,6 +83,7 @@ const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
     store!("postgres", POSTGRES_URLS, PostgresBackend, set_up: migrate, listener: with_listener),
+    store!("etcd", &["etcd://", "etcds://"], EtcdBackend),
     store!("files", &["file://", "file:"], FileBackend),
     store!("memory", &["memory://"], client: connect::kind::MEMORY),
 ];
@@ -139,6 +140,10 @@ pub use lock_core::suspend;
 #[doc(inline)]
 pub use lock_macros::locked;
 
+#[cfg(feature = "etcd")]
+#[doc(inline)]
+pub use lock_etcd::{EtcdBackend, EtcdBackendBuilder};
+
 #[cfg(feature = "files")]
 #[doc(inline)]
 pub use lock_files::{FileBackend, FileBackendBuilder};
@@ -190,6 +195,9 @@ pub use lock_redis::prefix;
 #[cfg(any(doc, doctest))]
 macro_rules! chapters_of_stores {
     () => {
+        #[cfg(feature = "etcd")]
+        #[doc(inline)]
+        pub use lock_etcd::guide as etcd;
         #[cfg(feature = "files")]
         #[doc(inline)]
         pub use lock_files::guide as files;
@@ -225,6 +233,9 @@ mod readme {
     mod lock_memory {}
     #[doc = include_str!("../lock-redis/README.md")]
     mod lock_redis {}
+    #[cfg(feature = "etcd")]
+    #[doc = include_str!("../lock-etcd/README.md")]
+    mod lock_etcd {}
     #[cfg(feature = "fred")]
     #[doc = include_str!("../lock-fred/README.md")]
     mod lock_fred {}

@@ -185,12 +185,13 @@ pub async fn a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart<F: Fixt
     let lock = renewed(&locks, &key);
     let guard = hold(&lock).await;
     restart(&fixture).await;
-    sleep(SECOND).await;
+    // Without renewals, less time would remain by then, at any resolution of the store.
+    sleep(SECOND + 2 * resolution(&fixture)).await;
     let oracle = fixture.client().await;
     eventually("the lock is renewed or lost", async || {
         !guard.is_held()
             || (!is_free(&oracle, &key).await
-                && remaining(&oracle, &key).await > LEASE - SECOND / 2)
+                && remaining(&oracle, &key).await > LEASE - SECOND / 2 - resolution(&fixture))
     })
     .await;
     drop(guard);

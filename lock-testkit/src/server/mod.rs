@@ -1,5 +1,5 @@
-//! Real Redis, Valkey and PostgreSQL servers for tests, as child processes. Redis and Valkey run
-//! standalone, with replicas, as a cluster, behind Sentinel, or with TLS.
+//! Real Redis, Valkey, PostgreSQL and etcd servers for tests, as child processes. Redis and Valkey
+//! run standalone, with replicas, as a cluster, behind Sentinel, or with TLS.
 //!
 //! Each server has its own directory and its own ports. It ends when its value is dropped, also if
 //! the test panics, and when the test process is killed. [`Process`] does the same for the server
@@ -15,6 +15,7 @@
 
 mod cluster;
 mod control;
+mod etcd;
 mod options;
 mod pgbouncer;
 mod postgres;
@@ -28,6 +29,7 @@ mod tls;
 
 pub use cluster::RedisCluster;
 pub use control::Reply;
+pub use etcd::{EtcdCluster, EtcdServer};
 pub use options::RedisOptions;
 pub use pgbouncer::PgBouncer;
 pub use postgres::PostgresServer;

@@ -18,7 +18,7 @@
 //! | the end | no lock stays busy | `last_locks.rs` |
 //!
 //! Of a store, the nemesis knows only its capabilities and the addresses in its URL (`links.rs`).
-//! Without a URL it starts Redis, and then the servers have faults too (`servers/`).
+//! Without a URL it starts Redis or etcd, and then the servers have faults too (`servers/`).
 
 mod broken;
 mod first_lock;
@@ -79,7 +79,8 @@ pub fn main() -> ExitCode {
 #[tokio::main]
 async fn start(options: &Options) -> Result<bool> {
     // Printed first, so that a run that is killed can be repeated too.
-    println!("cargo run --release -p tools --bin nemesis -- {options}");
+    let features = if options.etcd { " --features etcd" } else { "" };
+    println!("cargo run --release -p tools{features} --bin nemesis -- {options}");
     let mut terminated = signal(SignalKind::terminate())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
     // A run that is dropped stops its servers and its processes.

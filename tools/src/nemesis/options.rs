@@ -15,7 +15,7 @@ when they held locks, their writes, and that each is served after the faults.
 
 Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
                [--patience N] [--broken HOW] [--schedule]
-               [--client redis|fred|both] [--lose-data | --sentinel]
+               [--client redis|fred|both] [--lose-data | --sentinel] [--etcd]
 
   --url URL      the store. Given several times, a quorum. A proxy stands before
                  each host:port in it, so name the port, and for TLS use a
@@ -51,6 +51,9 @@ Without --url:
                  but the register still accepts no stale write
   --sentinel     starts a primary, a replica and three sentinels. In the end it
                  orders a failover, and lets one sentinel be out of date
+  --etcd         starts three members of the etcd in FENCELOCK_ETCD_SERVER, in
+                 place of Redis, and kills, stops and cuts off one at a time.
+                 No lock with a ttl of 10 s may be lost. Needs the feature etcd
 
 Exit code: 0 if every check passed, 1 if one failed or on an error, 2 for wrong
 arguments. Without --url it needs redis-server. Keeps the histories of a run
@@ -71,6 +74,7 @@ pub(super) struct Options {
     pub(super) client: Client,
     pub(super) lose_data: bool,
     pub(super) sentinel: bool,
+    pub(super) etcd: bool,
 }
 
 impl Options {
@@ -89,6 +93,7 @@ impl Options {
             client: Client::Redis,
             lose_data: false,
             sentinel: false,
+            etcd: false,
         };
         while let Some(argument) = parser.next()? {
             match argument {
@@ -114,6 +119,7 @@ impl Options {
                 Long("client") => options.client = parser.value()?.string()?.parse()?,
                 Long("lose-data") => options.lose_data = true,
                 Long("sentinel") => options.sentinel = true,
+                Long("etcd") => options.etcd = true,
                 Short('h') | Long("help") => return Ok(None),
                 Value(_) => return Err(NO_OPTION.into()),
                 other => return Err(other.unexpected().into()),
@@ -128,6 +134,9 @@ impl Options {
                     .into(),
             );
         }
+        if options.etcd && (needs_own_servers || !options.urls.is_empty()) {
+            return Err("--etcd does not go with --url, or with the options for Redis".into());
+        }
         if options.lose_data && options.sentinel {
             return Err("--lose-data does not go with --sentinel".into());
         }
@@ -136,7 +145,7 @@ impl Options {
 
     /// Whether the server is paused and disturbed during the storms.
     pub(super) const fn has_server_faults(&self) -> bool {
-        self.urls.is_empty() && !self.sentinel
+        self.urls.is_empty() && !self.sentinel && !self.etcd
     }
 }
 
@@ -153,6 +162,9 @@ impl fmt::Display for Options {
         }
         if self.sentinel {
             f.write_str(" --sentinel")?;
+        }
+        if self.etcd {
+            f.write_str(" --etcd")?;
         }
         match self.client {
             Client::Redis => {}

@@ -73,7 +73,7 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
         }
         let storm = Storm::new(options, number);
         let storm = storm.inject(&servers, &mut processes, &networks, &mut injected);
-        storm.await?;
+        flaws.extend(storm.await?);
         let quiet = progress.await_service(&mut processes, options.patience);
         flaws.extend(quiet.await?);
     }

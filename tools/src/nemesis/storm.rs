@@ -16,9 +16,13 @@ use crate::Result;
 /// The longest storm, in seconds.
 const LONGEST: u32 = 20;
 
+/// etcd grants at least two seconds, and takes half a second to notice their end.
+const LONGEST_ON_ETCD: Duration = Duration::from_millis(2500);
+
 /// The faults of one storm.
 pub(super) struct Storm {
     pub(super) time: Duration,
+    seed: u64,
     /// The faults of the processes, and of a server that the nemesis has started.
     schedule: Schedule,
     /// The faults of each process's network.
@@ -45,7 +49,11 @@ impl Storm {
         let time = all.checked_div(Self::planned(options)).unwrap_or(all);
         let seed = derive_seed(options.seed, number.into());
         let settings = Settings::new(seed, time, options.processes)
-            .with_longest_entry(LONGEST_ENTRY)
+            .with_longest_entry(if options.etcd {
+                LONGEST_ON_ETCD
+            } else {
+                LONGEST_ENTRY
+            })
             .with_lost_data(options.lose_data);
         let mut rng = Rng::with_seed(!seed);
         let track = |_| draw_track(&mut rng, time, options.urls.len());
@@ -56,6 +64,7 @@ impl Storm {
         }
         Self {
             time,
+            seed,
             schedule: Schedule::new(&settings),
             tracks,
         }
@@ -79,17 +88,19 @@ impl Storm {
     }
 
     /// Injects all faults, and adds them to `injected`. `networks` has the links of each process.
+    /// Returns the flaws that only the servers of the nemesis can show.
     pub(super) async fn inject(
         &self,
         servers: &Servers,
         processes: &mut Processes,
         networks: &[Links],
         injected: &mut Injected,
-    ) -> Result<()> {
+    ) -> Result<Vec<String>> {
         let tracks = self.tracks.iter().zip(networks);
-        let (done, kinds) = tokio::join!(
+        let (done, kinds, members) = tokio::join!(
             servers.unleash(&self.schedule, processes),
             join_all(tracks.map(|(track, links)| inject_track(track, links))),
+            servers.disturb_members(self.seed, self.time),
         );
         injected.kinds.extend(kinds.concat());
         for done in done? {
@@ -98,6 +109,8 @@ impl Storm {
                 injected.losses.push((done.from, done.to));
             }
         }
-        Ok(())
+        let (kinds, flaws) = members?;
+        injected.kinds.extend(kinds);
+        Ok(flaws)
     }
 }

@@ -87,6 +87,18 @@ mod stores {
         fn redis_behind_sentinel_keeps_its_promises() {
             run_soundly("--sentinel --client both --processes 3", &[], &ALL_KINDS);
         }
+
+        #[cfg(feature = "etcd")]
+        #[test]
+        fn three_members_of_etcd_keep_their_promises() {
+            if lock_testkit::server::EtcdServer::is_here() {
+                let output = run_soundly("--etcd --processes 3", &[], &ALL_KINDS);
+                assert!(
+                    output.after("\nfaults: ").contains("leader stopped"),
+                    "{output}"
+                );
+            }
+        }
     }
 }
 
@@ -194,6 +206,7 @@ fn options_for_servers_of_the_nemesis_are_refused_with_a_url() {
     for option in ["--lose-data", "--sentinel", "--client fred"] {
         nemesis(option, &[server.url()]).assert(2, "do not go with --url");
     }
+    nemesis("--etcd", &[server.url()]).assert(2, "does not go with --url");
     nemesis("", &[" ".to_owned()]).assert(2, "--url is empty");
 }
 

@@ -1,5 +1,6 @@
 //! The servers of a run. Only those that the nemesis has started get faults of their own.
 
+mod etcd;
 mod sentinel;
 
 use std::io;
@@ -14,6 +15,7 @@ use lock_testkit::server::RedisServer;
 use super::options::{Client, Options};
 use super::plan::QUIET_TTL;
 use crate::Result;
+use etcd::Members;
 use sentinel::Sentinels;
 
 /// The longest time that Redis keeps a wait queue after the last attempt of a waiter.
@@ -29,12 +31,16 @@ pub(super) enum Servers {
         client: Client,
     },
     Sentinel(Sentinels),
+    Etcd(Members),
 }
 
 impl Servers {
     pub(super) async fn start(options: &Options) -> Self {
         if !options.urls.is_empty() {
             return Self::Given(options.urls.clone());
+        }
+        if options.etcd {
+            return Self::Etcd(Members::start());
         }
         if options.sentinel {
             return Self::Sentinel(Sentinels::start(options.client));
@@ -55,6 +61,7 @@ impl Servers {
                 vec![format!("{}{}", client.scheme_prefix(number), proxy.url())]
             }
             Self::Sentinel(sentinels) => sentinels.urls(number),
+            Self::Etcd(members) => members.urls(number),
         }
     }
 
@@ -69,6 +76,18 @@ impl Servers {
                 nemesis::unleash(schedule, processes, proxy, server).await
             }
             _ => nemesis::unleash_on_processes(schedule, processes).await,
+        }
+    }
+
+    /// Disturbs the members of etcd for `time`. Returns the kinds of the faults, and the flaws.
+    pub(super) async fn disturb_members(
+        &self,
+        seed: u64,
+        time: Duration,
+    ) -> Result<(Vec<&'static str>, Vec<String>)> {
+        match self {
+            Self::Etcd(members) => members.disturb(seed, time).await,
+            _ => Ok(Default::default()),
         }
     }
 

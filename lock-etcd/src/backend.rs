@@ -1,0 +1,121 @@
+//! The public type, and the traits of lock-core.
+
+use std::fmt;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use lock_core::{
+    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
+    LockKey, Owner, Ownership, RenewRequest, Wakeups,
+};
+
+use crate::locks::Store;
+
+/// A lock backend on etcd. Clones share their connection.
+///
+/// The [`guide`](crate::guide) describes URLs, the rights of the user, and what a new leader of
+/// etcd does to a lock.
+#[derive(Clone)]
+pub struct EtcdBackend {
+    pub(crate) store: Arc<Store>,
+    pub(crate) wakeups: Option<Arc<dyn Wakeups>>,
+}
+
+impl EtcdBackend {
+    /// Connects to a member of the cluster at `url`, as in `etcd://a:2379,b:2379/locks/`. The
+    /// [guide](crate::guide#urls) lists the parts of a URL.
+    ///
+    /// # Errors
+    ///
+    /// If the URL is invalid, etcd refuses the user, or no member with a leader answers within 5 s.
+    ///
+    /// # Cancel safety
+    ///
+    /// Nothing is lost but the connection.
+    pub async fn connect(url: impl AsRef<str>) -> Result<Self, BackendError> {
+        Self::builder(url).connect().await
+    }
+
+    /// Like [`connect`](Self::connect), but connects at the first call. For a service that starts
+    /// before etcd.
+    ///
+    /// # Errors
+    ///
+    /// If the URL is invalid, or a certificate that it names cannot be read.
+    pub fn connect_lazy(url: impl AsRef<str>) -> Result<Self, BackendError> {
+        Self::builder(url).connect_lazy()
+    }
+
+    /// Waiters are not woken by a watch, but try again from time to time.
+    #[must_use]
+    pub fn without_wakeups(mut self) -> Self {
+        self.wakeups = None;
+        self
+    }
+}
+
+#[async_trait]
+impl LockBackend for EtcdBackend {
+    async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
+        self.store.attempt(request).await
+    }
+
+    async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        self.store.renew(renewals).await
+    }
+
+    async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+        self.store.release(key, owner).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        self.store.inspect(key).await
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new()
+            .with_fencing(true)
+            .with_wakeups(self.wakeups.is_some())
+            .with_hand_over(true)
+            .with_any_ttl(true)
+            .with_survives_restart(true)
+            .with_any_runtime(true)
+            .with_shared(true)
+            .with_counted(true)
+    }
+
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        self.wakeups.clone()
+    }
+
+    fn address(&self) -> Option<String> {
+        Some(self.store.client.address())
+    }
+}
+
+#[async_trait]
+impl ForceRelease for EtcdBackend {
+    async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
+        self.store.force(key).await
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+        self.store.list(prefix, at_most).await
+    }
+}
+
+impl fmt::Debug for EtcdBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EtcdBackend")
+            .field("members", &self.store.client.address())
+            .field("folder", &self.store.folder.0)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,97 @@
+//! The settings of a backend that are needed before it connects.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
+use lock_core::BackendError;
+use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::CredentialsSource;
+
+use crate::backend::EtcdBackend;
+use crate::client::{Client, Connector};
+use crate::layout::Folder;
+use crate::locks::Store;
+use crate::url::Url;
+use crate::watch::Watches;
+
+/// Connects an [`EtcdBackend`]. [`EtcdBackend::builder`] creates it.
+#[derive(Clone)]
+#[must_use = "it does nothing until `connect` or `connect_lazy` is called"]
+pub struct EtcdBackendBuilder {
+    url: String,
+    credentials: Option<CredentialsSource>,
+}
+
+impl EtcdBackend {
+    /// Settings for the cluster at `url`: see [`connect`](Self::connect).
+    pub fn builder(url: impl AsRef<str>) -> EtcdBackendBuilder {
+        EtcdBackendBuilder {
+            url: url.as_ref().to_owned(),
+            credentials: None,
+        }
+    }
+}
+
+impl EtcdBackendBuilder {
+    /// Asks for user and password at each login: for passwords that are rotated. They replace those
+    /// of the URL. An empty user stands for the one of the URL.
+    ///
+    /// The function may take up to 30 seconds. Its error becomes a part of a [`Transient`] error,
+    /// so it must not contain a secret. A refusal by etcd is transient too, because the next
+    /// credentials may be right.
+    ///
+    /// [`Transient`]: lock_core::BackendErrorKind::Transient
+    pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
+    where
+        R: Future<Output = Result<(String, String), E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        self.credentials = Some(CredentialsSource::new(ask));
+        self
+    }
+
+    /// Connects to a member of the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`EtcdBackend::connect`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Nothing is lost but the connection.
+    pub async fn connect(self) -> Result<EtcdBackend, BackendError> {
+        let backend = self.connect_lazy()?;
+        backend.store.client.connect().await?;
+        Ok(backend)
+    }
+
+    /// Like [`connect`](Self::connect), but connects at the first call.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`EtcdBackend::connect_lazy`].
+    pub fn connect_lazy(self) -> Result<EtcdBackend, BackendError> {
+        let url = Url::parse(&self.url)?;
+        let folder = Folder(url.folder.clone());
+        let connector = Connector::new(url, self.credentials)?;
+        let no_thread = || BackendError::transient("the system has no thread left");
+        let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
+        let client = Client::new(runtime.clone(), connector);
+        Ok(EtcdBackend {
+            store: Arc::new(Store::new(client.clone(), folder.clone())),
+            wakeups: Some(Arc::new(Watches {
+                client,
+                folder,
+                runtime,
+            })),
+        })
+    }
+}
+
+/// Without the URL, which may contain a password.
+impl fmt::Debug for EtcdBackendBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EtcdBackendBuilder").finish_non_exhaustive()
+    }
+}

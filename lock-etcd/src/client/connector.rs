@@ -1,0 +1,197 @@
+//! Opens a connection to a member that has a leader, and logs in.
+
+use std::error::Error;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use lock_core::backend::kit::{Connect, CredentialsSource, Resolver, first_to_answer};
+use lock_core::backend::plaintext_password;
+use lock_core::{BackendError, BackendErrorKind};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use super::connection::Connection;
+use super::error::{Effect, classify, root_cause};
+use super::keys::Keys;
+use super::messages::Authenticate;
+use super::tls::Tls;
+use crate::url::{Member, Url, invalid};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The next address is tried after a fifth of this. A lock with a ttl of 10 s must find another
+/// member between two renewals.
+const PACE: Duration = Duration::from_millis(2500);
+
+pub(crate) struct Connector {
+    url: Url,
+    credentials: Option<CredentialsSource>,
+    /// The index of the member that is tried first: the last one that has answered.
+    preferred: AtomicUsize,
+}
+
+/// What all attempts for one connection share.
+struct Login {
+    tls: Option<Tls>,
+    user: Option<Authenticate>,
+}
+
+impl Connector {
+    pub(crate) fn new(url: Url, source: Option<CredentialsSource>) -> Result<Self, BackendError> {
+        if source.is_none() && url.user.is_empty() != url.password.is_none() {
+            return Err(invalid("write both user and password, or neither"));
+        }
+        if let Some(files) = &url.tls {
+            Tls::load(files)?;
+        } else if source.is_some() || url.password.is_some() {
+            let members = url.members.iter();
+            let remote = members.filter(|member| !plaintext_password::is_local(&member.host));
+            let remote: Vec<_> = remote.map(Member::to_string).collect();
+            plaintext_password::warn(&remote, "use etcds://");
+        }
+        Ok(Self {
+            url,
+            credentials: source,
+            preferred: AtomicUsize::new(0),
+        })
+    }
+
+    async fn login(&self) -> Result<Login, BackendError> {
+        let mut name = self.url.user.clone();
+        let mut password = self.url.password.clone();
+        if let Some(source) = &self.credentials {
+            let asked = source.ask().await?;
+            password = Some(asked.1);
+            if !asked.0.is_empty() {
+                name = asked.0;
+            }
+        }
+        // The files could be read before, so they may be in the middle of a rotation.
+        let tls = self.url.tls.as_ref().map(Tls::load).transpose();
+        Ok(Login {
+            tls: tls.map_err(|error| BackendError::transient(error.to_string()))?,
+            user: password.map(|password| Authenticate { name, password }),
+        })
+    }
+
+    /// Tries the addresses of one member: a name can stand for a whole cluster.
+    async fn open(&self, member: &Member, login: &Login) -> Result<Connection, BackendError> {
+        let resolver = Resolver::default();
+        let addresses = resolver.resolve(&member.host, member.port, PACE).await;
+        let addresses = addresses.map_err(|error| cannot_connect(member, &error))?;
+        let open = |address| async move {
+            let connection = dial(member, address, login.tls.as_ref()).await;
+            let mut connection = connection.map_err(|error| cannot_connect(member, &*error))?;
+            let greeted = self.greet(&mut connection, login.user.clone()).await;
+            greeted.map_err(|status| self.refusal(&status, member))?;
+            Ok(connection)
+        };
+        let opened = first_to_answer(&addresses, PACE, open, is_final).await;
+        opened.map_err(|error| error.unwrap_or_else(|| self.no_answer()))
+    }
+
+    async fn greet(
+        &self,
+        connection: &mut Connection,
+        user: Option<Authenticate>,
+    ) -> Result<(), Status> {
+        if let Some(user) = user {
+            match connection.call(vec![user]).await.as_deref() {
+                Ok([answer]) => connection.set_token(&answer.token)?,
+                Err(status) if !status.message().ends_with("authentication is not enabled") => {
+                    return Err(status.clone());
+                }
+                _ => {}
+            }
+        }
+        // A member answers a read only after a majority has confirmed its leader. It checks the
+        // rights after that, and a user may have them for only a part of the folder.
+        let any_key = Keys::one(format!("{}\0", self.url.folder).as_bytes());
+        match connection.call(vec![any_key.range()]).await {
+            Err(status) if status.code() != Code::PermissionDenied => Err(status),
+            _ => Ok(()),
+        }
+    }
+
+    fn refusal(&self, status: &Status, member: &Member) -> BackendError {
+        if let Some(source) = status.source() {
+            let advice = match &self.url.tls {
+                None => "if the server uses TLS, write etcds://",
+                Some(_) => "the server may need a client certificate, or refuse this one",
+            };
+            let cause = root_cause(source);
+            return BackendError::transient(format!(
+                "cannot connect to {member}: {cause}; {advice}"
+            ));
+        }
+        let error = classify(status, Effect::None, member);
+        match self.credentials {
+            // The next credentials may be right.
+            Some(_) => BackendError::transient(error.to_string()),
+            None => error,
+        }
+    }
+
+    fn no_answer(&self) -> BackendError {
+        let why = format!("no answer within {CONNECT_TIMEOUT:?}");
+        BackendError::transient(format!("cannot connect to {self}: {why}"))
+    }
+}
+
+async fn dial(
+    member: &Member,
+    address: SocketAddr,
+    tls: Option<&Tls>,
+) -> Result<Connection, Box<dyn Error + Send + Sync>> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    match tls {
+        Some(tls) => {
+            let stream = tls.wrap(&member.host, stream).await?;
+            Connection::over(stream, "https", member.clone()).await
+        }
+        None => Connection::over(stream, "http", member.clone()).await,
+    }
+}
+
+fn cannot_connect(member: &Member, error: &(dyn Error + 'static)) -> BackendError {
+    BackendError::transient(format!("cannot connect to {member}: {}", root_cause(error)))
+}
+
+/// All members have the same users.
+fn is_final(error: &BackendError) -> bool {
+    error.kind() == BackendErrorKind::Permanent
+}
+
+impl Connect for Connector {
+    type Connection = Connection;
+
+    async fn connect(&self) -> Result<Connection, BackendError> {
+        let login = &self.login().await?;
+        let mut members: Vec<_> = self.url.members.iter().cloned().enumerate().collect();
+        members.rotate_left(self.preferred.load(Ordering::Relaxed));
+        let open = |(index, member): (usize, Member)| async move {
+            let connection = self.open(&member, login).await?;
+            self.preferred.store(index, Ordering::Relaxed);
+            Ok(connection)
+        };
+        let opening = first_to_answer(&members, PACE, open, is_final);
+        let opened = timeout(CONNECT_TIMEOUT, opening).await.unwrap_or(Err(None));
+        opened.map_err(|error| error.unwrap_or_else(|| self.no_answer()))
+    }
+
+    fn is_usable(&self, connection: &Connection) -> bool {
+        !connection.is_closed()
+    }
+}
+
+impl fmt::Display for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut members: Vec<_> = self.url.members.iter().map(Member::to_string).collect();
+        members.sort();
+        f.write_str(&members.join(","))
+    }
+}

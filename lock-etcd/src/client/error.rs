@@ -1,0 +1,96 @@
+//! What an error of gRPC means for a request, and for its connection.
+
+use std::error::Error;
+
+use lock_core::{BackendError, BackendErrorKind};
+use tonic::{Code, Status};
+
+use crate::url::Member;
+
+/// What a request can do to an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// It cannot change who has an entry, nor when the entry ends.
+    None,
+    Changes,
+}
+
+/// Whether etcd has refused the request because the connection must log in again. A token ends
+/// after some idle minutes, and with a change of users or roles.
+pub(super) fn needs_login(status: &Status) -> bool {
+    let reasons = [
+        "invalid auth token",
+        "user name is empty",
+        "revision of auth store is old",
+        "revision in header is old",
+    ];
+    let says = |reason: &&str| status.message().contains(reason);
+    status.code() == Code::Unauthenticated || reasons.iter().any(says)
+}
+
+/// Whether another member, or another connection, may do better.
+pub(super) fn ends_connection(status: &Status) -> bool {
+    status.code() == Code::Unavailable || status.source().is_some() || needs_login(status)
+}
+
+pub(super) fn classify(status: &Status, effect: Effect, member: &Member) -> BackendError {
+    let message = status.message();
+    let is_refused = ["etcdserver: no leader", "etcdserver: too many requests"].contains(&message);
+    let (kind, advice) = match status.code() {
+        Code::InvalidArgument if message.ends_with("user name is empty") => (
+            BackendErrorKind::Permanent,
+            ": add user and password, or a client certificate, to the URL",
+        ),
+        _ if is_refused || needs_login(status) => (BackendErrorKind::Transient, ""),
+        // A lease has ended before its key was written.
+        Code::NotFound => (BackendErrorKind::Transient, ""),
+        Code::PermissionDenied => (
+            BackendErrorKind::Permanent,
+            ": the user needs a role with readwrite on the folder of the locks",
+        ),
+        Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => {
+            (BackendErrorKind::Permanent, "")
+        }
+        _ if effect == Effect::None => (BackendErrorKind::Transient, ""),
+        // Also if the database is full: etcd applies the write that fills it.
+        _ => (BackendErrorKind::Unknown, ""),
+    };
+    let cause = status.source().map_or_else(|| message.into(), root_cause);
+    BackendError::new(kind, format!("etcd at {member}: {cause}{advice}"))
+}
+
+pub(super) fn root_cause(mut error: &(dyn Error + 'static)) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use BackendErrorKind::{Permanent, Transient, Unknown};
+
+    #[test]
+    fn a_write_is_unknown_unless_etcd_has_refused_it() {
+        let (host, port) = ("a".to_owned(), 1);
+        let member = Member { host, port };
+        for (code, message, kind) in [
+            (Code::Unavailable, "no leader", Transient),
+            (Code::Unavailable, "request timed out", Unknown),
+            (Code::Unavailable, "leader changed", Unknown),
+            (Code::ResourceExhausted, "too many requests", Transient),
+            (Code::ResourceExhausted, "database space exceeded", Unknown),
+            (
+                Code::InvalidArgument,
+                "revision of auth store is old",
+                Transient,
+            ),
+            (Code::PermissionDenied, "permission denied", Permanent),
+        ] {
+            let status = Status::new(code, format!("etcdserver: {message}"));
+            assert_eq!(classify(&status, Effect::Changes, &member).kind(), kind);
+            assert!(!classify(&status, Effect::None, &member).may_have_been_applied());
+        }
+    }
+}

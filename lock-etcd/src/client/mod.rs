@@ -1,0 +1,120 @@
+//! Sends requests over the one connection of a backend, which runs on the connection thread.
+//!
+//! A request is sent again only after etcd has refused its token, so no copy is applied twice.
+
+mod connection;
+mod connector;
+mod error;
+mod keys;
+pub(crate) mod messages;
+#[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
+mod tls;
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream};
+use lock_core::backend::kit::{Open, Reconnecting};
+use lock_core::backend::{BackendError, Moment, SharedRuntime};
+use tokio::sync::oneshot;
+use tonic::{Status, Streaming};
+
+use connection::Connection;
+pub(crate) use connector::Connector;
+pub(crate) use error::Effect;
+pub(crate) use keys::Keys;
+use messages::{Call, Watch, WatchResponse};
+
+/// The events of a watch. Dropping them ends it.
+pub(crate) struct Events {
+    stream: Streaming<WatchResponse>,
+    /// Ends the stream of requests. hyper cancels no call while that is open.
+    _end: oneshot::Sender<()>,
+}
+
+impl Events {
+    /// Waits for events. Returns false if the watch has ended.
+    pub(crate) async fn next(&mut self) -> bool {
+        matches!(self.stream.message().await, Ok(Some(events)) if !events.canceled)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Client(Reconnecting<Connector>);
+
+impl Client {
+    pub(crate) fn new(runtime: SharedRuntime, connector: Connector) -> Self {
+        Self(Reconnecting::on(runtime, connector))
+    }
+
+    pub(crate) fn address(&self) -> String {
+        self.0.connector().to_string()
+    }
+
+    pub(crate) async fn connect(&self) -> Result<(), BackendError> {
+        self.0.get().await.map(drop)
+    }
+
+    pub(crate) async fn call<C: Call>(
+        &self,
+        request: C,
+        effect: Effect,
+    ) -> Result<C::Response, BackendError> {
+        let responses = self.call_each(vec![request], effect).await?;
+        Ok(responses.into_iter().next().unwrap_or_default())
+    }
+
+    /// For a method that takes a stream. Returns a response for each request.
+    pub(crate) async fn call_each<C: Call>(
+        &self,
+        requests: Vec<C>,
+        effect: Effect,
+    ) -> Result<Vec<C::Response>, BackendError> {
+        let call = |open: Arc<Open<Connection>>| {
+            let requests = requests.clone();
+            async move { open.call(requests).await }
+        };
+        self.send(effect, call).await
+    }
+
+    /// Returns the events of a watch, as soon as etcd has confirmed it.
+    pub(crate) async fn watch(&self, watch: &Watch) -> Result<Events, BackendError> {
+        let call = |open: Arc<Open<Connection>>| async move {
+            let (_end, end) = oneshot::channel();
+            let until_end = stream::once(end).filter_map(async |_| None);
+            let requests = stream::iter([watch.clone()]).chain(until_end);
+            let mut stream = open.stream(requests).await?;
+            match stream.message().await? {
+                Some(first) if !first.canceled => Ok(Events { stream, _end }),
+                // etcd 3.4 gives the same reason for an old token as for a missing right.
+                Some(first) => Err(Status::unauthenticated(first.cancel_reason)),
+                None => Err(Status::unavailable("a watch has ended")),
+            }
+        };
+        self.send(Effect::None, call).await
+    }
+
+    async fn send<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        effect: Effect,
+        call: impl Fn(Arc<Open<Connection>>) -> F,
+    ) -> Result<T, BackendError> {
+        let mut is_repeated = false;
+        loop {
+            let open = self.0.get().await?;
+            let pending = self.0.pending_reply(&open, Moment::now());
+            let answer = Box::pin(call(Arc::clone(&open))).await;
+            pending.finish();
+            let status = match answer {
+                Ok(answer) => return Ok(answer),
+                Err(status) => status,
+            };
+            if error::ends_connection(&status) {
+                self.0.discard(&open);
+            }
+            if is_repeated || !error::needs_login(&status) {
+                return Err(error::classify(&status, effect, &open.member));
+            }
+            is_repeated = true;
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Stands for `tls.rs` in a build without TLS.
+
+use std::future::{Ready, ready};
+use std::io;
+
+use lock_core::{BackendError, BackendErrorKind};
+use tokio::net::TcpStream;
+
+use crate::url::TlsFiles;
+
+pub(super) enum Tls {}
+
+impl Tls {
+    pub(super) fn load(_: &TlsFiles) -> Result<Self, BackendError> {
+        let advice = "etcds:// needs the feature `tls` of fencelock, or `tls-ring` of lock-etcd";
+        Err(BackendError::new(BackendErrorKind::Unsupported, advice))
+    }
+
+    pub(super) fn wrap(&self, _: &str, _: TcpStream) -> Ready<io::Result<TcpStream>> {
+        ready(Err(io::ErrorKind::Unsupported.into()))
+    }
+}

@@ -1,0 +1,179 @@
+//! The values in the directory of a lock. They are a stored format.
+//!
+//! ```text
+//! fencelock limit=1 owner=0c5f4e8a6b1d4f7e9a3c2b1d0e9f8a7b:web-1
+//! ttl=30 tokens=1 first=0 fixed=false
+//! ```
+//!
+//! A transaction cannot look into a value, but it can check how a value begins. So the limit of
+//! holders and the owner come first.
+
+use std::str::FromStr;
+
+use lock_core::{
+    BackendError, BackendErrorKind, FencingRange, FencingToken, Holder, MAX_TOKENS, Owner,
+    Ownership,
+};
+
+use crate::client::messages::KeyValue;
+use crate::layout::{Directory, OURS};
+
+/// The value of one of our keys. It has no `Debug`, because of the owner.
+#[derive(Clone)]
+pub(crate) struct Value {
+    pub(crate) limit: u32,
+    pub(crate) owner: String,
+    /// The ttl of the grant, in seconds.
+    pub(crate) ttl: i64,
+    /// The number of fencing tokens.
+    pub(crate) tokens: u16,
+    /// The first token. 0 if it follows from the revision of this write.
+    pub(crate) first: u64,
+    /// No renewal may keep this lease alive: see `locks::renewals`.
+    pub(crate) is_fixed: bool,
+}
+
+impl Value {
+    pub(crate) fn beginning_with_limit(limit: u32) -> String {
+        format!("fencelock limit={limit} ")
+    }
+
+    pub(crate) fn beginning_with_owner(limit: u32, owner: &str) -> String {
+        format!("{}owner={owner}\n", Self::beginning_with_limit(limit))
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let beginning = Self::beginning_with_owner(self.limit, &self.owner);
+        let (ttl, tokens, first, fixed) = (self.ttl, self.tokens, self.first, self.is_fixed);
+        format!("{beginning}ttl={ttl} tokens={tokens} first={first} fixed={fixed}").into()
+    }
+
+    /// Ignores further fields, which a later version may add.
+    fn decode(value: &[u8]) -> Option<Self> {
+        fn field<T: FromStr>(line: &str, name: &str) -> Option<T> {
+            let value = line.split(' ').find_map(|it| it.strip_prefix(name));
+            value?.parse().ok()
+        }
+        let (first_line, line) = str::from_utf8(value).ok()?.rsplit_once('\n')?;
+        let first_line = first_line.strip_prefix("fencelock limit=")?;
+        let (limit, owner) = first_line.split_once(" owner=")?;
+        Some(Self {
+            limit: limit.parse().ok()?,
+            owner: owner.to_owned(),
+            ttl: field(line, "ttl=")?,
+            tokens: field(line, "tokens=")?,
+            first: field(line, "first=")?,
+            is_fixed: field(line, "fixed=")?,
+        })
+    }
+
+    /// The value as it is read after it was written in `revision`.
+    pub(crate) fn written_in(mut self, revision: i64) -> Self {
+        if self.first == 0 {
+            self.first = first_token(revision).get();
+        }
+        self
+    }
+
+    pub(crate) fn fencing(&self) -> FencingRange {
+        let more = self.tokens.saturating_sub(1);
+        let last = self.first.saturating_add(more.into());
+        FencingRange::new(FencingToken::new(self.first), FencingToken::new(last))
+    }
+}
+
+/// Each revision of the cluster has a block of tokens.
+pub(crate) const fn first_token(revision: i64) -> FencingToken {
+    FencingToken::new(revision.unsigned_abs().saturating_mul(MAX_TOKENS as u64))
+}
+
+/// The key of a holder, or of a waiter of another program.
+pub(crate) struct Entry {
+    pub(crate) stored: KeyValue,
+    /// `None` if etcd's Go client has written it.
+    pub(crate) value: Option<Value>,
+}
+
+impl Entry {
+    /// `None` if this key is no part of a lock.
+    fn decode(directory: &Directory, stored: KeyValue) -> Option<Self> {
+        let name = stored.key.strip_prefix(directory.as_bytes())?;
+        let value = if stored.lease == 0 || name.contains(&b'/') {
+            return None;
+        } else if name == format!("{:x}", stored.lease).as_bytes() {
+            None
+        } else if name.starts_with(OURS.as_bytes()) {
+            Some(Value::decode(&stored.value)?.written_in(stored.mod_revision))
+        } else {
+            return None;
+        };
+        Some(Self { stored, value })
+    }
+
+    /// Without the remaining time, which only its lease knows.
+    pub(crate) fn holder(&self) -> Holder {
+        let Some(value) = &self.value else {
+            let key = String::from_utf8_lossy(&self.stored.key);
+            return Holder::new().with_id(Some(Owner::id_of(&key)));
+        };
+        Holder::new()
+            .with_label(Owner::label_in(&value.owner).map(str::to_owned))
+            .with_fencing(Some(value.fencing().last()))
+            .with_id(Some(Owner::id_of(&value.owner)))
+    }
+}
+
+/// The content of a lock's directory.
+pub(crate) struct Entries {
+    /// The oldest first.
+    pub(crate) all: Vec<Entry>,
+    has_data: bool,
+}
+
+impl Entries {
+    pub(crate) fn decode(directory: &Directory, mut stored: Vec<KeyValue>) -> Self {
+        stored.sort_by_key(|it| it.create_revision);
+        let count = stored.len();
+        let all = stored.into_iter();
+        let all: Vec<_> = all.filter_map(|it| Entry::decode(directory, it)).collect();
+        let has_data = all.len() < count;
+        Self { all, has_data }
+    }
+
+    /// Fails if the directory has keys that are no part of a lock.
+    pub(crate) fn check(&self) -> Result<(), BackendError> {
+        if self.has_data {
+            let what = "a directory in etcd with other keys than those of a lock";
+            return Err(BackendError::new(BackendErrorKind::Conflict, what));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn ours(&self) -> impl Iterator<Item = (&KeyValue, &Value)> {
+        let all = self.all.iter();
+        all.filter_map(|entry| Some((&entry.stored, entry.value.as_ref()?)))
+    }
+
+    pub(crate) fn of(&self, owner: &Owner) -> Option<(&KeyValue, &Value)> {
+        self.ours().find(|(_, value)| value.owner == owner.expose())
+    }
+
+    /// Our entries. Without any, the oldest key of another program: its later ones wait.
+    pub(crate) fn holders(&self) -> Vec<&Entry> {
+        let ours: Vec<_> = self.all.iter().filter(|it| it.value.is_some()).collect();
+        if ours.is_empty() {
+            return self.all.iter().take(1).collect();
+        }
+        ours
+    }
+
+    /// The answer to an owner that has no entry.
+    pub(crate) fn for_stranger(&self) -> Result<Ownership, BackendError> {
+        self.check()?;
+        Ok(if self.all.is_empty() {
+            Ownership::Absent
+        } else {
+            Ownership::Taken
+        })
+    }
+}

@@ -1,0 +1,77 @@
+//! The keys of a lock in etcd. They are a stored format.
+//!
+//! As with `etcdctl lock`, each holder has one key in the directory `<folder><lock>/`. Our keys
+//! there are `fencelock-<slot>`, and those of etcd's Go client are the ids of their leases in hex.
+
+use lock_core::LockKey;
+
+/// How the names of our keys begin.
+pub(crate) const OURS: &str = "fencelock-";
+
+/// The beginning of all keys of a backend: empty, or with a `/` at its end.
+#[derive(Debug, Clone)]
+pub(crate) struct Folder(pub(crate) String);
+
+impl Folder {
+    /// The beginning of the keys of all locks that begin with `prefix`.
+    pub(crate) fn beginning(&self, prefix: &str) -> String {
+        // With a plain `/`, the keys of the lock `a/b` would be in the directory of the lock `a`.
+        let (slash, rest) = prefix.split_at(usize::from(prefix.starts_with('/')));
+        let rest = rest.replace('%', "%25").replace('/', "%2F");
+        format!("{}{slash}{rest}", self.0)
+    }
+
+    pub(crate) fn directory(&self, lock: &LockKey) -> Directory {
+        Directory(self.beginning(lock.as_str()) + "/")
+    }
+
+    /// The lock that has `key` in its directory. `None` for helper keys too.
+    pub(crate) fn lock_of(&self, key: &[u8]) -> Option<LockKey> {
+        let (path, _) = str::from_utf8(key).ok()?.rsplit_once('/')?;
+        let name = path.strip_prefix(&self.0)?;
+        let lock = LockKey::new(name.replace("%2F", "/").replace("%25", "%")).ok()?;
+        (self.beginning(lock.as_str()) == path).then_some(lock)
+    }
+}
+
+/// The beginning of all keys of one lock, with a `/` at its end.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Directory(String);
+
+impl Directory {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+
+    /// The beginning of our keys.
+    pub(crate) fn ours(&self) -> Vec<u8> {
+        format!("{}{OURS}", self.0).into()
+    }
+
+    /// The slot of an entry is less than its limit of holders. So an exclusive lock has slot 0.
+    pub(crate) fn slot(&self, slot: u32) -> Vec<u8> {
+        format!("{}{OURS}{slot}", self.0).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keys_of_a_lock_name_it() {
+        let folder = Folder("/f/".into());
+        for (lock, key) in [
+            ("job", "/f/job/fencelock-0"),
+            ("/a/b/", "/f//a%2Fb%2F/fencelock-0"),
+            ("%2F ü", "/f/%252F ü/fencelock-0"),
+        ] {
+            let lock = LockKey::new(lock).unwrap();
+            assert_eq!(folder.directory(&lock).slot(0), key.as_bytes());
+            assert_eq!(folder.lock_of(key.as_bytes()), Some(lock));
+        }
+        for key in ["/f/a/b/1", "/f/a%/1", "/f/1", "/g/a/1"] {
+            assert_eq!(folder.lock_of(key.as_bytes()), None, "{key}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Locks on etcd 3.4 and later. They exclude those of `etcdctl lock` and of etcd's Go client.
+//!
+//! ```no_run
+//! use lock_etcd::EtcdBackend;
+//!
+//! # async fn example() -> Result<(), lock_etcd::lock_core::BackendError> {
+//! let backend = EtcdBackend::connect("etcd://etcd-1,etcd-2,etcd-3/locks/").await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The [`guide`] describes URLs, the rights of the user, and what a new leader of etcd does to a
+//! lock.
+//!
+//! # Features
+//!
+//! | Feature | Effect |
+//! |---|---|
+//! | `tls` | `etcds://`, with rustls and the crypto provider that the program installs |
+//! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
+//! | `tracing` | a warning if a password is sent without encryption |
+//!
+//! # Finding your way in the code
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `backend`, `builder` | the public types, and the traits of lock-core |
+//! | `locks/` | the lock operations, and the leases of etcd |
+//! | `watch` | waking waiters |
+//! | `layout`, `entry` | the keys and the values in etcd |
+//! | `client/` | the connection, the messages, and what an error means for a request |
+//! | `url` | URLs |
+
+mod backend;
+mod builder;
+mod client;
+mod entry;
+#[doc = include_str!("guide.md")]
+pub mod guide {}
+mod layout;
+mod locks;
+mod url;
+mod watch;
+
+pub use backend::EtcdBackend;
+pub use builder::EtcdBackendBuilder;
+pub use lock_core;

@@ -1,0 +1,64 @@
+//! Describes the holders of a lock. Each remaining time costs a request.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use lock_core::{BackendError, Busy, Holder, LockKey};
+
+use super::Store;
+use crate::entry::{Entries, Entry};
+
+/// The requests of one call that are in flight together.
+pub(super) const AT_ONCE: usize = 32;
+
+/// etcd looks for leases that have ended this often.
+const LEAST_REMAINING: Duration = Duration::from_millis(500);
+
+impl Store {
+    pub(crate) async fn inspect(&self, lock: &LockKey) -> Result<Option<Holder>, BackendError> {
+        let entries = self.read(&self.folder.directory(lock)).await?;
+        entries.check()?;
+        self.longest(&entries).await
+    }
+
+    /// The holder whose entry lasts longest.
+    pub(super) async fn longest(&self, entries: &Entries) -> Result<Option<Holder>, BackendError> {
+        let holders = self.describe_all(&entries.holders()).await?;
+        let others = others(holders.len());
+        let longest = holders.into_iter().max_by_key(|holder| holder.remaining);
+        Ok(longest.map(|holder| holder.with_others(others)))
+    }
+
+    /// Names only the newest holder, because waiters ask often.
+    pub(super) async fn busy(&self, entries: &Entries) -> Result<Busy, BackendError> {
+        let holders = entries.holders();
+        let Some(newest) = holders.last() else {
+            return Ok(Busy::default());
+        };
+        let holder = self.describe(newest).await?;
+        Ok(Busy::new(holder.with_others(others(holders.len()))))
+    }
+
+    pub(super) async fn describe_all(
+        &self,
+        entries: &[&Entry],
+    ) -> Result<Vec<Holder>, BackendError> {
+        let mut holders = Vec::new();
+        for some in entries.chunks(AT_ONCE) {
+            holders.extend(try_join_all(some.iter().map(|entry| self.describe(entry))).await?);
+        }
+        Ok(holders)
+    }
+
+    async fn describe(&self, entry: &Entry) -> Result<Holder, BackendError> {
+        let seconds = self.leases.remaining(entry.stored.lease).await?;
+        let remaining = Duration::from_secs(seconds.try_into().unwrap_or(0));
+        Ok(entry
+            .holder()
+            .with_remaining(Some(remaining.max(LEAST_REMAINING))))
+    }
+}
+
+fn others(holders: usize) -> u32 {
+    u32::try_from(holders.saturating_sub(1)).unwrap_or(u32::MAX)
+}

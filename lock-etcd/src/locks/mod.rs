@@ -1,0 +1,68 @@
+//! The lock operations. Each change is one transaction, which checks what was read before.
+
+mod attempts;
+mod holders;
+mod leases;
+mod operator;
+mod releases;
+mod renewals;
+
+use lock_core::BackendError;
+
+use crate::client::messages::{Compare, RequestOp, Txn, TxnResponse};
+use crate::client::{Client, Effect, Keys};
+use crate::entry::Entries;
+use crate::layout::{Directory, Folder};
+use leases::Leases;
+
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) client: Client,
+    pub(crate) folder: Folder,
+    leases: Leases,
+}
+
+impl Store {
+    pub(crate) fn new(client: Client, folder: Folder) -> Self {
+        Self {
+            leases: Leases::new(client.clone()),
+            client,
+            folder,
+        }
+    }
+
+    async fn read(&self, directory: &Directory) -> Result<Entries, BackendError> {
+        let found = self.client.call(all(directory).range(), Effect::None);
+        Ok(Entries::decode(directory, found.await?.kvs))
+    }
+
+    /// Applies `change` if all `conditions` hold. Otherwise reads the directory.
+    async fn change(
+        &self,
+        directory: &Directory,
+        conditions: impl Into<Vec<Compare>>,
+        change: RequestOp,
+        effect: Effect,
+    ) -> Result<Outcome, BackendError> {
+        let transaction = Txn {
+            compare: conditions.into(),
+            success: vec![change],
+            failure: vec![all(directory).get()],
+        };
+        let response = self.client.call(transaction, effect).await?;
+        Ok(if response.succeeded {
+            Outcome::Applied(response)
+        } else {
+            Outcome::Refused(Entries::decode(directory, response.into_keys()))
+        })
+    }
+}
+
+enum Outcome {
+    Applied(TxnResponse),
+    Refused(Entries),
+}
+
+fn all(directory: &Directory) -> Keys {
+    Keys::beginning_with(directory.as_bytes())
+}

@@ -1,0 +1,103 @@
+//! For operators: taking a lock from its holders, and listing locks.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use lock_core::{BackendError, Forced, Holder, LockKey};
+
+use super::holders::AT_ONCE;
+use super::{Outcome, Store};
+use crate::client::messages::{KeyValue, Range};
+use crate::client::{Effect, Keys};
+use crate::entry::{Entries, first_token};
+
+/// The keys that one request of a list reads.
+const PAGE: i64 = 256;
+
+impl Store {
+    /// The keys of waiters stay: an old `etcdctl lock` does not notice that its key is gone.
+    pub(crate) async fn force(&self, lock: &LockKey) -> Result<Option<Forced>, BackendError> {
+        let directory = self.folder.directory(lock);
+        let mut entries = self.read(&directory).await?;
+        loop {
+            entries.check()?;
+            let holders = entries.holders();
+            let (Some(witness), Some(holder)) = (holders.last(), self.longest(&entries).await?)
+            else {
+                return Ok(None);
+            };
+            let keys = match witness.value {
+                Some(_) => Keys::beginning_with(&directory.ours()),
+                None => Keys::one(&witness.stored.key),
+            };
+            let is_held = [witness.stored.is_unchanged()];
+            match self
+                .change(&directory, is_held, keys.delete(), Effect::Changes)
+                .await?
+            {
+                Outcome::Applied(deleted) => {
+                    return Ok(Some(Forced::new(
+                        holder,
+                        Some(first_token(deleted.revision())),
+                    )));
+                }
+                Outcome::Refused(now) => entries = now,
+            }
+        }
+    }
+
+    pub(crate) async fn list(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+        let found = self.find(prefix, at_most).await?;
+        let found = found.into_values().map(|(lock, keys)| {
+            let entries = Entries::decode(&self.folder.directory(&lock), keys);
+            (lock, entries)
+        });
+        let (found, mut locks) = (found.collect::<Vec<_>>(), Vec::new());
+        for some in found.chunks(AT_ONCE) {
+            let holders = try_join_all(some.iter().map(|(_, entries)| self.longest(entries)));
+            let holders = some.iter().zip(holders.await?);
+            locks.extend(holders.filter_map(|((lock, _), holder)| Some((lock.clone(), holder?))));
+        }
+        Ok(locks)
+    }
+
+    /// The entries of `at_most` locks that begin with `prefix`, by their names.
+    async fn find(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<BTreeMap<String, (LockKey, Vec<KeyValue>)>, BackendError> {
+        let keys = Keys::beginning_with(self.folder.beginning(prefix).as_bytes());
+        let mut page = Range {
+            limit: PAGE,
+            ..keys.range()
+        };
+        let mut locks = BTreeMap::new();
+        loop {
+            let found = self.client.call(page.clone(), Effect::None).await?;
+            for stored in found.kvs {
+                page.key = [stored.key.as_slice(), &[0]].concat();
+                let Some(lock) = self.folder.lock_of(&stored.key) else {
+                    continue;
+                };
+                let entries = Entries::decode(&self.folder.directory(&lock), vec![stored]);
+                for entry in entries.all {
+                    let name = lock.as_str().to_owned();
+                    // The keys of one lock follow each other.
+                    if locks.len() == at_most && !locks.contains_key(&name) {
+                        return Ok(locks);
+                    }
+                    let (_, keys) = locks.entry(name).or_insert((lock.clone(), Vec::new()));
+                    keys.push(entry.stored);
+                }
+            }
+            if !found.more {
+                return Ok(locks);
+            }
+        }
+    }
+}

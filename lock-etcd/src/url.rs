@@ -1,0 +1,181 @@
+//! The settings in a URL. No error repeats a part of it: a password may be in the wrong place.
+
+use std::fmt;
+use std::net::Ipv6Addr;
+
+use lock_core::{BackendError, BackendErrorKind};
+use percent_encoding::percent_decode_str;
+
+const DEFAULT_PORT: u16 = 2379;
+
+/// It has no `Debug`, because of the password.
+#[derive(Default)]
+pub(crate) struct Url {
+    pub(crate) members: Vec<Member>,
+    /// Empty, or with a `/` at its end.
+    pub(crate) folder: String,
+    pub(crate) user: String,
+    pub(crate) password: Option<String>,
+    pub(crate) tls: Option<TlsFiles>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+/// Paths, named as the options of etcdctl.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct TlsFiles {
+    pub(crate) cacert: Option<String>,
+    pub(crate) cert: Option<String>,
+    pub(crate) key: Option<String>,
+}
+
+impl Url {
+    pub(crate) fn parse(text: &str) -> Result<Self, BackendError> {
+        let mut url = Self::default();
+        let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
+        match scheme.to_ascii_lowercase().as_str() {
+            "etcd" => {}
+            "etcds" => url.tls = Some(TlsFiles::default()),
+            _ => return Err(invalid("it must begin with etcd:// or etcds://")),
+        }
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if text.contains('#') || path.contains('@') || query.contains('@') {
+            return Err(invalid(
+                "write / ? # in a password as %2F %3F %23, and @ after the hosts as %40",
+            ));
+        }
+        let (credentials, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        url.members = hosts.split(',').map(member).collect::<Result<_, _>>()?;
+        (url.user, url.password) = match credentials.split_once(':') {
+            Some((user, password)) => (decode(user)?, Some(decode(password)?)),
+            None => (decode(credentials)?, None),
+        };
+        if path != "/" {
+            url.folder = decode(path)?;
+        }
+        for parameter in query.split('&').filter(|it| !it.is_empty()) {
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            url.set(name, decode(value)?)?;
+        }
+        if !url.folder.is_empty() && !url.folder.ends_with('/') {
+            url.folder.push('/');
+        }
+        match &url.tls {
+            Some(tls) if tls.cert.is_some() != tls.key.is_some() => {
+                Err(invalid("a client certificate needs both cert and key"))
+            }
+            _ => Ok(url),
+        }
+    }
+
+    fn set(&mut self, name: &str, value: String) -> Result<(), BackendError> {
+        match (name, &mut self.tls) {
+            _ if value.is_empty() => return Err(invalid("a parameter has no value")),
+            ("folder", _) if self.folder.is_empty() => self.folder = value,
+            ("folder", _) => return Err(invalid("it names two folders")),
+            ("cacert", Some(tls)) => tls.cacert = Some(value),
+            ("cert", Some(tls)) => tls.cert = Some(value),
+            ("key", Some(tls)) => tls.key = Some(value),
+            ("cacert" | "cert" | "key", None) => return Err(invalid("certificates need etcds://")),
+            _ => return Err(invalid("the parameters are cacert, cert, key and folder")),
+        }
+        Ok(())
+    }
+}
+
+fn member(text: &str) -> Result<Member, BackendError> {
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if !text.ends_with(']') => (host, port.parse().ok()),
+        _ => (text, Some(DEFAULT_PORT)),
+    };
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    let host = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok().then_some(address),
+        None => (!host.is_empty() && host.chars().all(is_allowed)).then_some(host),
+    };
+    match (host.map(str::to_ascii_lowercase), port) {
+        (Some(host), Some(port @ 1..)) => Ok(Member { host, port }),
+        _ => Err(invalid("write the members as in etcd://a:2379,b:2379")),
+    }
+}
+
+fn decode(text: &str) -> Result<String, BackendError> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    Ok(decoded.map_err(|_| invalid("it is not UTF-8"))?.into())
+}
+
+pub(crate) fn invalid(why: &str) -> BackendError {
+    BackendError::new(BackendErrorKind::Invalid, format!("invalid URL: {why}"))
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_has_members_credentials_and_certificates() {
+        let text = "ETCDS://a%40b:p@ss%2F:@One,two:1,[::1],[::2]:3?cacert=/a%20b&cert=c&key=k";
+        let url = Url::parse(text).unwrap();
+        let members: Vec<_> = url.members.iter().map(Member::to_string).collect();
+        assert_eq!(members, ["one:2379", "two:1", "[::1]:2379", "[::2]:3"]);
+        assert_eq!((&*url.user, url.password), ("a@b", Some("p@ss/:".into())));
+        let [cacert, cert, key] = ["/a b", "c", "k"].map(|it| Some(it.to_owned()));
+        assert_eq!(url.tls, Some(TlsFiles { cacert, cert, key }));
+    }
+
+    #[test]
+    fn the_folder_is_empty_or_ends_with_a_slash() {
+        for (end, folder) in [
+            ("", ""),
+            ("/", ""),
+            ("/locks", "/locks/"),
+            ("/a%20b/c/", "/a b/c/"),
+            ("/?folder=locks", "locks/"),
+        ] {
+            let url = Url::parse(&format!("etcd://h{end}")).unwrap();
+            assert_eq!(url.folder, folder);
+        }
+    }
+
+    #[test]
+    fn an_invalid_url_is_refused_and_not_repeated() {
+        for text in [
+            "",
+            "http://secret",
+            "etcd://",
+            "etcd://a,,secret",
+            "etcd://u:secret",
+            "etcd://secret:0",
+            "etcd://::1",
+            "etcd://[secret]",
+            "etcd://u:1/secret@h",
+            "etcd://u:1?secret@h",
+            "etcd://u:secret#@h",
+            "etcd://u:secret%ff@h",
+            "etcd://h?password=secret",
+            "etcd://h?cacert=secret",
+            "etcd://h/a?folder=secret",
+            "etcds://h?key=secret",
+            "etcds://h?cacert=",
+        ] {
+            let error = Url::parse(text).err().expect(text);
+            assert_eq!(error.kind(), BackendErrorKind::Invalid);
+            assert!(!format!("{error:?}").contains("secret"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Our locks and those of `etcdctl lock` exclude each other.
+
+use lock_core::{ForceRelease as _, LockBackend as _, Locks};
+use lock_testkit::server::{Directory, Process};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::{sleep, timeout};
+
+use crate::support::*;
+
+/// `etcdctl lock`, which prints its key when it has the lock.
+struct Etcdctl {
+    process: Process,
+    name: String,
+    _directory: Directory,
+}
+
+impl Etcdctl {
+    /// Returns when its key exists.
+    async fn lock(name: &str) -> Self {
+        let (name, directory) = (format!("/etcdctl/{name}"), Directory::new());
+        let (prefix, mut command) = (format!("{name}/"), SHARED.etcdctl());
+        let before = keys_in(&prefix).len();
+        command.args(["lock", "--ttl=300", &name]);
+        let process = Process::start(&command, directory.path(), "KILL").unwrap();
+        eventually("etcdctl has a key", async || {
+            keys_in(&prefix).len() > before
+        })
+        .await;
+        Self {
+            process,
+            name,
+            _directory: directory,
+        }
+    }
+
+    fn holds(&self) -> bool {
+        self.process.output().starts_with(&self.name)
+    }
+
+    async fn gets_the_lock(&self) {
+        eventually("etcdctl gets the lock", async || self.holds()).await;
+    }
+
+    async fn keeps_waiting(&self) {
+        sleep(SECOND).await;
+        assert!(!self.holds(), "etcdctl has the lock too");
+    }
+
+    fn unlock(&self) {
+        let pid = Pid::from_raw(self.process.id().try_into().unwrap()).unwrap();
+        kill_process(pid, Signal::INT).unwrap();
+    }
+}
+
+fn url() -> String {
+    format!("{}/etcdctl/", SHARED.url())
+}
+
+async fn is_busy_for_readers(locks: &Locks, name: &str) -> bool {
+    let refused = locks.lock(name).shared().try_acquire().await;
+    refused.is_err_and(|error| error.is_busy())
+}
+
+#[tokio::test]
+async fn etcdctl_waits_for_us_also_across_an_extension_and_a_hand_over() {
+    need_etcd!();
+    let (first, second) = (locks(&url()).await, locks(&url()).await);
+    let guard = first.lock("ours").acquire().await.unwrap();
+    let etcdctl = Etcdctl::lock("ours").await;
+    guard.extend(LASTING).await.unwrap();
+    let ticket = guard.into_ticket().await.unwrap();
+    let guard = second.resume(&ticket).await.unwrap();
+    etcdctl.keeps_waiting().await;
+    assert_eq!(
+        first.lock("ours").status().await.unwrap().unwrap().others,
+        0
+    );
+    guard.release().await.unwrap();
+    etcdctl.gets_the_lock().await;
+}
+
+#[tokio::test]
+async fn we_wait_for_etcdctl_and_its_release_wakes_us() {
+    need_etcd!();
+    let (client, locks) = (connect(&url()).await, locks(&url()).await);
+    let etcdctl = Etcdctl::lock("theirs").await;
+    etcdctl.gets_the_lock().await;
+    let lock = locks.lock("theirs");
+    assert!(lock.try_acquire().await.unwrap_err().is_busy());
+    assert!(is_busy_for_readers(&locks, "theirs").await);
+    assert_eq!(client.list("theirs", 9).await.unwrap()[0].0, *lock.key());
+    let wakeups = client.wakeups().unwrap();
+    let mut wakeup = wakeups.subscribe(lock.key(), None).await.unwrap();
+    let (guard, ()) = tokio::join!(lock.acquire(), async { etcdctl.unlock() });
+    assert!(guard.unwrap().is_held());
+    timeout(BOUND, wakeup.notified()).await.unwrap();
+}
+
+#[tokio::test]
+async fn etcdctl_waits_for_all_readers_and_later_readers_wait_for_it() {
+    need_etcd!();
+    let (locks, late) = (locks(&url()).await, locks(&url()).await);
+    let lock = locks.lock("read").shared();
+    let (first, second) = (lock.acquire().await.unwrap(), lock.acquire().await.unwrap());
+    let etcdctl = Etcdctl::lock("read").await;
+    assert!(is_busy_for_readers(&late, "read").await);
+    second.release().await.unwrap();
+    etcdctl.keeps_waiting().await;
+    first.release().await.unwrap();
+    etcdctl.gets_the_lock().await;
+}
+
+#[tokio::test]
+async fn force_takes_the_lock_from_its_holder_and_leaves_the_waiters() {
+    need_etcd!();
+    let (client, key) = (connect(&url()).await, key("forced"));
+    take(&client, &key, LASTING).await;
+    let waiters = [Etcdctl::lock("forced").await, Etcdctl::lock("forced").await];
+    client.force_release(&key).await.unwrap().unwrap();
+    waiters[0].gets_the_lock().await;
+    waiters[1].keeps_waiting().await;
+    client.force_release(&key).await.unwrap().unwrap();
+    waiters[1].gets_the_lock().await;
+}

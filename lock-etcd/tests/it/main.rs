@@ -1,0 +1,22 @@
+//! Locks on real servers of etcd.
+#![cfg(unix)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing,
+    reason = "a test"
+)]
+
+mod conformance;
+mod etcdctl;
+mod keys;
+mod late_copies;
+mod members;
+mod network;
+mod requests;
+mod support;
+#[cfg(feature = "tls-ring")]
+mod tls;
+mod users;

@@ -1,0 +1,38 @@
+//! What a new leader of etcd does to a lock.
+
+use lock_core::{BackendErrorKind, LockBackend as _};
+use lock_etcd::EtcdBackend;
+use lock_testkit::server::EtcdCluster;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused() {
+    need_etcd!();
+    let cluster = EtcdCluster::start();
+    let leader = cluster.leader();
+    let url = cluster.members[(leader + 1) % 3].url();
+    let (client, key, period) = (connect(&url).await, key("nightly"), 12 * LASTING);
+    let guard = locks(&url).await.lock("nightly").acquire().await.unwrap();
+    guard.keep_for(period).await.unwrap();
+    let earlier = remaining(&client, &key).await - 4 * SECOND;
+    eventually("time passes", async || {
+        remaining(&client, &key).await <= earlier
+    })
+    .await;
+
+    cluster.cut_off(Some(leader));
+    eventually("the period begins again", async || {
+        let holder = tokio::time::timeout(SECOND, client.inspect(&key)).await;
+        matches!(holder, Ok(Ok(Some(holder))) if holder.remaining > Some(earlier + SECOND))
+    })
+    .await;
+    eventually("the old leader is refused", async || {
+        let error = EtcdBackend::connect(cluster.members[leader].url())
+            .await
+            .unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::Transient);
+        error.to_string().ends_with("no leader")
+    })
+    .await;
+}

@@ -1,0 +1,130 @@
+//! The deployment cases of lock-testkit.
+
+use std::convert::Infallible;
+use std::future::ready;
+use std::io::Write as _;
+use std::process::Stdio;
+
+use lock_core::BackendError;
+use lock_etcd::EtcdBackend;
+use lock_testkit::deployment::{Deployment, Password};
+use lock_testkit::deployment_cases;
+use lock_testkit::server::{EtcdCluster, EtcdServer};
+
+use crate::support::{SHARED, require_login};
+
+fn url(user: &str, ports: &[u16]) -> String {
+    let members: Vec<_> = ports.iter().map(|it| format!("127.0.0.1:{it}")).collect();
+    format!("etcd://{user}{}/locks/", members.join(","))
+}
+
+/// The shared server.
+struct OneMember;
+
+impl Deployment for OneMember {
+    type Backend = EtcdBackend;
+
+    fn is_here() -> bool {
+        EtcdServer::is_here()
+    }
+
+    async fn start() -> Self {
+        Self
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![SHARED.port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<EtcdBackend, BackendError> {
+        EtcdBackend::connect(url("", ports)).await
+    }
+}
+
+struct WithUsers(EtcdServer);
+
+impl Deployment for WithUsers {
+    type Backend = EtcdBackend;
+
+    fn is_here() -> bool {
+        EtcdServer::is_here()
+    }
+
+    async fn start() -> Self {
+        let server = EtcdServer::start();
+        require_login(&server, "first");
+        Self(server)
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![self.0.port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<EtcdBackend, BackendError> {
+        EtcdBackend::connect(url("root:root@", ports)).await
+    }
+
+    async fn set_password(&self, password: &str) {
+        let mut etcdctl = self.0.etcdctl();
+        etcdctl.args("--user=root:root user passwd app --interactive=false".split(' '));
+        let mut etcdctl = etcdctl
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap();
+        writeln!(etcdctl.stdin.take().unwrap(), "{password}").unwrap();
+        assert!(etcdctl.wait().unwrap().success());
+    }
+
+    async fn client_with_password(
+        &self,
+        ports: &[u16],
+        password: Password,
+    ) -> Result<EtcdBackend, BackendError> {
+        let ask = move || ready(Ok::<_, Infallible>((String::new(), password.get())));
+        let builder = EtcdBackend::builder(url("app@", ports));
+        builder.with_credentials(ask).connect().await
+    }
+}
+
+/// The leader comes first.
+struct ThreeMembers(EtcdCluster, usize);
+
+impl Deployment for ThreeMembers {
+    type Backend = EtcdBackend;
+
+    fn is_here() -> bool {
+        EtcdServer::is_here()
+    }
+
+    async fn start() -> Self {
+        let cluster = EtcdCluster::start();
+        let leader = cluster.leader();
+        Self(cluster, leader)
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        let members = self.0.members.iter().cycle().skip(self.1).take(3);
+        members.map(EtcdServer::port).collect()
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<EtcdBackend, BackendError> {
+        EtcdBackend::connect(url("", ports)).await
+    }
+
+    async fn demote(&self) {
+        self.0.cut_off(Some(self.1));
+    }
+}
+
+mod one_member {
+    super::deployment_cases!(super::OneMember: connections, addresses, late_copies, distance);
+}
+
+mod with_users {
+    super::deployment_cases!(super::WithUsers: passwords);
+}
+
+mod three_members {
+    super::deployment_cases!(super::ThreeMembers: failover);
+}
