@@ -1,5 +1,5 @@
-//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL and files. A lock renews itself,
-//! cancels your work when it is lost, and has a fencing token.
+//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL, etcd and files. A lock renews
+//! itself, cancels your work when it is lost, and has a fencing token.
 //!
 //! ```
 //! use fencelock::LockError;
@@ -49,6 +49,7 @@
 //! | `fred`, `fred-cluster`, `fred-tls`, `fred-sentinel-auth` | `FredBackend`, for applications that use fred |
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
 //! | `postgres-sqlx-0_8`, `postgres-sqlx-0_9` | `PostgresBackend::from_sqlx`, for that version of sqlx. 0.9 needs Rust 1.94 |
+//! | `etcd` | `EtcdBackend`, on tonic. It needs no `protoc` |
 //! | `files` | `FileBackend`, for the processes of one machine, without a server |
 //! | `memory` | `MemoryBackend`, for tests and for a single process |
 //! | `tls` | TLS for all stores that are enabled, with the crypto provider ring |

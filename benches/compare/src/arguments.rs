@@ -14,7 +14,7 @@ fencelock-compare [--quick] [--workload NAME]... [--contestant P]... [--repetiti
                    quorum-3-crowd-32, quorum-5, quorum-5-crowd-2, quorum-5-crowd-32, postgres-one,
                    postgres-many, memory-one, memory-own, memory-same, allocations,
                    flow-readers, flow-semaphore, growth-waiters, growth-held, growth-keys,
-                   files-one, files-command
+                   files-one, files-command, and with the feature etcd: etcd-one, etcd-crowd
   --contestant P   run only contestants that contain P; the first of them is the baseline
   --repetitions N  the number of turns of each contestant
   --plots FOLDER   write plots (SVG) to this folder";

@@ -2,6 +2,8 @@
 
 #[macro_use]
 mod script;
+#[cfg(feature = "etcd")]
+pub(crate) mod etcd;
 pub(crate) mod in_process;
 pub(crate) mod keeper;
 pub(crate) mod ours;

@@ -13,6 +13,8 @@ use crate::rotation::{Environment, Outcome, rotate, rotate_cold, runtime};
 use crate::server::{PostgresServer, RedisServer};
 use crate::waiters::Crowd;
 use crate::workloads::contended::Contended;
+#[cfg(feature = "etcd")]
+use crate::workloads::etcd;
 use crate::workloads::files::{self, COMMAND_TIME, FileLock, OnFiles};
 use crate::workloads::flow::{self, IN_USE, ONE_CLIENT, OWN_CLIENTS, RECOVERY};
 use crate::workloads::held::Held;
@@ -352,6 +354,28 @@ pub(crate) const SUITE: &[Entry] = &[
         note: "Each process releases the lock at once, and asks for it again.",
         run: contended_on_postgres,
         goals: &[Goal::of(ON_POSTGRES, FAIRNESS, AtLeast(0.99))],
+    },
+    #[cfg(feature = "etcd")]
+    Entry {
+        name: "etcd-one",
+        figure: TIME,
+        note: "It needs `--features etcd`. Each write waits for the disk. The raw client sends a \
+               new lease, a transaction and a deletion. fencelock reads first, and uses the lease \
+               of its last release again. etcd's lock call has one lease for all its locks.",
+        run: |environment, arguments| {
+            let pairs = pairs(environment, arguments, 1, Keys::OneEach, 100, TIME);
+            etcd::one(pairs, arguments)
+        },
+        goals: &[Goal::of("fencelock (etcd)", TIME, AtMost(1.2)).over("raw tonic")],
+    },
+    #[cfg(feature = "etcd")]
+    Entry {
+        name: "etcd-crowd",
+        figure: etcd::PASSED,
+        note: "It needs `--features etcd`. Each process releases the lock at once, and asks for it \
+               again. etcd's lock call has a queue, and wakes one waiter. fencelock wakes all.",
+        run: etcd::crowd,
+        goals: &[],
     },
     Entry {
         name: "files-one",

@@ -168,6 +168,10 @@ pub(crate) fn run(arguments: &[String]) {
             .step_by(number(step))
             .collect(),
     };
+    #[cfg(feature = "etcd")]
+    if url.starts_with("etcd:") {
+        return contestants::etcd::contended(&mut part);
+    }
     if part.has_readers {
         contestants::shared(&mut part);
     } else if part.target.urls().len() > 1 {

@@ -1,6 +1,8 @@
 //! The workloads.
 
 pub(crate) mod contended;
+#[cfg(feature = "etcd")]
+pub(crate) mod etcd;
 pub(crate) mod files;
 pub(crate) mod flow;
 pub(crate) mod held;

@@ -10,6 +10,8 @@
 
 mod check;
 mod common;
+#[cfg(feature = "etcd")]
+mod etcd;
 #[cfg(all(feature = "files", target_os = "linux"))]
 mod files;
 #[cfg(all(feature = "fred", feature = "redis"))]

@@ -1,8 +1,9 @@
-//! What a new leader of etcd does to a lock.
+//! What a new leader of etcd, a restart and compaction do to a lock.
 
 use lock_core::{BackendErrorKind, LockBackend as _};
 use lock_etcd::EtcdBackend;
-use lock_testkit::server::EtcdCluster;
+use lock_testkit::server::{EtcdCluster, EtcdServer};
+use tokio::time::timeout;
 
 use crate::support::*;
 
@@ -23,7 +24,7 @@ async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused(
 
     cluster.cut_off(Some(leader));
     eventually("the period begins again", async || {
-        let holder = tokio::time::timeout(SECOND, client.inspect(&key)).await;
+        let holder = timeout(SECOND, client.inspect(&key)).await;
         matches!(holder, Ok(Ok(Some(holder))) if holder.remaining > Some(earlier + SECOND))
     })
     .await;
@@ -35,4 +36,30 @@ async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused(
         error.to_string().ends_with("no leader")
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_lock_and_its_watch_outlive_compaction_and_a_restart() {
+    need_etcd!();
+    let mut server = EtcdServer::start();
+    let (client, key) = (connect(&server.url()).await, key("k"));
+    let owner = take(&client, &key, LASTING).await;
+    let mut wakeup = client
+        .wakeups()
+        .unwrap()
+        .subscribe(&key, None)
+        .await
+        .unwrap();
+    for _ in 0..3 {
+        server.cli(&["put", "other", "data"]);
+    }
+    server.cli(&["compact", "--physical", "5"]);
+    server.restart();
+    let watches = || server.metric("etcd_debugging_mvcc_watcher_total ");
+    eventually("the watch is back", async || watches() == Some(1.0)).await;
+    renew(&client, &key, &owner, LASTING).await;
+    // The gap has caused wake-ups.
+    while timeout(SECOND, wakeup.notified()).await.is_ok() {}
+    client.release(&key, &owner).await.unwrap();
+    timeout(BOUND, wakeup.notified()).await.unwrap();
 }

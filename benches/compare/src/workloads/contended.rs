@@ -32,7 +32,7 @@ impl Workload for Contended<'_> {
     }
 }
 
-fn figures(grants: &Grants, crowd: Crowd) -> Sample {
+pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
     let in_time = grants
         .all
         .iter()
