@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! fencelock limit=1 owner=0c5f4e8a6b1d4f7e9a3c2b1d0e9f8a7b:web-1
-//! ttl=30 tokens=1 first=0 fixed=false
+//! ttl=30 term=2 tokens=1 first=0 fixed=false
 //! ```
 //!
 //! A transaction cannot look into a value, but it can check how a value begins. So the limit of
@@ -25,6 +25,8 @@ pub(crate) struct Value {
     pub(crate) owner: String,
     /// The ttl of the grant, in seconds.
     pub(crate) ttl: i64,
+    /// The lease was granted in this term of etcd, or in a later one.
+    pub(crate) term: u64,
     /// The number of fencing tokens.
     pub(crate) tokens: u16,
     /// The first token. 0 if it follows from the revision of this write.
@@ -44,8 +46,10 @@ impl Value {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let beginning = Self::beginning_with_owner(self.limit, &self.owner);
-        let (ttl, tokens, first, fixed) = (self.ttl, self.tokens, self.first, self.is_fixed);
-        format!("{beginning}ttl={ttl} tokens={tokens} first={first} fixed={fixed}").into()
+        let (ttl, term, fixed) = (self.ttl, self.term, self.is_fixed);
+        let (tokens, first) = (self.tokens, self.first);
+        format!("{beginning}ttl={ttl} term={term} tokens={tokens} first={first} fixed={fixed}")
+            .into()
     }
 
     /// Ignores further fields, which a later version may add.
@@ -61,6 +65,7 @@ impl Value {
             limit: limit.parse().ok()?,
             owner: owner.to_owned(),
             ttl: field(line, "ttl=")?,
+            term: field(line, "term=")?,
             tokens: field(line, "tokens=")?,
             first: field(line, "first=")?,
             is_fixed: field(line, "fixed=")?,

@@ -22,7 +22,8 @@ fn a_job_runs_once_in_its_period_and_an_operator_can_free_its_lock() {
     assert_eq!(stage.read("log").lines().count(), 1);
     let keys = server.cli(&["get", "--prefix", "--keys-only", "/locks/"]);
     assert_eq!(keys.trim(), "/locks/k/fencelock-0");
-    assert!(tool("list").starts_with('k'));
+    let list = tool("list");
+    assert!(list.starts_with("\"k\""), "{list}");
     tool("release --force --key k");
     assert_eq!(run(), 0);
     assert_eq!(stage.read("log").lines().count(), 2);

@@ -1,7 +1,7 @@
 //! Builds the conditions and the operations of a transaction.
 
 use super::messages::{
-    Compare, DeleteRange, KeyValue, Put, Range, RequestOp, ResponseOp, TxnResponse, Watch,
+    Compare, DeleteRange, Found, KeyValue, Put, Range, RequestOp, ResponseOp, TxnResponse, Watch,
     WatchCreate,
 };
 
@@ -92,11 +92,16 @@ impl Keys {
         }
     }
 
-    /// For one key.
-    pub(crate) fn put(&self, value: Vec<u8>, lease: i64) -> RequestOp {
-        let key = self.key.clone();
+    /// For one key. Without a `lease`, the key keeps the one that it has.
+    pub(crate) fn put(&self, value: Vec<u8>, lease: Option<i64>) -> RequestOp {
+        let put = Put {
+            key: self.key.clone(),
+            value,
+            lease: lease.unwrap_or(0),
+            ignore_lease: lease.is_none(),
+        };
         RequestOp {
-            put: Some(Put { key, value, lease }),
+            put: Some(put),
             ..RequestOp::default()
         }
     }
@@ -151,7 +156,17 @@ impl ResponseOp {
     }
 }
 
+impl Found {
+    pub(crate) fn term(&self) -> u64 {
+        self.header.as_ref().map_or(0, |header| header.raft_term)
+    }
+}
+
 impl TxnResponse {
+    pub(crate) fn term(&self) -> u64 {
+        self.header.as_ref().map_or(0, |header| header.raft_term)
+    }
+
     pub(crate) fn revision(&self) -> i64 {
         self.header.as_ref().map_or(0, |header| header.revision)
     }

@@ -43,6 +43,7 @@ macro_rules! messages {
 messages! {
     Header {
         revision: i64 = (tag = "3", int64),
+        raft_term: u64 = (tag = "4", uint64),
     }
     KeyValue {
         key: Vec<u8> = (tag = "1", bytes = "vec"),
@@ -58,6 +59,7 @@ messages! {
     }
     /// `RangeResponse`.
     Found {
+        header: Option<Header> = (tag = "1", message, optional),
         kvs: Vec<KeyValue> = (tag = "2", message, repeated),
         more: bool = (tag = "3", bool),
     }
@@ -65,6 +67,7 @@ messages! {
         key: Vec<u8> = (tag = "1", bytes = "vec"),
         value: Vec<u8> = (tag = "2", bytes = "vec"),
         lease: i64 = (tag = "3", int64),
+        ignore_lease: bool = (tag = "6", bool),
     }
     DeleteRange {
         key: Vec<u8> = (tag = "1", bytes = "vec"),

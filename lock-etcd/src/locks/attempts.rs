@@ -23,7 +23,7 @@ impl Store {
     ) -> Result<Attempt, BackendError> {
         let granted = |value: &Value| Ok(Attempt::Granted(Grant::new(Some(value.fencing()))));
         let (directory, ttl) = (self.folder.directory(request.key), seconds(request.ttl));
-        let mut entries = self.read(&directory).await?;
+        let (mut entries, term) = self.read(&directory).await?;
         let mut unused = None;
         // The loop repeats only after the write of another client.
         loop {
@@ -36,19 +36,23 @@ impl Store {
                 None => join(&directory, &entries, &request),
             };
             let Some(plan) = plan else {
-                if let Some(lease) = unused {
-                    self.leases.put_back(lease, ttl);
+                if let Some((lease, _)) = unused {
+                    self.leases.put_back(lease, ttl, term);
                 }
                 return Ok(Attempt::Busy(self.busy(&entries).await?));
             };
-            let lease = match unused {
+            let (lease, is_spare) = match unused {
                 Some(lease) => lease,
-                None => *unused.insert(self.leases.get(ttl).await?),
+                None => *unused.insert(self.leases.reuse_or_grant(ttl, term).await?),
             };
-            let put = plan.key.put(plan.value.encode(), lease);
+            let value = Value { term, ..plan.value };
+            let put = plan.key.put(value.encode(), Some(lease));
             let change = self.change(&directory, plan.conditions, put, Effect::Changes);
             match change.await? {
-                Outcome::Applied(put) => return granted(&plan.value.written_in(put.revision())),
+                Outcome::Applied(put) if is_spare && put.term() != term => {
+                    return Err(BackendError::unknown("etcd has changed its leader"));
+                }
+                Outcome::Applied(put) => return granted(&value.written_in(put.revision())),
                 Outcome::Refused(now) => entries = now,
             }
         }
@@ -60,6 +64,7 @@ fn new_value(request: &AcquireRequest<'_>, limit: u32, other: Option<&Value>) ->
         limit,
         owner: request.owner.expose().to_owned(),
         ttl: seconds(request.ttl),
+        term: 0,
         tokens: other.map_or(request.tokens, |other| other.tokens),
         first: other.map_or(0, |other| other.first),
         is_fixed: false,

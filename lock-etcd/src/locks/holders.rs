@@ -16,7 +16,7 @@ const LEAST_REMAINING: Duration = Duration::from_millis(500);
 
 impl Store {
     pub(crate) async fn inspect(&self, lock: &LockKey) -> Result<Option<Holder>, BackendError> {
-        let entries = self.read(&self.folder.directory(lock)).await?;
+        let (entries, _) = self.read(&self.folder.directory(lock)).await?;
         entries.check()?;
         self.longest(&entries).await
     }

@@ -1,6 +1,11 @@
 //! The leases of etcd. Each entry has its own, and ends with it.
 //!
-//! No lease is revoked: a late copy of that request could end an entry. A lease without a key ends
+//! Only the leader of etcd knows when a lease ends. A leader that was frozen goes on where it
+//! stopped: it revokes the leases that have ended by its own times, although its successor has kept
+//! them alive. So a lease is kept alive only in the *term* of the leader that granted it, and a
+//! later request must confirm that this term has lasted.
+//!
+//! We revoke no lease: a late copy of that request could end an entry. A lease without a key ends
 //! by itself, or serves the next attempt. Keeping it alive needs no disk, unlike a new one.
 
 use std::collections::VecDeque;
@@ -34,6 +39,7 @@ pub(super) struct Leases {
 struct Spare {
     id: i64,
     ttl: i64,
+    term: u64,
     since: Moment,
 }
 
@@ -43,30 +49,45 @@ impl Leases {
         Self { client, spares }
     }
 
-    /// A lease without a key, which lasts `ttl` seconds from now. As for
-    /// [`keep_alive`](Self::keep_alive), the caller has read before.
-    pub(super) async fn get(&self, ttl: i64) -> Result<i64, BackendError> {
-        if let Some(id) = self.take_spare(ttl)
-            && self.keep_alive(&[id], Effect::None).await? == [true]
-        {
-            return Ok(id);
-        }
+    pub(super) async fn grant(&self, ttl: i64) -> Result<i64, BackendError> {
         Ok(self.client.call(LeaseGrant { ttl }, Effect::None).await?.id)
     }
 
+    /// A lease without a key, which lasts `ttl` seconds from now, and whether it is a spare. For a
+    /// spare, the caller must confirm that `term` has lasted.
+    pub(super) async fn reuse_or_grant(
+        &self,
+        ttl: i64,
+        term: u64,
+    ) -> Result<(i64, bool), BackendError> {
+        if let Some(id) = self.take_spare(ttl, term)
+            && self.keep_alive(&[id], Effect::None).await? == [true]
+        {
+            return Ok((id, true));
+        }
+        Ok((self.grant(ttl).await?, false))
+    }
+
     /// Keeps a lease that has no key, and that no unanswered request names.
-    pub(super) fn put_back(&self, id: i64, ttl: i64) {
+    pub(super) fn put_back(&self, id: i64, ttl: i64, term: u64) {
         let (since, mut spares) = (Moment::now(), self.spares());
         if spares.len() == MAX_SPARES {
             spares.pop_front();
         }
-        spares.push_back(Spare { id, ttl, since });
+        spares.push_back(Spare {
+            id,
+            ttl,
+            term,
+            since,
+        });
     }
 
     /// An older spare may have ended, and etcd takes up to half a second to say so.
-    fn take_spare(&self, ttl: i64) -> Option<i64> {
+    fn take_spare(&self, ttl: i64, term: u64) -> Option<i64> {
         let mut spares = self.spares();
-        let index = spares.iter().rposition(|spare| spare.ttl == ttl)?;
+        let index = spares
+            .iter()
+            .rposition(|it| (it.ttl, it.term) == (ttl, term))?;
         let spare = spares.remove(index)?;
         let is_fresh = spare.since.elapsed().saturating_mul(2).as_secs() < ttl.unsigned_abs();
         is_fresh.then_some(spare.id)
@@ -77,18 +98,11 @@ impl Leases {
     }
 
     /// Gives each lease its whole ttl again. Returns whether each one still exists.
-    ///
-    /// **Warning:** a former leader can confirm this without the cluster. So the caller must read
-    /// first, which needs a majority. A leader that is elected after that read gives each lease its
-    /// whole ttl anyway. A new connection has read while it was opened.
     pub(super) async fn keep_alive(
         &self,
         ids: &[i64],
         effect: Effect,
     ) -> Result<Vec<bool>, BackendError> {
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
         let requests = ids.iter().map(|&id| LeaseKeepAlive { id }).collect();
         let leases = self.client.call_each(requests, effect).await?;
         Ok(leases.iter().map(|lease| lease.ttl > 0).collect())

@@ -8,6 +8,7 @@ mod releases;
 mod renewals;
 
 use lock_core::BackendError;
+use tokio::sync::Semaphore;
 
 use crate::client::messages::{Compare, RequestOp, Txn, TxnResponse};
 use crate::client::{Client, Effect, Keys};
@@ -20,20 +21,27 @@ pub(crate) struct Store {
     pub(crate) client: Client,
     pub(crate) folder: Folder,
     leases: Leases,
+    moves: Semaphore,
 }
 
 impl Store {
     pub(crate) fn new(client: Client, folder: Folder) -> Self {
         Self {
             leases: Leases::new(client.clone()),
+            moves: Semaphore::new(renewals::MOVES_AT_ONCE),
             client,
             folder,
         }
     }
 
-    async fn read(&self, directory: &Directory) -> Result<Entries, BackendError> {
-        let found = self.client.call(all(directory).range(), Effect::None);
-        Ok(Entries::decode(directory, found.await?.kvs))
+    /// Also returns the term of etcd's leader.
+    async fn read(&self, directory: &Directory) -> Result<(Entries, u64), BackendError> {
+        let found = self
+            .client
+            .call(all(directory).range(), Effect::None)
+            .await?;
+        let term = found.term();
+        Ok((Entries::decode(directory, found.kvs), term))
     }
 
     /// Applies `change` if all `conditions` hold. Otherwise reads the directory.

@@ -18,7 +18,7 @@ impl Store {
     /// The keys of waiters stay: an old `etcdctl lock` does not notice that its key is gone.
     pub(crate) async fn force(&self, lock: &LockKey) -> Result<Option<Forced>, BackendError> {
         let directory = self.folder.directory(lock);
-        let mut entries = self.read(&directory).await?;
+        let (mut entries, _) = self.read(&directory).await?;
         loop {
             entries.check()?;
             let holders = entries.holders();

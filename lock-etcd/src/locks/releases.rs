@@ -23,7 +23,7 @@ impl Store {
                 Outcome::Applied(response) => {
                     let deleted = Entries::decode(&directory, response.into_keys());
                     if let Some((stored, value)) = deleted.ours().find(|(_, it)| !it.is_fixed) {
-                        self.leases.put_back(stored.lease, value.ttl);
+                        self.leases.put_back(stored.lease, value.ttl, value.term);
                     }
                     return Ok(Ownership::Held);
                 }

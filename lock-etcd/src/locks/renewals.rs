@@ -1,7 +1,9 @@
 //! Renewals. The usual one reads the entry and keeps its lease alive, and writes nothing.
 //!
-//! The ttl of a lease cannot change. So a renewal for another time moves the entry to a new lease.
-//! That write can arrive late, when the new lease has almost ended. These rules make it harmless:
+//! The entry moves to a new lease if it needs another ttl, because that of a lease cannot change.
+//! It also moves if etcd has a new leader: see [`leases`](super::leases).
+//!
+//! A move can arrive late, when its lease has almost ended. These rules make it harmless:
 //!
 //! 1. A move first marks the entry as *fixed*, and only then gets its lease.
 //! 2. Each renewal of a fixed entry writes it, so that earlier moves fail their condition.
@@ -14,7 +16,7 @@ use tokio::time::sleep;
 
 use super::leases::seconds;
 use super::{Outcome, Store, all};
-use crate::client::messages::Txn;
+use crate::client::messages::{KeyValue, Txn};
 use crate::client::{Effect, Keys};
 use crate::entry::{Entries, Value};
 use crate::layout::Directory;
@@ -22,7 +24,16 @@ use crate::layout::Directory;
 /// The renewals of one transaction. Each has two conditions, and etcd allows 128 by default.
 const GROUP: usize = 32;
 
+/// After an election all entries move. Without a limit, none might finish within its time limit.
+pub(super) const MOVES_AT_ONCE: usize = 256;
+
 type Answer = Result<Ownership, BackendError>;
+
+/// The locks of a group of renewals, as they were read in one term.
+struct Snapshot {
+    locks: Vec<(Directory, Entries)>,
+    term: u64,
+}
 
 impl Store {
     pub(crate) async fn renew(&self, renewals: &[RenewRequest<'_>]) -> Vec<Answer> {
@@ -34,37 +45,38 @@ impl Store {
     }
 
     async fn renew_group(&self, group: &[RenewRequest<'_>]) -> Result<Vec<Answer>, BackendError> {
-        let found = self.read_group(group).await?;
-        let lease_to_keep = |renewal: &RenewRequest<'_>| {
-            let (stored, value) =
-                entries_of(&found, &self.folder.directory(renewal.key))?.of(renewal.owner)?;
-            (!value.is_fixed && new_ttl(renewal, value) == value.ttl).then_some(stored.lease)
-        };
-        let leases: Vec<_> = group.iter().map(lease_to_keep).collect();
-        let ids: Vec<_> = leases.iter().flatten().copied().collect();
-        let alive = self.leases.keep_alive(&ids, Effect::Changes).await?;
-        let mut alive = alive.into_iter();
-        let answers = group.iter().zip(leases).map(|(renewal, lease)| {
-            let (is_kept, found) = (lease.and_then(|_| alive.next()), &found);
-            async move {
-                let directory = self.folder.directory(renewal.key);
-                match (is_kept, entries_of(found, &directory)) {
-                    (Some(true), _) => Ok(Ownership::Held),
-                    (None, Some(entries)) => self.move_entry(&directory, entries, renewal).await,
-                    // The lease has ended, and its key will be deleted if that has not happened.
-                    _ => Ok(Ownership::Absent),
+        let Snapshot { locks, term } = self.read_group(group).await?;
+        let mut planned = Vec::new();
+        for renewal in group {
+            let directory = self.folder.directory(renewal.key);
+            let lock = locks.iter().find(|(other, _)| *other == directory);
+            let lock = lock.ok_or_else(|| BackendError::transient("etcd has left a lock out"))?;
+            let to_keep = lock.1.of(renewal.owner).filter(|(_, value)| {
+                !value.is_fixed && value.term == term && new_ttl(renewal, value) == value.ttl
+            });
+            planned.push((renewal, lock, to_keep.map(|(stored, _)| stored)));
+        }
+        let to_keep: Vec<_> = planned.iter().filter_map(|(.., stored)| *stored).collect();
+        let mut kept = self.keep_alive(&to_keep, term).await?.into_iter();
+        let answers = planned
+            .into_iter()
+            .map(|(renewal, (directory, entries), to_keep)| {
+                let is_alive = to_keep.and_then(|_| kept.next());
+                async move {
+                    match is_alive {
+                        Some(true) => Ok(Ownership::Held),
+                        // The key is deleted with its lease.
+                        Some(false) => Ok(Ownership::Absent),
+                        None => self.move_entry(directory, entries, renewal).await,
+                    }
                 }
-            }
-        });
+            });
         Ok(join_all(answers).await)
     }
 
     /// Reads each lock once. If all are held exclusively by their owners, the keys of waiters are
     /// left out.
-    async fn read_group(
-        &self,
-        group: &[RenewRequest<'_>],
-    ) -> Result<Vec<(Directory, Entries)>, BackendError> {
+    async fn read_group(&self, group: &[RenewRequest<'_>]) -> Result<Snapshot, BackendError> {
         let (mut transaction, mut directories) = (Txn::default(), Vec::new());
         for renewal in group {
             let directory = self.folder.directory(renewal.key);
@@ -79,12 +91,35 @@ impl Store {
             }
         }
         let response = self.client.call(transaction, Effect::None).await?;
-        let found = directories.into_iter().zip(response.responses);
-        let found = found.map(|(directory, found)| {
+        let term = response.term();
+        let locks = directories.into_iter().zip(response.responses);
+        let locks = locks.map(|(directory, found)| {
             let entries = Entries::decode(&directory, found.into_keys());
             (directory, entries)
         });
-        Ok(found.collect())
+        let locks = locks.collect();
+        Ok(Snapshot { locks, term })
+    }
+
+    /// Whether the lease of each entry is alive. Empty if `term` is over, so that all must move.
+    async fn keep_alive(
+        &self,
+        entries: &[&KeyValue],
+        term: u64,
+    ) -> Result<Vec<bool>, BackendError> {
+        let Some(any) = entries.first() else {
+            return Ok(Vec::new());
+        };
+        let ids: Vec<_> = entries.iter().map(|stored| stored.lease).collect();
+        let alive = self.leases.keep_alive(&ids, Effect::Changes).await?;
+        let is_confirmed = self.term(any, Effect::Changes).await? == term;
+        Ok(if is_confirmed { alive } else { Vec::new() })
+    }
+
+    /// The current term, from a read that a majority confirms. The user may read the key of `any`.
+    async fn term(&self, any: &KeyValue, effect: Effect) -> Result<u64, BackendError> {
+        let read = self.client.call(Keys::one(&any.key).range(), effect);
+        Ok(read.await?.term())
     }
 
     async fn move_entry(
@@ -93,55 +128,58 @@ impl Store {
         first_read: &Entries,
         renewal: &RenewRequest<'_>,
     ) -> Answer {
+        let _permit = self.moves.acquire().await;
         let (start, mut later_read) = (Moment::now(), None);
         loop {
             let entries = later_read.as_ref().unwrap_or(first_read);
             let Some((stored, value)) = entries.of(renewal.owner) else {
                 return entries.for_stranger();
             };
-            let (key, ttl) = (Keys::one(&stored.key), new_ttl(renewal, value));
-            let put = |is_fixed, lease| {
-                key.put(
-                    Value {
-                        is_fixed,
-                        ..value.clone()
-                    }
-                    .encode(),
-                    lease,
-                )
-            };
-            let mark = put(true, stored.lease);
-            let marked = match self
-                .change(directory, [stored.is_unchanged()], mark, Effect::None)
-                .await?
-            {
-                Outcome::Applied(response) => response.revision(),
-                Outcome::Refused(now) => {
-                    later_read = Some(now);
-                    continue;
-                }
-            };
-            if renewal.how == Renew::AtLeast && self.leases.remaining(stored.lease).await? >= ttl {
+            later_read = self
+                .try_move(directory, stored, value.clone(), renewal)
+                .await?;
+            if later_read.is_none() {
                 return Ok(Ownership::Held);
-            }
-            let moved = put(ttl != value.ttl, self.leases.get(ttl).await?);
-            let is_marked = [key.were_written_in(marked)];
-            match self
-                .change(directory, is_marked, moved, Effect::Changes)
-                .await?
-            {
-                Outcome::Applied(_) => return Ok(Ownership::Held),
-                Outcome::Refused(now) => later_read = Some(now),
             }
             // Two renewals of one entry would cancel each other's moves for ever.
             sleep(start.elapsed().mul_f64(fastrand::f64())).await;
         }
     }
-}
 
-fn entries_of<'a>(found: &'a [(Directory, Entries)], directory: &Directory) -> Option<&'a Entries> {
-    let found = found.iter().find(|(other, _)| other == directory);
-    found.map(|(_, entries)| entries)
+    /// Returns the entries of the lock if another write came between.
+    async fn try_move(
+        &self,
+        directory: &Directory,
+        stored: &KeyValue,
+        mut value: Value,
+        renewal: &RenewRequest<'_>,
+    ) -> Result<Option<Entries>, BackendError> {
+        let (key, mut ttl) = (Keys::one(&stored.key), new_ttl(renewal, &value));
+        value.is_fixed = true;
+        let mark = key.put(value.encode(), None);
+        let mark = self.change(directory, [stored.is_unchanged()], mark, Effect::None);
+        let marked = match mark.await? {
+            Outcome::Applied(response) => response,
+            Outcome::Refused(now) => return Ok(Some(now)),
+        };
+        if renewal.how == Renew::AtLeast {
+            let remaining = self.leases.remaining(stored.lease).await?;
+            if remaining >= ttl && self.term(stored, Effect::None).await? == value.term {
+                return Ok(None);
+            }
+            ttl = ttl.max(remaining.saturating_add(1));
+        }
+        (value.term, value.is_fixed) = (marked.term(), ttl != value.ttl);
+        let put = key.put(value.encode(), Some(self.leases.grant(ttl).await?));
+        let is_marked = [key.were_written_in(marked.revision())];
+        match self
+            .change(directory, is_marked, put, Effect::Changes)
+            .await?
+        {
+            Outcome::Applied(_) => Ok(None),
+            Outcome::Refused(now) => Ok(Some(now)),
+        }
+    }
 }
 
 /// The ttl of the lease that the entry needs, in seconds.

@@ -10,7 +10,7 @@ use lock_testkit::tcp_proxy::TcpProxy;
 use lock_testkit::{Ability, Case, Fixture, Gap};
 use tokio::task::block_in_place;
 
-use crate::support::{SHARED, connect};
+use crate::support::{SHARED, connect, leases_in};
 
 lock_testkit::conformance!(Etcd);
 
@@ -87,12 +87,8 @@ impl Fixture for Etcd {
 
     async fn expire(&self, key: &LockKey) -> bool {
         let fields = self.cli(&["get", "--prefix", "-w=fields", &directory(key)]);
-        for lease in fields
-            .lines()
-            .filter_map(|it| it.strip_prefix("\"Lease\" : "))
-        {
-            let lease: i64 = lease.parse().unwrap();
-            self.cli(&["lease", "revoke", &format!("{lease:x}")]);
+        for lease in leases_in(&fields) {
+            self.cli(&["lease", "revoke", &lease]);
         }
         true
     }

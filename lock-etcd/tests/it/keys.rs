@@ -16,7 +16,7 @@ async fn an_entry_has_the_stored_format() {
         SHARED.cli(&["get", "--prefix", "format/"]),
         "format/a%2Fb/fencelock-0\n\
          fencelock limit=1 owner=someone:web 1\n\
-         ttl=300 tokens=3 first=0 fixed=false\n"
+         ttl=300 term=2 tokens=3 first=0 fixed=false\n"
     );
 }
 

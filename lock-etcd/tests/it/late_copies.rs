@@ -122,18 +122,8 @@ async fn a_late_extension_does_not_undo_a_later_usual_renewal() {
     need_etcd!();
     let stage = Stage::new("extension").await;
     let owner = stage.join(1).await;
-    // The move has the same text as the mark before it. It is the first write with another lease,
-    // and a spare lease is known in advance.
-    let (other, longer) = (key("spare"), LASTING + SECOND);
-    let spare = take(&stage.proxied, &other, longer).await;
-    let fields = SHARED.cli(&["get", "-w=fields", "/late/spare/fencelock-0"]);
-    let lease = fields
-        .lines()
-        .find_map(|it| it.strip_prefix("\"Lease\" : "));
-    let mut needle = b"fixed=true\x18".to_vec();
-    prost::encoding::encode_varint(lease.unwrap().parse().unwrap(), &mut needle);
-    stage.proxied.release(&other, &spare).await.unwrap();
-    let late = stage.proxy.keep_next(needle);
+    // Unlike the mark before it, the move has a lease behind its value: field 3 of a put.
+    let (late, longer) = (stage.proxy.keep_next(b"fixed=true\x18"), LASTING + SECOND);
     let extension = RenewRequest::new(&stage.key, &owner, longer, Renew::AtLeast);
     stage
         .proxied

@@ -63,3 +63,36 @@ async fn a_lock_and_its_watch_outlive_compaction_and_a_restart() {
     client.release(&key, &owner).await.unwrap();
     timeout(BOUND, wakeup.notified()).await.unwrap();
 }
+
+/// A leader that was frozen revokes the leases that it knew, by its own times. Whether it does so
+/// is a race in etcd, so the test revokes them.
+#[tokio::test]
+async fn no_lock_relies_on_a_lease_that_a_former_leader_knew() {
+    need_etcd!();
+    let mut server = EtcdServer::start();
+    let client = connect(&server.url()).await;
+    let [usual, extended, released] = ["usual", "extended", "released"].map(key);
+    let mut owners = Vec::new();
+    for key in [&usual, &extended, &released] {
+        owners.push(take(&client, key, LASTING).await);
+    }
+    renew(&client, &extended, &owners[1], 3 * LASTING).await;
+    let known = leases_in(&server.cli(&["get", "--prefix", "-w=fields", ""]));
+    assert_eq!(known.len(), 3);
+    client.release(&released, &owners[2]).await.unwrap();
+
+    server.restart();
+    eventually("etcd answers", async || {
+        client.inspect(&usual).await.is_ok()
+    })
+    .await;
+    renew(&client, &usual, &owners[0], LASTING).await;
+    renew(&client, &extended, &owners[1], LASTING).await;
+    take(&client, &released, LASTING).await;
+    for lease in &known {
+        server.cli(&["lease", "revoke", lease]);
+    }
+    assert!(remaining(&client, &usual).await > LASTING / 2);
+    assert!(remaining(&client, &extended).await > 2 * LASTING);
+    assert!(remaining(&client, &released).await > LASTING / 2);
+}

@@ -113,3 +113,13 @@ pub(crate) fn require_login(server: &EtcdServer, password: &str) {
         server.cli(&command.split(' ').collect::<Vec<_>>());
     }
 }
+
+/// The leases in the output of `etcdctl get -w=fields`, as `etcdctl lease` takes them.
+pub(crate) fn leases_in(fields: &str) -> Vec<String> {
+    let leases = fields
+        .lines()
+        .filter_map(|it| it.strip_prefix("\"Lease\" : "));
+    leases
+        .map(|it| format!("{:x}", it.parse::<i64>().unwrap()))
+        .collect()
+}

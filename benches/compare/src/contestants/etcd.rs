@@ -93,7 +93,7 @@ impl Client for Bare {
         let key = Keys::one(key.as_bytes());
         let put = Txn {
             compare: vec![key.are_absent()],
-            success: vec![key.put(b"owner".into(), lease)],
+            success: vec![key.put(b"owner".into(), Some(lease))],
             failure: Vec::new(),
         };
         assert!(self.call(put).await.succeeded, "the key is free");
