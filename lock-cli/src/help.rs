@@ -60,6 +60,10 @@ URLs, for --url and LOCK_URL:
     postgres://[user[:password]@]host[:port][/database][?schema=..&sslmode=require&sslrootcert=FILE]
     host=.. port=.. dbname=.. user=..
 
+  etcd, by some of its members. A new leader of etcd begins the period of --every again:
+    etcd://[user:password@]host[:port],host[:port][/folder/]
+    etcds://..[?cacert=FILE&cert=FILE&key=FILE]   with TLS
+
   Files in a directory, for the processes of this machine only:
     file:///directory
   With --local, they are in .local/state/fencelock, in the home directory of the password database.

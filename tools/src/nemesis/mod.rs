@@ -17,7 +17,9 @@
 //! | a late copy of each kind of request, also after an idle time | no lock has two holders | `late_copies.rs` |
 //! | the end | no lock stays busy | `last_locks.rs` |
 //!
-//! Of a store, the nemesis knows only its capabilities and the addresses in its URL (`links.rs`).
+//! Of a store, the nemesis knows only its capabilities and the addresses in its URL (`links.rs`),
+//! and the least ttl of etcd (`plan.rs`).
+//!
 //! Without a URL it starts Redis or etcd, and then the servers have faults too (`servers/`).
 
 mod broken;

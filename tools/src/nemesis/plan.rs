@@ -24,6 +24,13 @@ const LEADER: &str = "leader";
 /// extension.
 pub(super) const LONGEST_ENTRY: Duration = Duration::from_millis(1500);
 
+/// The ttl of all storms on etcd, which grants no shorter lease. That would hide an entry that ends
+/// before its guard.
+const TTL_ON_ETCD: Duration = Duration::from_secs(2);
+
+/// [`LONGEST_ENTRY`] on etcd, which rounds an extension up to a second.
+pub(super) const LONGEST_ON_ETCD: Duration = Duration::from_secs(3);
+
 /// The ttl in a quiet period. The time limits of requests follow from it, and suit a busy machine.
 pub(super) const QUIET_TTL: Duration = Duration::from_secs(4);
 
@@ -56,6 +63,10 @@ impl fmt::Display for Kind {
             Self::HandOver => "hand-overs",
         })
     }
+}
+
+pub(super) fn has_etcd(urls: &[String]) -> bool {
+    urls.iter().any(|url| url.starts_with("etcd"))
 }
 
 /// The next action of a task.
@@ -114,6 +125,7 @@ pub(super) struct Repertoire {
     store: Capabilities,
     /// The keys that are drawn if the hot one is not.
     keys: Vec<String>,
+    least_ttl: Duration,
 }
 
 impl Repertoire {
@@ -125,7 +137,19 @@ impl Repertoire {
             .filter(|name| LockKey::with_prefix(prefix, name).is_ok());
         let keys = COLD.into_iter().chain([HOT]).map(str::to_owned);
         let keys = keys.chain(helpers).collect();
-        Self { store, keys }
+        Self {
+            store,
+            keys,
+            least_ttl: Duration::ZERO,
+        }
+    }
+
+    /// Draws the ttl that suits the store of `urls`.
+    pub(super) fn for_urls(mut self, urls: &[String]) -> Self {
+        if has_etcd(urls) {
+            self.least_ttl = TTL_ON_ETCD;
+        }
+        self
     }
 
     /// The kinds that the store has.
@@ -214,7 +238,8 @@ impl Repertoire {
             key,
             other_keys,
             at_most: self.draw_limit(kind, rng),
-            ttl: Duration::from_millis(rng.choice([400, 700, 1000]).unwrap_or_default()),
+            ttl: Duration::from_millis(rng.choice([400, 700, 1000]).unwrap_or_default())
+                .max(self.least_ttl),
             renewal,
             way: match rng.u32(..10) {
                 0..3 => Way::Try,

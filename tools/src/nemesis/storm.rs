@@ -9,15 +9,12 @@ use lock_testkit::nemesis::{Fault, Processes, Schedule, Settings};
 use super::link_faults::{LinkFault, Track, draw_track, inject_track};
 use super::links::Links;
 use super::options::Options;
-use super::plan::{LONGEST_ENTRY, derive_seed};
+use super::plan::{LONGEST_ENTRY, LONGEST_ON_ETCD, derive_seed, has_etcd};
 use super::servers::Servers;
 use crate::Result;
 
 /// The longest storm, in seconds.
 const LONGEST: u32 = 20;
-
-/// etcd grants at least two seconds, and takes half a second to notice their end.
-const LONGEST_ON_ETCD: Duration = Duration::from_millis(2500);
 
 /// The faults of one storm.
 pub(super) struct Storm {
@@ -49,7 +46,7 @@ impl Storm {
         let time = all.checked_div(Self::planned(options)).unwrap_or(all);
         let seed = derive_seed(options.seed, number.into());
         let settings = Settings::new(seed, time, options.processes)
-            .with_longest_entry(if options.etcd {
+            .with_longest_entry(if options.etcd || has_etcd(&options.urls) {
                 LONGEST_ON_ETCD
             } else {
                 LONGEST_ENTRY

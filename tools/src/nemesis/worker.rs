@@ -124,7 +124,7 @@ impl Worker {
         };
         let outcomes = Arc::<Mutex<BTreeMap<String, u64>>>::default();
         let mut tasks = JoinSet::new();
-        let repertoire = Repertoire::new(capabilities, &self.prefix);
+        let repertoire = Repertoire::new(capabilities, &self.prefix).for_urls(&self.urls);
         for (task, duty) in (0..TASKS).zip(repertoire.kinds().into_iter().cycle()) {
             let place = u64::try_from(self.place)?;
             let number = (place << 40) | (u64::from(self.generation) << 8) | task;
