@@ -4,12 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
 };
 
-use crate::locks::Store;
+use crate::diagnosis::diagnose;
+use crate::locks::{Store, longest};
 
 /// A lock backend on etcd. Clones share their connection.
 ///
@@ -92,14 +94,34 @@ impl LockBackend for EtcdBackend {
     }
 
     fn address(&self) -> Option<String> {
-        Some(self.store.client.address())
+        Some(self.store.client.connector().to_string())
     }
 }
 
 #[async_trait]
 impl ForceRelease for EtcdBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
-        self.store.force(key).await
+        let ForceOutcome::Released(forced) = self.store.force(key, &ForceCondition::new()).await?
+        else {
+            return Ok(None);
+        };
+        Ok(longest(forced.holders).map(|holder| Forced::new(holder, forced.fencing)))
+    }
+
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        self.store.force(key, condition).await
+    }
+
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.store.details(key).await
+    }
+
+    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        diagnose(&self.store, key).await
     }
 
     async fn list(
@@ -114,7 +136,7 @@ impl ForceRelease for EtcdBackend {
 impl fmt::Debug for EtcdBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EtcdBackend")
-            .field("members", &self.store.client.address())
+            .field("members", &self.store.client.connector().to_string())
             .field("folder", &self.store.folder.0)
             .finish_non_exhaustive()
     }

@@ -115,6 +115,11 @@ impl Entry {
         Some(Self { stored, value })
     }
 
+    /// A key of another program is an exclusive holder, or waits to become one.
+    pub(crate) fn limit(&self) -> u32 {
+        self.value.as_ref().map_or(1, |value| value.limit)
+    }
+
     /// Without the remaining time, which only its lease knows.
     pub(crate) fn holder(&self) -> Holder {
         let Some(value) = &self.value else {

@@ -29,11 +29,13 @@
 //! | `watch` | waking waiters |
 //! | `layout`, `entry` | the keys and the values in etcd |
 //! | `client/` | the connection, the messages, and what an error means for a request |
+//! | `diagnosis` | the checks of `fencelock check` |
 //! | `url` | URLs |
 
 mod backend;
 mod builder;
 mod client;
+mod diagnosis;
 mod entry;
 #[doc = include_str!("guide.md")]
 pub mod guide {}

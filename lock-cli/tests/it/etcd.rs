@@ -4,7 +4,7 @@ use std::process::Command;
 
 use lock_testkit::server::EtcdServer;
 
-use crate::common::{Stage, code, printed};
+use crate::common::{Stage, code, output, printed};
 
 #[test]
 fn a_job_runs_once_in_its_period_and_an_operator_can_free_its_lock() {
@@ -24,7 +24,31 @@ fn a_job_runs_once_in_its_period_and_an_operator_can_free_its_lock() {
     assert_eq!(keys.trim(), "/locks/k/fencelock-0");
     let list = tool("list");
     assert!(list.starts_with("\"k\""), "{list}");
+    assert!(tool("check").contains("took and released"));
+    let status = output(on_etcd(stage.tool("status --all --key k".split(' '))));
+    let status = String::from_utf8(status.stdout).unwrap();
+    assert!(status.contains("token"), "{status}");
+    let stale = stage.tool("release --force --key k --if-token 1".split(' '));
+    assert_ne!(code(on_etcd(stale)), 0);
+    assert_eq!(run(), 75);
     tool("release --force --key k");
     assert_eq!(run(), 0);
     assert_eq!(stage.read("log").lines().count(), 2);
+}
+
+#[test]
+fn a_job_runs_once_in_a_period_of_the_calendar() {
+    if !EtcdServer::is_here() {
+        return;
+    }
+    let (stage, server) = (Stage::new(), EtcdServer::start());
+    for _ in 0..2 {
+        let mut command = stage.run("--once-per month", "date -u +%m >> log");
+        command.env("LOCK_URL", server.url()).env("TZ", "UTC");
+        output(command);
+    }
+    // The month may change between the runs.
+    let log = stage.read("log");
+    let months: Vec<_> = log.lines().collect();
+    assert_ne!(months.first(), months.get(1));
 }

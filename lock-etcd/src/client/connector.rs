@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Connect, CredentialsSource, Resolver, first_to_answer};
 use lock_core::backend::plaintext_password;
 use lock_core::{BackendError, BackendErrorKind};
@@ -57,6 +58,12 @@ impl Connector {
             credentials: source,
             preferred: AtomicUsize::new(0),
         })
+    }
+
+    pub(crate) fn diagnose_tls(&self) -> Finding {
+        let is_local = |member: &Member| plaintext_password::is_local(&member.host);
+        let is_local = self.url.members.iter().all(is_local);
+        Finding::tls(self.url.tls.is_some(), is_local, "use etcds://")
     }
 
     async fn login(&self) -> Result<Login, BackendError> {

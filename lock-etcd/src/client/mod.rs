@@ -46,8 +46,8 @@ impl Client {
         Self(Reconnecting::on(runtime, connector))
     }
 
-    pub(crate) fn address(&self) -> String {
-        self.0.connector().to_string()
+    pub(crate) fn connector(&self) -> &Connector {
+        self.0.connector()
     }
 
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {

@@ -3,10 +3,10 @@
 use lock_core::{AcquireRequest, Attempt, BackendError, Grant, Owner};
 
 use super::leases::seconds;
-use super::{Outcome, Store, all};
+use super::{Outcome, Store, all, has_no_new_key};
 use crate::client::messages::Compare;
 use crate::client::{Effect, Keys};
-use crate::entry::{Entries, Value};
+use crate::entry::{Entries, Entry, Value};
 use crate::layout::Directory;
 
 /// The write that grants a lock.
@@ -47,7 +47,7 @@ impl Store {
             };
             let value = Value { term, ..plan.value };
             let put = plan.key.put(value.encode(), Some(lease));
-            let change = self.change(&directory, plan.conditions, put, Effect::Changes);
+            let change = self.change(&directory, plan.conditions, [put], Effect::Changes);
             match change.await? {
                 Outcome::Applied(put) if is_spare && put.term() != term => {
                     return Err(BackendError::unknown("etcd has changed its leader"));
@@ -74,8 +74,7 @@ fn new_value(request: &AcquireRequest<'_>, limit: u32, other: Option<&Value>) ->
 /// `None` if the lock has no room.
 fn join(directory: &Directory, entries: &Entries, request: &AcquireRequest<'_>) -> Option<Plan> {
     let limit = request.at_most.max(1);
-    // A key of another program is an exclusive holder, or waits to become one.
-    let limits = || (entries.all.iter()).map(|it| it.value.as_ref().map_or(1, |it| it.limit));
+    let limits = || entries.all.iter().map(Entry::limit);
     if u32::try_from(entries.all.len()).ok()? >= limits().fold(limit, u32::min) {
         return None;
     }
@@ -122,9 +121,4 @@ fn hand_over(
         key: Keys::one(&stored.key),
         value: new_value(request, old.limit, shares_tokens.then_some(old)),
     })
-}
-
-fn has_no_new_key(directory: &Directory, entries: &Entries) -> Compare {
-    let newest = entries.all.iter().map(|it| it.stored.mod_revision).max();
-    all(directory).are_not_newer_than(newest.unwrap_or(0))
 }

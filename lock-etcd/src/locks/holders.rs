@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use lock_core::backend::force::{HolderDetails, LockDetails};
 use lock_core::{BackendError, Busy, Holder, LockKey};
 
 use super::Store;
@@ -21,12 +22,19 @@ impl Store {
         self.longest(&entries).await
     }
 
-    /// The holder whose entry lasts longest.
     pub(super) async fn longest(&self, entries: &Entries) -> Result<Option<Holder>, BackendError> {
-        let holders = self.describe_all(&entries.holders()).await?;
-        let others = others(holders.len());
-        let longest = holders.into_iter().max_by_key(|holder| holder.remaining);
-        Ok(longest.map(|holder| holder.with_others(others)))
+        Ok(longest(self.describe_all(&entries.holders()).await?))
+    }
+
+    /// etcd has no clock that tells the age of a key, and no queue of our waiters.
+    pub(crate) async fn details(&self, lock: &LockKey) -> Result<LockDetails, BackendError> {
+        let (entries, _) = self.read(&self.folder.directory(lock)).await?;
+        entries.check()?;
+        let entries = entries.holders();
+        let holders = self.describe_all(&entries).await?.into_iter().zip(entries);
+        let holders =
+            holders.map(|(holder, it)| HolderDetails::new(holder, None, Some(it.limit())));
+        Ok(LockDetails::new(holders.collect(), None))
     }
 
     /// Names only the newest holder, because waiters ask often.
@@ -61,4 +69,11 @@ impl Store {
 
 fn others(holders: usize) -> u32 {
     u32::try_from(holders.saturating_sub(1)).unwrap_or(u32::MAX)
+}
+
+/// The holder whose entry lasts longest, with the number of the others.
+pub(crate) fn longest(holders: Vec<Holder>) -> Option<Holder> {
+    let others = others(holders.len());
+    let longest = holders.into_iter().max_by_key(|holder| holder.remaining);
+    longest.map(|holder| holder.with_others(others))
 }

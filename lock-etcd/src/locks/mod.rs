@@ -1,9 +1,10 @@
 //! The lock operations. Each change is one transaction, which checks what was read before.
 
 mod attempts;
+mod force;
 mod holders;
 mod leases;
-mod operator;
+mod list;
 mod releases;
 mod renewals;
 
@@ -14,6 +15,7 @@ use crate::client::messages::{Compare, RequestOp, Txn, TxnResponse};
 use crate::client::{Client, Effect, Keys};
 use crate::entry::Entries;
 use crate::layout::{Directory, Folder};
+pub(crate) use holders::longest;
 use leases::Leases;
 
 #[derive(Debug)]
@@ -44,17 +46,17 @@ impl Store {
         Ok((Entries::decode(directory, found.kvs), term))
     }
 
-    /// Applies `change` if all `conditions` hold. Otherwise reads the directory.
+    /// Applies `changes` if all `conditions` hold. Otherwise reads the directory.
     async fn change(
         &self,
         directory: &Directory,
         conditions: impl Into<Vec<Compare>>,
-        change: RequestOp,
+        changes: impl Into<Vec<RequestOp>>,
         effect: Effect,
     ) -> Result<Outcome, BackendError> {
         let transaction = Txn {
             compare: conditions.into(),
-            success: vec![change],
+            success: changes.into(),
             failure: vec![all(directory).get()],
         };
         let response = self.client.call(transaction, effect).await?;
@@ -73,4 +75,9 @@ enum Outcome {
 
 fn all(directory: &Directory) -> Keys {
     Keys::beginning_with(directory.as_bytes())
+}
+
+fn has_no_new_key(directory: &Directory, entries: &Entries) -> Compare {
+    let newest = entries.all.iter().map(|it| it.stored.mod_revision).max();
+    all(directory).are_not_newer_than(newest.unwrap_or(0))
 }

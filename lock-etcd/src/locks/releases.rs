@@ -17,7 +17,7 @@ impl Store {
         loop {
             let beginning = Value::beginning_with_owner(limit, owner.expose());
             let is_ours = key.have_values_beginning_with(&beginning);
-            let change = self.change(&directory, is_ours, key.delete(), Effect::Changes);
+            let change = self.change(&directory, is_ours, [key.delete()], Effect::Changes);
             let entries = match change.await? {
                 Outcome::Refused(entries) => entries,
                 Outcome::Applied(response) => {

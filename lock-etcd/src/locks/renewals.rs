@@ -157,7 +157,7 @@ impl Store {
         let (key, mut ttl) = (Keys::one(&stored.key), new_ttl(renewal, &value));
         value.is_fixed = true;
         let mark = key.put(value.encode(), None);
-        let mark = self.change(directory, [stored.is_unchanged()], mark, Effect::None);
+        let mark = self.change(directory, [stored.is_unchanged()], [mark], Effect::None);
         let marked = match mark.await? {
             Outcome::Applied(response) => response,
             Outcome::Refused(now) => return Ok(Some(now)),
@@ -173,7 +173,7 @@ impl Store {
         let put = key.put(value.encode(), Some(self.leases.grant(ttl).await?));
         let is_marked = [key.were_written_in(marked.revision())];
         match self
-            .change(directory, is_marked, put, Effect::Changes)
+            .change(directory, is_marked, [put], Effect::Changes)
             .await?
         {
             Outcome::Applied(_) => Ok(None),

@@ -36,6 +36,13 @@ async fn the_rights_of_the_guide_are_enough_and_each_refusal_says_why() {
     take(&client, &key, LASTING).await;
     assert!(client.force_release(&key).await.unwrap().is_some());
 
+    let findings = client.diagnose(&key).await;
+    let topics = findings.iter().map(|it| (it.topic, it.advice.is_some()));
+    assert!(
+        topics.eq([("connection", false), ("tls", false), ("rights", false)]),
+        "{findings:?}"
+    );
+
     for (user, folder, why) in [
         ("", "/locks/", "add user and password"),
         ("app:secret@", "/locks/", "authentication failed"),
@@ -47,7 +54,12 @@ async fn the_rights_of_the_guide_are_enough_and_each_refusal_says_why() {
             .await;
         let error = attempt.unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
-        let printed = format!("{error} {error:?} {client:?}");
+        let finding = client.diagnose(&key).await.pop().unwrap();
+        assert!(
+            finding.is_failure() && finding.text.contains(why),
+            "{finding:?}"
+        );
+        let printed = format!("{error} {error:?} {client:?} {finding:?}");
         assert!(
             printed.contains(why) && !printed.contains("cret"),
             "{printed}"

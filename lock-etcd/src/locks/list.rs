@@ -1,51 +1,20 @@
-//! For operators: taking a lock from its holders, and listing locks.
+//! Lists the locks that are held, a page of keys at a time.
 
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
-use lock_core::{BackendError, Forced, Holder, LockKey};
+use lock_core::{BackendError, Holder, LockKey};
 
+use super::Store;
 use super::holders::AT_ONCE;
-use super::{Outcome, Store};
 use crate::client::messages::{KeyValue, Range};
 use crate::client::{Effect, Keys};
-use crate::entry::{Entries, first_token};
+use crate::entry::Entries;
 
 /// The keys that one request of a list reads.
 const PAGE: i64 = 256;
 
 impl Store {
-    /// The keys of waiters stay: an old `etcdctl lock` does not notice that its key is gone.
-    pub(crate) async fn force(&self, lock: &LockKey) -> Result<Option<Forced>, BackendError> {
-        let directory = self.folder.directory(lock);
-        let (mut entries, _) = self.read(&directory).await?;
-        loop {
-            entries.check()?;
-            let holders = entries.holders();
-            let (Some(witness), Some(holder)) = (holders.last(), self.longest(&entries).await?)
-            else {
-                return Ok(None);
-            };
-            let keys = match witness.value {
-                Some(_) => Keys::beginning_with(&directory.ours()),
-                None => Keys::one(&witness.stored.key),
-            };
-            let is_held = [witness.stored.is_unchanged()];
-            match self
-                .change(&directory, is_held, keys.delete(), Effect::Changes)
-                .await?
-            {
-                Outcome::Applied(deleted) => {
-                    return Ok(Some(Forced::new(
-                        holder,
-                        Some(first_token(deleted.revision())),
-                    )));
-                }
-                Outcome::Refused(now) => entries = now,
-            }
-        }
-    }
-
     pub(crate) async fn list(
         &self,
         prefix: &str,

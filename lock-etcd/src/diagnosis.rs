@@ -1,0 +1,31 @@
+//! Checks the connection and the user's rights, for operators.
+
+use lock_core::backend::force::{Finding, Verdict};
+use lock_core::{BackendErrorKind, LockKey, Owner};
+
+use crate::locks::Store;
+
+pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
+    if let Err(error) = store.client.connect().await {
+        return vec![Finding::not_connected(&error)];
+    }
+    let connector = store.client.connector();
+    let answers = format!("etcd at {connector} answers, and has a leader");
+    // This release changes nothing, but etcd checks the rights to read and to write.
+    let rights = match store.release(key, &Owner::from_exposed("")).await {
+        Ok(_) => Finding::passed("rights", "the user may read and write the keys of locks"),
+        Err(error) if error.kind() == BackendErrorKind::Permanent => {
+            let keys = store.folder.beginning(key.prefix());
+            let advice = format!(
+                "as root, run `etcdctl role grant-permission ROLE --prefix=true readwrite {keys:?}`"
+            );
+            Finding::new("rights", Verdict::Failed, error, advice)
+        }
+        Err(error) => Finding::new("rights", Verdict::Unknown, error, "run the check again"),
+    };
+    vec![
+        Finding::passed("connection", answers),
+        connector.diagnose_tls(),
+        rights,
+    ]
+}

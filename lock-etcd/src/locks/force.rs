@@ -1,0 +1,63 @@
+//! Takes a lock from its holders. The keys of waiters stay: an old `etcdctl lock` does not notice
+//! that its key is gone.
+
+use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders};
+use lock_core::{BackendError, BackendErrorKind, LockKey};
+
+use super::holders::longest;
+use super::{Outcome, Store, has_no_new_key};
+use crate::client::{Effect, Keys};
+use crate::entry::{Entry, first_token};
+
+/// The operations that etcd allows in a transaction, by default.
+const MAX_OPERATIONS: usize = 128;
+
+impl Store {
+    pub(crate) async fn force(
+        &self,
+        lock: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let directory = self.folder.directory(lock);
+        let (mut entries, _) = self.read(&directory).await?;
+        loop {
+            entries.check()?;
+            let matches = |entry: &&Entry| condition.matches(&entry.holder());
+            let (ended, others): (Vec<_>, Vec<_>) =
+                entries.holders().into_iter().partition(matches);
+            let Some(newest) = ended.last() else {
+                let holder = longest(self.describe_all(&others).await?);
+                return Ok(holder.map_or(ForceOutcome::Free, ForceOutcome::NoMatch));
+            };
+            let deletions = if others.is_empty() && newest.value.is_some() {
+                vec![Keys::beginning_with(&directory.ours()).delete()]
+            } else if ended.len() <= MAX_OPERATIONS {
+                ended
+                    .iter()
+                    .map(|it| Keys::one(&it.stored.key).delete())
+                    .collect()
+            } else {
+                let what = format!("ending more than {MAX_OPERATIONS} holders, but not all");
+                return Err(BackendError::new(BackendErrorKind::Unsupported, what));
+            };
+            // While a holder stays, the lock keeps its token.
+            let witnesses = others.last().into_iter().chain([newest]);
+            let mut conditions: Vec<_> = witnesses.map(|it| it.stored.is_unchanged()).collect();
+            if condition.label.is_some() {
+                conditions.push(has_no_new_key(&directory, &entries));
+            }
+            let holders = self.describe_all(&ended).await?;
+            match self
+                .change(&directory, conditions, deletions, Effect::Changes)
+                .await?
+            {
+                Outcome::Applied(deleted) => {
+                    let token = others.is_empty().then(|| first_token(deleted.revision()));
+                    let forced = ForcedHolders::new(holders, others.len(), token);
+                    return Ok(ForceOutcome::Released(forced));
+                }
+                Outcome::Refused(now) => entries = now,
+            }
+        }
+    }
+}
