@@ -1,5 +1,5 @@
-//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL, Kubernetes, object stores and
-//! files. A lock renews itself, cancels your work when it is lost, and has a fencing token.
+//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL, etcd, Kubernetes, object stores
+//! and files. A lock renews itself, cancels your work when it is lost, and has a fencing token.
 //!
 //! ```
 //! use fencelock::LockError;
@@ -49,6 +49,7 @@
 //! | `fred`, `fred-cluster`, `fred-tls`, `fred-sentinel-auth` | `FredBackend`, for applications that use fred |
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
 //! | `postgres-sqlx-0_8`, `postgres-sqlx-0_9` | `PostgresBackend::from_sqlx`, for that version of sqlx. 0.9 needs Rust 1.94 |
+//! | `etcd` | `EtcdBackend`, on tonic. It needs no `protoc` |
 //! | `files` | `FileBackend`, for the processes of one machine, without a server |
 //! | `kubernetes` | `KubernetesBackend`, on Leases, with the application's client |
 //! | `kubernetes-client` | `kubernetes://` URLs, with kube |
@@ -87,6 +88,7 @@ const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
     store!("postgres", POSTGRES_URLS, PostgresBackend, set_up: migrate, listener: with_listener),
+    store!("etcd", &["etcd://", "etcds://"], EtcdBackend),
     store!("files", &["file://", "file:"], FileBackend),
     store!("kubernetes-client", &["kubernetes://"], KubernetesBackend),
     store!("s3", &["s3://"], ObjectStoreBackend),
@@ -146,6 +148,10 @@ pub use lock_core::suspend;
 #[cfg(feature = "macros")]
 #[doc(inline)]
 pub use lock_macros::locked;
+
+#[cfg(feature = "etcd")]
+#[doc(inline)]
+pub use lock_etcd::{EtcdBackend, EtcdBackendBuilder};
 
 #[cfg(feature = "files")]
 #[doc(inline)]
@@ -217,6 +223,9 @@ pub use lock_redis::prefix;
 #[cfg(any(doc, doctest))]
 macro_rules! chapters_of_stores {
     () => {
+        #[cfg(feature = "etcd")]
+        #[doc(inline)]
+        pub use lock_etcd::guide as etcd;
         #[cfg(feature = "files")]
         #[doc(inline)]
         pub use lock_files::guide as files;
@@ -262,6 +271,9 @@ mod readme {
     mod lock_memory {}
     #[doc = include_str!("../lock-redis/README.md")]
     mod lock_redis {}
+    #[cfg(feature = "etcd")]
+    #[doc = include_str!("../lock-etcd/README.md")]
+    mod lock_etcd {}
     #[cfg(feature = "fred")]
     #[doc = include_str!("../lock-fred/README.md")]
     mod lock_fred {}

@@ -9,7 +9,7 @@ use lock_testkit::nemesis::{Fault, Processes, Schedule, Settings};
 use super::link_faults::{LinkFault, Track, draw_track, inject_track};
 use super::links::Links;
 use super::options::Options;
-use super::plan::{LONGEST_ENTRY, derive_seed};
+use super::plan::{LONGEST_ENTRY, LONGEST_ON_ETCD, derive_seed, has_etcd};
 use super::servers::Servers;
 use crate::Result;
 
@@ -19,6 +19,7 @@ const LONGEST: u32 = 20;
 /// The faults of one storm.
 pub(super) struct Storm {
     pub(super) time: Duration,
+    seed: u64,
     /// The faults of the processes, and of a server that the nemesis has started.
     schedule: Schedule,
     /// The faults of each process's network.
@@ -45,7 +46,11 @@ impl Storm {
         let time = all.checked_div(Self::planned(options)).unwrap_or(all);
         let seed = derive_seed(options.seed, number.into());
         let settings = Settings::new(seed, time, options.processes)
-            .with_longest_entry(LONGEST_ENTRY)
+            .with_longest_entry(if options.etcd || has_etcd(&options.urls) {
+                LONGEST_ON_ETCD
+            } else {
+                LONGEST_ENTRY
+            })
             .with_lost_data(options.lose_data);
         let mut rng = Rng::with_seed(!seed);
         let track = |_| draw_track(&mut rng, time, options.urls.len());
@@ -56,6 +61,7 @@ impl Storm {
         }
         Self {
             time,
+            seed,
             schedule: Schedule::new(&settings),
             tracks,
         }
@@ -79,17 +85,19 @@ impl Storm {
     }
 
     /// Injects all faults, and adds them to `injected`. `networks` has the links of each process.
+    /// Returns the flaws that only the servers of the nemesis can show.
     pub(super) async fn inject(
         &self,
         servers: &Servers,
         processes: &mut Processes,
         networks: &[Links],
         injected: &mut Injected,
-    ) -> Result<()> {
+    ) -> Result<Vec<String>> {
         let tracks = self.tracks.iter().zip(networks);
-        let (done, kinds) = tokio::join!(
+        let (done, kinds, members) = tokio::join!(
             servers.unleash(&self.schedule, processes),
             join_all(tracks.map(|(track, links)| inject_track(track, links))),
+            servers.disturb_members(self.seed, self.time),
         );
         injected.kinds.extend(kinds.concat());
         for done in done? {
@@ -98,6 +106,8 @@ impl Storm {
                 injected.losses.push((done.from, done.to));
             }
         }
-        Ok(())
+        let (kinds, flaws) = members?;
+        injected.kinds.extend(kinds);
+        Ok(flaws)
     }
 }

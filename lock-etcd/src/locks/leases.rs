@@ -1,0 +1,120 @@
+//! The leases of etcd. Each entry has its own, and ends with it.
+//!
+//! Only the leader of etcd knows when a lease ends. A leader that was frozen goes on where it
+//! stopped: it revokes the leases that have ended by its own times, although its successor has kept
+//! them alive. So a lease is kept alive only in the *term* of the leader that granted it, and a
+//! later request must confirm that this term has lasted.
+//!
+//! We revoke no lease: a late copy of that request could end an entry. A lease without a key ends
+//! by itself, or serves the next attempt. Keeping it alive needs no disk, unlike a new one.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use lock_core::{BackendError, Moment};
+
+use crate::client::messages::{LeaseGrant, LeaseKeepAlive, LeaseTimeToLive};
+use crate::client::{Client, Effect};
+
+const MAX_SPARES: usize = 256;
+
+/// etcd grants no longer lease, in seconds.
+const LONGEST_TTL: i64 = 9_000_000_000;
+
+/// A ttl in the unit of etcd.
+pub(super) fn seconds(ttl: Duration) -> i64 {
+    i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
+}
+
+#[derive(Debug)]
+pub(super) struct Leases {
+    client: Client,
+    /// The newest last.
+    spares: Mutex<VecDeque<Spare>>,
+}
+
+/// A lease without a key.
+#[derive(Debug)]
+struct Spare {
+    id: i64,
+    ttl: i64,
+    term: u64,
+    since: Moment,
+}
+
+impl Leases {
+    pub(super) fn new(client: Client) -> Self {
+        let spares = Mutex::default();
+        Self { client, spares }
+    }
+
+    pub(super) async fn grant(&self, ttl: i64) -> Result<i64, BackendError> {
+        Ok(self.client.call(LeaseGrant { ttl }, Effect::None).await?.id)
+    }
+
+    /// A lease without a key, which lasts `ttl` seconds from now, and whether it is a spare. For a
+    /// spare, the caller must confirm that `term` has lasted.
+    pub(super) async fn reuse_or_grant(
+        &self,
+        ttl: i64,
+        term: u64,
+    ) -> Result<(i64, bool), BackendError> {
+        if let Some(id) = self.take_spare(ttl, term)
+            && self.keep_alive(&[id], Effect::None).await? == [true]
+        {
+            return Ok((id, true));
+        }
+        Ok((self.grant(ttl).await?, false))
+    }
+
+    /// Keeps a lease that has no key, and that no unanswered request names.
+    pub(super) fn put_back(&self, id: i64, ttl: i64, term: u64) {
+        let (since, mut spares) = (Moment::now(), self.spares());
+        if spares.len() == MAX_SPARES {
+            spares.pop_front();
+        }
+        spares.push_back(Spare {
+            id,
+            ttl,
+            term,
+            since,
+        });
+    }
+
+    /// An older spare may have ended, and etcd takes up to half a second to say so.
+    fn take_spare(&self, ttl: i64, term: u64) -> Option<i64> {
+        let mut spares = self.spares();
+        let index = spares
+            .iter()
+            .rposition(|it| (it.ttl, it.term) == (ttl, term))?;
+        let spare = spares.remove(index)?;
+        let is_fresh = spare.since.elapsed().saturating_mul(2).as_secs() < ttl.unsigned_abs();
+        is_fresh.then_some(spare.id)
+    }
+
+    fn spares(&self) -> MutexGuard<'_, VecDeque<Spare>> {
+        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives each lease its whole ttl again. Returns whether each one still exists.
+    pub(super) async fn keep_alive(
+        &self,
+        ids: &[i64],
+        effect: Effect,
+    ) -> Result<Vec<bool>, BackendError> {
+        let requests = ids.iter().map(|&id| LeaseKeepAlive { id }).collect();
+        let leases = self.client.call_each(requests, effect).await?;
+        Ok(leases.iter().map(|lease| lease.ttl > 0).collect())
+    }
+
+    /// The remaining seconds, rounded down. Negative if the lease has ended.
+    pub(super) async fn remaining(&self, id: i64) -> Result<i64, BackendError> {
+        let lease = self.client.call(LeaseTimeToLive { id }, Effect::None);
+        match lease.await?.ttl {
+            // A leader that has just stepped down answers that no lease ends.
+            ttl if ttl > LONGEST_TTL => Err(BackendError::transient("etcd changes its leader")),
+            ttl => Ok(ttl),
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Lists the locks that are held, a page of keys at a time.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use lock_core::{BackendError, Holder, LockKey};
+
+use super::Store;
+use super::holders::AT_ONCE;
+use crate::client::messages::{KeyValue, Range};
+use crate::client::{Effect, Keys};
+use crate::entry::Entries;
+
+/// The keys that one request of a list reads.
+const PAGE: i64 = 256;
+
+impl Store {
+    pub(crate) async fn list(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+        let found = self.find(prefix, at_most).await?;
+        let found = found.into_values().map(|(lock, keys)| {
+            let entries = Entries::decode(&self.folder.directory(&lock), keys);
+            (lock, entries)
+        });
+        let (found, mut locks) = (found.collect::<Vec<_>>(), Vec::new());
+        for some in found.chunks(AT_ONCE) {
+            let holders = try_join_all(some.iter().map(|(_, entries)| self.longest(entries)));
+            let holders = some.iter().zip(holders.await?);
+            locks.extend(holders.filter_map(|((lock, _), holder)| Some((lock.clone(), holder?))));
+        }
+        Ok(locks)
+    }
+
+    /// The entries of `at_most` locks that begin with `prefix`, by their names.
+    async fn find(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<BTreeMap<String, (LockKey, Vec<KeyValue>)>, BackendError> {
+        let keys = Keys::beginning_with(self.folder.beginning(prefix).as_bytes());
+        let mut page = Range {
+            limit: PAGE,
+            ..keys.range()
+        };
+        let mut locks = BTreeMap::new();
+        loop {
+            let found = self.client.call(page.clone(), Effect::None).await?;
+            for stored in found.kvs {
+                page.key = [stored.key.as_slice(), &[0]].concat();
+                let Some(lock) = self.folder.lock_of(&stored.key) else {
+                    continue;
+                };
+                let entries = Entries::decode(&self.folder.directory(&lock), vec![stored]);
+                for entry in entries.all {
+                    let name = lock.as_str().to_owned();
+                    // The keys of one lock follow each other.
+                    if locks.len() == at_most && !locks.contains_key(&name) {
+                        return Ok(locks);
+                    }
+                    let (_, keys) = locks.entry(name).or_insert((lock.clone(), Vec::new()));
+                    keys.push(entry.stored);
+                }
+            }
+            if !found.more {
+                return Ok(locks);
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The lock operations. Each change is one transaction, which checks what was read before.
+
+mod attempts;
+mod force;
+mod holders;
+mod leases;
+mod list;
+mod releases;
+mod renewals;
+
+use lock_core::BackendError;
+use tokio::sync::Semaphore;
+
+use crate::client::messages::{Compare, RequestOp, Txn, TxnResponse};
+use crate::client::{Client, Effect, Keys};
+use crate::entry::Entries;
+use crate::layout::{Directory, Folder};
+pub(crate) use holders::longest;
+use leases::Leases;
+
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) client: Client,
+    pub(crate) folder: Folder,
+    leases: Leases,
+    moves: Semaphore,
+}
+
+impl Store {
+    pub(crate) fn new(client: Client, folder: Folder) -> Self {
+        Self {
+            leases: Leases::new(client.clone()),
+            moves: Semaphore::new(renewals::MOVES_AT_ONCE),
+            client,
+            folder,
+        }
+    }
+
+    /// Also returns the term of etcd's leader.
+    async fn read(&self, directory: &Directory) -> Result<(Entries, u64), BackendError> {
+        let found = self
+            .client
+            .call(all(directory).range(), Effect::None)
+            .await?;
+        let term = found.term();
+        Ok((Entries::decode(directory, found.kvs), term))
+    }
+
+    /// Applies `changes` if all `conditions` hold. Otherwise reads the directory.
+    async fn change(
+        &self,
+        directory: &Directory,
+        conditions: impl Into<Vec<Compare>>,
+        changes: impl Into<Vec<RequestOp>>,
+        effect: Effect,
+    ) -> Result<Outcome, BackendError> {
+        let transaction = Txn {
+            compare: conditions.into(),
+            success: changes.into(),
+            failure: vec![all(directory).get()],
+        };
+        let response = self.client.call(transaction, effect).await?;
+        Ok(if response.succeeded {
+            Outcome::Applied(response)
+        } else {
+            Outcome::Refused(Entries::decode(directory, response.into_keys()))
+        })
+    }
+}
+
+enum Outcome {
+    Applied(TxnResponse),
+    Refused(Entries),
+}
+
+fn all(directory: &Directory) -> Keys {
+    Keys::beginning_with(directory.as_bytes())
+}
+
+fn has_no_new_key(directory: &Directory, entries: &Entries) -> Compare {
+    let newest = entries.all.iter().map(|it| it.stored.mod_revision).max();
+    all(directory).are_not_newer_than(newest.unwrap_or(0))
+}

@@ -1,0 +1,191 @@
+//! Renewals. The usual one reads the entry and keeps its lease alive, and writes nothing.
+//!
+//! The entry moves to a new lease if it needs another ttl, because that of a lease cannot change.
+//! It also moves if etcd has a new leader: see [`leases`](super::leases).
+//!
+//! A move can arrive late, when its lease has almost ended. These rules make it harmless:
+//!
+//! 1. A move first marks the entry as *fixed*, and only then gets its lease.
+//! 2. Each renewal of a fixed entry writes it, so that earlier moves fail their condition.
+//! 3. A move that must not shorten the entry is for at least the ttl of the grant. So it outlasts
+//!    a concurrent renewal that has read the entry before the mark.
+
+use futures_util::future::join_all;
+use lock_core::{BackendError, Moment, Ownership, Renew, RenewRequest};
+use tokio::time::sleep;
+
+use super::leases::seconds;
+use super::{Outcome, Store, all};
+use crate::client::messages::{KeyValue, Txn};
+use crate::client::{Effect, Keys};
+use crate::entry::{Entries, Value};
+use crate::layout::Directory;
+
+/// The renewals of one transaction. Each has two conditions, and etcd allows 128 by default.
+const GROUP: usize = 32;
+
+/// After an election all entries move. Without a limit, none might finish within its time limit.
+pub(super) const MOVES_AT_ONCE: usize = 256;
+
+type Answer = Result<Ownership, BackendError>;
+
+/// The locks of a group of renewals, as they were read in one term.
+struct Snapshot {
+    locks: Vec<(Directory, Entries)>,
+    term: u64,
+}
+
+impl Store {
+    pub(crate) async fn renew(&self, renewals: &[RenewRequest<'_>]) -> Vec<Answer> {
+        let groups = renewals.chunks(GROUP).map(|group| async move {
+            let answers = self.renew_group(group).await;
+            answers.unwrap_or_else(|error| vec![Err(error); group.len()])
+        });
+        join_all(groups).await.concat()
+    }
+
+    async fn renew_group(&self, group: &[RenewRequest<'_>]) -> Result<Vec<Answer>, BackendError> {
+        let Snapshot { locks, term } = self.read_group(group).await?;
+        let mut planned = Vec::new();
+        for renewal in group {
+            let directory = self.folder.directory(renewal.key);
+            let lock = locks.iter().find(|(other, _)| *other == directory);
+            let lock = lock.ok_or_else(|| BackendError::transient("etcd has left a lock out"))?;
+            let to_keep = lock.1.of(renewal.owner).filter(|(_, value)| {
+                !value.is_fixed && value.term == term && new_ttl(renewal, value) == value.ttl
+            });
+            planned.push((renewal, lock, to_keep.map(|(stored, _)| stored)));
+        }
+        let to_keep: Vec<_> = planned.iter().filter_map(|(.., stored)| *stored).collect();
+        let mut kept = self.keep_alive(&to_keep, term).await?.into_iter();
+        let answers = planned
+            .into_iter()
+            .map(|(renewal, (directory, entries), to_keep)| {
+                let is_alive = to_keep.and_then(|_| kept.next());
+                async move {
+                    match is_alive {
+                        Some(true) => Ok(Ownership::Held),
+                        // The key is deleted with its lease.
+                        Some(false) => Ok(Ownership::Absent),
+                        None => self.move_entry(directory, entries, renewal).await,
+                    }
+                }
+            });
+        Ok(join_all(answers).await)
+    }
+
+    /// Reads each lock once. If all are held exclusively by their owners, the keys of waiters are
+    /// left out.
+    async fn read_group(&self, group: &[RenewRequest<'_>]) -> Result<Snapshot, BackendError> {
+        let (mut transaction, mut directories) = (Txn::default(), Vec::new());
+        for renewal in group {
+            let directory = self.folder.directory(renewal.key);
+            let key = Keys::one(&directory.slot(0));
+            let beginning = Value::beginning_with_owner(1, renewal.owner.expose());
+            let is_ours = key.have_values_beginning_with(&beginning);
+            transaction.compare.extend(is_ours);
+            if !directories.contains(&directory) {
+                transaction.success.push(key.get());
+                transaction.failure.push(all(&directory).get());
+                directories.push(directory);
+            }
+        }
+        let response = self.client.call(transaction, Effect::None).await?;
+        let term = response.term();
+        let locks = directories.into_iter().zip(response.responses);
+        let locks = locks.map(|(directory, found)| {
+            let entries = Entries::decode(&directory, found.into_keys());
+            (directory, entries)
+        });
+        let locks = locks.collect();
+        Ok(Snapshot { locks, term })
+    }
+
+    /// Whether the lease of each entry is alive. Empty if `term` is over, so that all must move.
+    async fn keep_alive(
+        &self,
+        entries: &[&KeyValue],
+        term: u64,
+    ) -> Result<Vec<bool>, BackendError> {
+        let Some(any) = entries.first() else {
+            return Ok(Vec::new());
+        };
+        let ids: Vec<_> = entries.iter().map(|stored| stored.lease).collect();
+        let alive = self.leases.keep_alive(&ids, Effect::Changes).await?;
+        let is_confirmed = self.term(any, Effect::Changes).await? == term;
+        Ok(if is_confirmed { alive } else { Vec::new() })
+    }
+
+    /// The current term, from a read that a majority confirms. The user may read the key of `any`.
+    async fn term(&self, any: &KeyValue, effect: Effect) -> Result<u64, BackendError> {
+        let read = self.client.call(Keys::one(&any.key).range(), effect);
+        Ok(read.await?.term())
+    }
+
+    async fn move_entry(
+        &self,
+        directory: &Directory,
+        first_read: &Entries,
+        renewal: &RenewRequest<'_>,
+    ) -> Answer {
+        let _permit = self.moves.acquire().await;
+        let (start, mut later_read) = (Moment::now(), None);
+        loop {
+            let entries = later_read.as_ref().unwrap_or(first_read);
+            let Some((stored, value)) = entries.of(renewal.owner) else {
+                return entries.for_stranger();
+            };
+            later_read = self
+                .try_move(directory, stored, value.clone(), renewal)
+                .await?;
+            if later_read.is_none() {
+                return Ok(Ownership::Held);
+            }
+            // Two renewals of one entry would cancel each other's moves for ever.
+            sleep(start.elapsed().mul_f64(fastrand::f64())).await;
+        }
+    }
+
+    /// Returns the entries of the lock if another write came between.
+    async fn try_move(
+        &self,
+        directory: &Directory,
+        stored: &KeyValue,
+        mut value: Value,
+        renewal: &RenewRequest<'_>,
+    ) -> Result<Option<Entries>, BackendError> {
+        let (key, mut ttl) = (Keys::one(&stored.key), new_ttl(renewal, &value));
+        value.is_fixed = true;
+        let mark = key.put(value.encode(), None);
+        let mark = self.change(directory, [stored.is_unchanged()], [mark], Effect::None);
+        let marked = match mark.await? {
+            Outcome::Applied(response) => response,
+            Outcome::Refused(now) => return Ok(Some(now)),
+        };
+        if renewal.how == Renew::AtLeast {
+            let remaining = self.leases.remaining(stored.lease).await?;
+            if remaining >= ttl && self.term(stored, Effect::None).await? == value.term {
+                return Ok(None);
+            }
+            ttl = ttl.max(remaining.saturating_add(1));
+        }
+        (value.term, value.is_fixed) = (marked.term(), ttl != value.ttl);
+        let put = key.put(value.encode(), Some(self.leases.grant(ttl).await?));
+        let is_marked = [key.were_written_in(marked.revision())];
+        match self
+            .change(directory, is_marked, [put], Effect::Changes)
+            .await?
+        {
+            Outcome::Applied(_) => Ok(None),
+            Outcome::Refused(now) => Ok(Some(now)),
+        }
+    }
+}
+
+/// The ttl of the lease that the entry needs, in seconds.
+fn new_ttl(renewal: &RenewRequest<'_>, value: &Value) -> i64 {
+    match renewal.how {
+        Renew::AtLeast => seconds(renewal.ttl).max(value.ttl),
+        Renew::Exactly => seconds(renewal.ttl),
+    }
+}

@@ -1,0 +1,98 @@
+//! What a new leader of etcd, a restart and compaction do to a lock.
+
+use lock_core::{BackendErrorKind, LockBackend as _};
+use lock_etcd::EtcdBackend;
+use lock_testkit::server::{EtcdCluster, EtcdServer};
+use tokio::time::timeout;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused() {
+    need_etcd!();
+    let cluster = EtcdCluster::start();
+    let leader = cluster.leader();
+    let url = cluster.members[(leader + 1) % 3].url();
+    let (client, key, period) = (connect(&url).await, key("nightly"), 12 * LASTING);
+    let guard = locks(&url).await.lock("nightly").acquire().await.unwrap();
+    guard.keep_for(period).await.unwrap();
+    let earlier = remaining(&client, &key).await - 4 * SECOND;
+    eventually("time passes", async || {
+        remaining(&client, &key).await <= earlier
+    })
+    .await;
+
+    cluster.cut_off(Some(leader));
+    eventually("the period begins again", async || {
+        let holder = timeout(SECOND, client.inspect(&key)).await;
+        matches!(holder, Ok(Ok(Some(holder))) if holder.remaining > Some(earlier + SECOND))
+    })
+    .await;
+    eventually("the old leader is refused", async || {
+        let error = EtcdBackend::connect(cluster.members[leader].url())
+            .await
+            .unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::Transient);
+        error.to_string().ends_with("no leader")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_lock_and_its_watch_outlive_compaction_and_a_restart() {
+    need_etcd!();
+    let mut server = EtcdServer::start();
+    let (client, key) = (connect(&server.url()).await, key("k"));
+    let owner = take(&client, &key, LASTING).await;
+    let mut wakeup = client
+        .wakeups()
+        .unwrap()
+        .subscribe(&key, None)
+        .await
+        .unwrap();
+    for _ in 0..3 {
+        server.cli(&["put", "other", "data"]);
+    }
+    server.cli(&["compact", "--physical", "5"]);
+    server.restart();
+    let watches = || server.metric("etcd_debugging_mvcc_watcher_total ");
+    eventually("the watch is back", async || watches() == Some(1.0)).await;
+    renew(&client, &key, &owner, LASTING).await;
+    // The gap has caused wake-ups.
+    while timeout(SECOND, wakeup.notified()).await.is_ok() {}
+    client.release(&key, &owner).await.unwrap();
+    timeout(BOUND, wakeup.notified()).await.unwrap();
+}
+
+/// A leader that was frozen revokes the leases that it knew, by its own times. Whether it does so
+/// is a race in etcd, so the test revokes them.
+#[tokio::test]
+async fn no_lock_relies_on_a_lease_that_a_former_leader_knew() {
+    need_etcd!();
+    let mut server = EtcdServer::start();
+    let client = connect(&server.url()).await;
+    let [usual, extended, released] = ["usual", "extended", "released"].map(key);
+    let mut owners = Vec::new();
+    for key in [&usual, &extended, &released] {
+        owners.push(take(&client, key, LASTING).await);
+    }
+    renew(&client, &extended, &owners[1], 3 * LASTING).await;
+    let known = leases_in(&server.cli(&["get", "--prefix", "-w=fields", ""]));
+    assert_eq!(known.len(), 3);
+    client.release(&released, &owners[2]).await.unwrap();
+
+    server.restart();
+    eventually("etcd answers", async || {
+        client.inspect(&usual).await.is_ok()
+    })
+    .await;
+    renew(&client, &usual, &owners[0], LASTING).await;
+    renew(&client, &extended, &owners[1], LASTING).await;
+    take(&client, &released, LASTING).await;
+    for lease in &known {
+        server.cli(&["lease", "revoke", lease]);
+    }
+    assert!(remaining(&client, &usual).await > LASTING / 2);
+    assert!(remaining(&client, &extended).await > 2 * LASTING);
+    assert!(remaining(&client, &released).await > LASTING / 2);
+}
