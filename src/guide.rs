@@ -16,20 +16,23 @@
 //! A store can add a chapter with the name of its feature: what it stores, its connections,
 //! failover, and the rights of the user. The feature `fred` adds the chapter `redis`.
 
-// For the links in the chapters.
-use crate::*;
+// A chapter links to the files of the others. `links.txt` defines the same labels first, as paths
+// of rustdoc, and the first definition of a label counts.
 
 pub mod recipes;
 
+#[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/time.md")]
 pub mod time {}
 
+#[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/sharing.md")]
 pub mod sharing {}
 
 #[doc = include_str!("guide/loss.md")]
 pub mod loss {}
 
+#[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/stores.md")]
 pub mod stores {}
 
@@ -43,12 +46,15 @@ pub mod managed {}
 #[doc = include_str!("guide/mock.md")]
 pub mod testing {}
 
+#[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/operations.md")]
 pub mod operations {}
 
+#[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/guarantees.md")]
 pub mod guarantees {}
 
+#[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/migrating.md")]
 pub mod migrating {}
 

@@ -72,9 +72,10 @@ pub use lock_core::*;
 
 #[doc(inline)]
 pub use lock_core::{
-    Candidate, DistributedLock, Election, FencingToken, Holder, Lock, LockError, LockGuard,
-    LockOptions, LockSet, Locks, LossReason, Quorum, Released, RenewalPolicy, RetryPolicy, Term,
-    process_label, with_lock,
+    Candidate, DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, Leader,
+    LeaderWatch, LocalHandoff, Lock, LockError, LockGuard, LockOptions, LockSet, LockSetGuard,
+    Locks, LossHandle, LossReason, PassingOn, Quorum, Released, RenewalPolicy, RetryPolicy, Term,
+    Ticket, process_label, with_lock,
 };
 
 pub mod backend;

@@ -28,8 +28,7 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 /// Locks in the files of one directory, for the processes of one machine. Clones share their pipe.
 ///
 /// ```no_run
-/// use lock_core::Locks;
-/// use lock_files::FileBackend;
+/// # use {lock_core::Locks, lock_files::FileBackend};
 ///
 /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = Locks::new(FileBackend::open("/var/lib/shop/locks").await?);

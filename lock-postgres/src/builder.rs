@@ -40,7 +40,8 @@ impl PostgresBackendBuilder {
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), lock_postgres::lock_core::BackendError> {
-    /// let backend = lock_postgres::PostgresBackend::builder("postgres://app@127.0.0.1/shop")
+    /// # use lock_postgres::PostgresBackend;
+    /// let backend = PostgresBackend::builder("postgres://app@127.0.0.1/shop")
     ///     .with_credentials(|| async {
     ///         let password = std::fs::read_to_string("/run/secrets/postgres")?;
     ///         Ok::<_, std::io::Error>((String::new(), password.trim_end().to_owned()))

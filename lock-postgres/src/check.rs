@@ -15,8 +15,8 @@ use crate::statement::{self, Layout, Preamble};
 ///
 /// ```
 /// # use lock_postgres::lock_core::LockGuard;
-/// use lock_postgres::LockCheck;
-/// use lock_postgres::tokio_postgres::IsolationLevel;
+/// # use lock_postgres::LockCheck;
+/// # use lock_postgres::tokio_postgres::IsolationLevel;
 ///
 /// # fn doc(guard: LockGuard) {
 /// let check = LockCheck::from(&guard).with_isolation(IsolationLevel::Serializable);
@@ -146,9 +146,9 @@ impl PostgresBackend {
     /// that freezes does not block the lock for ever. [`LockCheck`] changes this limit.
     ///
     /// ```no_run
-    /// use lock_postgres::PostgresBackend;
-    /// use lock_postgres::lock_core::LockGuard;
-    /// use lock_postgres::tokio_postgres::Client;
+    /// # use lock_postgres::PostgresBackend;
+    /// # use lock_postgres::lock_core::LockGuard;
+    /// # use lock_postgres::tokio_postgres::Client;
     ///
     /// /// Changes nothing if the lock is lost.
     /// async fn deposit(

@@ -4,7 +4,7 @@
 //! table](crate::guide#other-libraries).
 //!
 //! ```
-//! use lock_core::{LockBackend, Locks};
+//! # use lock_core::{LockBackend, Locks};
 //! use lock_redis_core::prefix;
 //!
 //! # async fn example(backend: impl LockBackend) {

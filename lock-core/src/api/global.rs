@@ -64,7 +64,8 @@ impl Locks {
 /// See [`DistributedLock::with`](crate::DistributedLock::with).
 ///
 /// ```
-/// use lock_core::{LockError, Locks, with_lock};
+/// # extern crate lock_core as fencelock;
+/// use fencelock::{LockError, Locks, with_lock};
 ///
 /// # async fn doc(locks: Locks) -> Result<(), LockError> {
 /// locks.install_global()?;

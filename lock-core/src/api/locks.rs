@@ -30,8 +30,9 @@ pub(crate) const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 /// separately created `Locks` compete through the store, like two processes.
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::time::Duration;
-/// use lock_core::{LockBackend, LockError, Locks};
+/// use fencelock::{LockBackend, LockError, Locks};
 ///
 /// # async fn doc(backend: impl LockBackend) -> Result<(), LockError> {
 /// let locks = Locks::new(backend).with_prefix("shop:").with_label("web-1");
@@ -131,7 +132,8 @@ impl Locks {
     /// See [`DistributedLock::with`].
     ///
     /// ```
-    /// use lock_core::{LockError, Locks};
+    /// # extern crate lock_core as fencelock;
+    /// use fencelock::{LockError, Locks};
     ///
     /// # async fn doc(locks: Locks) -> Result<(), LockError> {
     /// let sum = locks.with("sum", async |guard| {

@@ -6,9 +6,10 @@
 //! answers. Here it rejects the credentials:
 //!
 //! ```
+//! # extern crate lock_core as fencelock;
 //! use std::sync::Arc;
 //!
-//! use lock_core::{BackendError, Capabilities, LockError, Locks, MockLockBackend};
+//! use fencelock::{BackendError, Capabilities, LockError, Locks, MockLockBackend};
 //!
 //! /// The code under test: returns 409 if the order is being charged already, 503 if a retry may
 //! /// help, and 500 if not.
@@ -64,7 +65,8 @@ use crate::types::name::LockName;
 /// [`LockError::Invalid`] if the key is invalid; [`LockError::NoRuntime`] outside a tokio runtime.
 ///
 /// ```
-/// use lock_core::{Lock, LockError, MockLock, mock};
+/// # extern crate lock_core as fencelock;
+/// use fencelock::{Lock, LockError, MockLock, mock};
 ///
 /// async fn charge(lock: &dyn Lock) -> Result<&'static str, LockError> {
 ///     let guard = lock.try_acquire().await?;

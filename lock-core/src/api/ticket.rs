@@ -19,7 +19,8 @@ const HEADER: &str = "fencelock-ticket-1";
 /// a password. `Debug` does not print it.
 ///
 /// ```
-/// use lock_core::{LockError, Ticket};
+/// # extern crate lock_core as fencelock;
+/// use fencelock::{LockError, Ticket};
 /// # fn doc(ticket: Ticket) -> Result<(), LockError> {
 /// let text = ticket.expose();
 /// let same: Ticket = text.parse()?;

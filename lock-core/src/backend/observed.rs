@@ -54,7 +54,8 @@ pub struct BackendCall<'a> {
 /// A backend that reports every call to the backend inside to an [`Observer`].
 ///
 /// ```
-/// use lock_core::{BackendCall, LockBackend, Locks, Observed};
+/// # extern crate lock_core as fencelock;
+/// use fencelock::{BackendCall, LockBackend, Locks, Observed};
 ///
 /// # fn doc(backend: impl LockBackend) {
 /// let locks = Locks::new(Observed::new(backend, |call: &BackendCall<'_>| {

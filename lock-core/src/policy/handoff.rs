@@ -25,8 +25,9 @@ use crate::types::fencing::MAX_TOKENS;
 /// runtime of the previous holder is not running either, the lock is free when its ttl ends.
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::time::Duration;
-/// use lock_core::{LocalHandoff, LockOptions};
+/// use fencelock::{LocalHandoff, LockOptions};
 ///
 /// let options = LockOptions::default()
 ///     .with_local_handoff(LocalHandoff::at_most(16).within(Duration::from_millis(2)));

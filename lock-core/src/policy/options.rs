@@ -16,8 +16,9 @@ const DEFAULT_RECHECK: Duration = Duration::from_secs(1);
 /// How a lock is acquired, renewed and released. Invalid values are reported when a lock is used.
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::time::Duration;
-/// use lock_core::{LockOptions, RenewalPolicy};
+/// use fencelock::{LockOptions, RenewalPolicy};
 ///
 /// let options = LockOptions::default()
 ///     .with_ttl(Duration::from_secs(10))

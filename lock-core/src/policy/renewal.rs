@@ -13,8 +13,9 @@ const MAX_PER_TTL: u32 = 100;
 /// Whether, how often and for how long a held lock is renewed.
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::time::Duration;
-/// use lock_core::RenewalPolicy;
+/// use fencelock::RenewalPolicy;
 ///
 /// // Renewed three times per ttl, for an hour at most, and only while the holder calls
 /// // `checkpoint()` at least once a minute.

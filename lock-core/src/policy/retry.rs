@@ -20,8 +20,9 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 /// [`give_up_after`](Self::give_up_after) and [`wait_forever`](Self::wait_forever) replace it.
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::time::Duration;
-/// use lock_core::RetryPolicy;
+/// use fencelock::RetryPolicy;
 ///
 /// // One attempt, and up to three more, half a second apart.
 /// let policy = RetryPolicy::every(Duration::from_millis(500)).at_most(3);

@@ -76,8 +76,9 @@ use wakeups::QuorumWakeups;
 /// two stores that identify themselves as the same server have one.
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::sync::Arc;
-/// use lock_core::{LockBackend, LockError, Locks, Quorum};
+/// use fencelock::{LockBackend, LockError, Locks, Quorum};
 ///
 /// # async fn doc(stores: [Arc<dyn LockBackend>; 3]) -> Result<(), LockError> {
 /// let locks = Locks::new(Quorum::new(stores)?);

@@ -223,8 +223,9 @@ thread_local! {
 /// still, and the time of leases goes on. At most 30 years. For tests.
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::time::Duration;
-/// use lock_core::{Moment, suspend};
+/// use fencelock::{Moment, suspend};
 ///
 /// let start = Moment::now();
 /// suspend(Duration::from_secs(60));

@@ -107,7 +107,8 @@ pub(crate) struct ThreadUser {
 /// do not block it.
 ///
 /// ```
-/// use lock_core::backend::SharedRuntime;
+/// # extern crate lock_core as fencelock;
+/// use fencelock::backend::SharedRuntime;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -81,8 +81,9 @@ impl FencingRange {
 /// [`admit`](Self::admit) while it is locked:
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::sync::Mutex;
-/// use lock_core::{Fence, FencingToken, StaleToken};
+/// use fencelock::{Fence, FencingToken, StaleToken};
 ///
 /// struct Account { fence: Fence, balance: u64 }
 ///

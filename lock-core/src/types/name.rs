@@ -13,14 +13,15 @@ use std::sync::Arc;
 /// format and never changes.
 ///
 /// ```
-/// use lock_core::LockKey;
+/// # extern crate lock_core as fencelock;
+/// use fencelock::LockKey;
 ///
-/// let key = |name| Ok::<_, lock_core::LockError>(LockKey::new(name)?.as_str().to_owned());
+/// let key = |name| Ok::<_, fencelock::LockError>(LockKey::new(name)?.as_str().to_owned());
 /// assert_eq!(key(("order", "7"))?, "order:7");
 /// assert_eq!(key(("a:b", "c"))?, "a%3Ab:c");
 /// assert_eq!(key(("a", "b:c"))?, "a:b%3Ac");
 /// assert_eq!(LockKey::new(format!("order:{}", 7))?, LockKey::new(("order", 7))?);
-/// # Ok::<(), lock_core::LockError>(())
+/// # Ok::<(), fencelock::LockError>(())
 /// ```
 ///
 /// **Warning:** every program that uses the lock must print a part in the same way, and different
@@ -29,7 +30,8 @@ use std::sync::Arc;
 /// Implement the trait to name locks by a type of your own:
 ///
 /// ```
-/// use lock_core::{LockKey, LockName, NameWriter};
+/// # extern crate lock_core as fencelock;
+/// use fencelock::{LockKey, LockName, NameWriter};
 ///
 /// enum Shop {
 ///     Order(u64),
@@ -47,7 +49,7 @@ use std::sync::Arc;
 ///
 /// assert_eq!(LockKey::new(Shop::Order(7))?.as_str(), "order:7");
 /// assert_eq!(LockKey::new(Shop::Stock { shelf: "a:3".into() })?.as_str(), "stock:a%3A3");
-/// # Ok::<(), lock_core::LockError>(())
+/// # Ok::<(), fencelock::LockError>(())
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not name a lock",

@@ -27,13 +27,14 @@ const OWNERS_PER_READ: usize = 64;
 /// `Debug` does not print the text, because it is enough to release the lock.
 ///
 /// ```
-/// use lock_core::Owner;
+/// # extern crate lock_core as fencelock;
+/// use fencelock::Owner;
 ///
 /// let owner = Owner::fresh(Some("web-1"))?;
 /// assert_eq!(owner.label(), Some("web-1"));
 /// assert_eq!(owner.expose().len(), 32 + 1 + "web-1".len());
 /// assert!(!format!("{owner:?}").contains(&owner.expose()[..32]));
-/// # Ok::<(), lock_core::LockError>(())
+/// # Ok::<(), fencelock::LockError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Owner(Text);

@@ -8,7 +8,8 @@ use std::fmt::{self, Write as _};
 /// log. So are `"` and `\`. The `Debug` of a string also escapes the vowel signs of many scripts.
 ///
 /// ```
-/// use lock_core::backend::kit::Quoted;
+/// # extern crate lock_core as fencelock;
+/// use fencelock::backend::kit::Quoted;
 ///
 /// assert_eq!(Quoted("नमस्ते\n").to_string(), r#""नमस्ते\n""#);
 /// ```

@@ -2,7 +2,8 @@
 //! renews them while the caller computes.
 //!
 //! ```
-//! use lock_core::{LockError, blocking};
+//! # extern crate lock_core as fencelock;
+//! use fencelock::{LockError, blocking};
 //!
 //! fn nightly(locks: &blocking::Locks) -> Result<u64, LockError> {
 //!     let guard = locks.lock("nightly").acquire()?;

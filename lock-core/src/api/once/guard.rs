@@ -59,7 +59,7 @@ impl PeriodGuard {
     }
 
     /// Releases the lock, and leaves the period to the next caller. Before, it notes the failure
-    /// for [`job_runs`](DistributedLock::job_runs), if the store allows it. Call it after a loss too.
+    /// for [`job_runs`](DistributedLock::job_runs), if the store allows it, also after a loss.
     ///
     /// # Cancel safety
     ///

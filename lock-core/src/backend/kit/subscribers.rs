@@ -20,8 +20,9 @@ use crate::backend::Wakeup;
 /// of one key apart, such as their places in its queue.
 ///
 /// ```
-/// use lock_core::backend::Wakeup;
-/// use lock_core::backend::kit::Subscribers;
+/// # extern crate lock_core as fencelock;
+/// use fencelock::backend::Wakeup;
+/// use fencelock::backend::kit::Subscribers;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() {

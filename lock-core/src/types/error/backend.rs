@@ -11,7 +11,8 @@ use std::time::Duration;
 /// library. Neither may contain a secret.
 ///
 /// ```
-/// use lock_core::{BackendError, BackendErrorKind};
+/// # extern crate lock_core as fencelock;
+/// use fencelock::{BackendError, BackendErrorKind};
 ///
 /// let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
 /// let error = BackendError::transient("cannot connect to 127.0.0.1:6379").with_source(refused);

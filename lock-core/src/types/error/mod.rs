@@ -23,7 +23,8 @@ use crate::types::key::LockKey;
 /// Tests of your own error handling can build errors:
 ///
 /// ```
-/// use lock_core::{BackendError, Holder, LockError, LockKey, LossReason};
+/// # extern crate lock_core as fencelock;
+/// use fencelock::{BackendError, Holder, LockError, LockKey, LossReason};
 ///
 /// let key = LockKey::new("order:7")?;
 /// assert!(LockError::busy(&key, Holder::new()).is_busy());

@@ -28,13 +28,14 @@ const USUAL_BYTES: usize = 1024;
 /// Cloning is cheap, because the text is shared. Hashing is cheap in a map with [`KeyHasher`].
 ///
 /// ```
-/// use lock_core::LockKey;
+/// # extern crate lock_core as fencelock;
+/// use fencelock::LockKey;
 ///
 /// let key = LockKey::with_prefix("shop:", "order:7")?;
 /// assert_eq!(key.as_str(), "shop:order:7");
 /// assert_eq!((key.prefix(), key.name()), ("shop:", "order:7"));
 /// assert!(LockKey::new("").is_err());
-/// # Ok::<(), lock_core::LockError>(())
+/// # Ok::<(), fencelock::LockError>(())
 /// ```
 #[derive(Clone)]
 pub struct LockKey {
@@ -174,14 +175,15 @@ fn hash_of(text: &str) -> u32 {
 /// each process. Use it only for maps from lock keys.
 ///
 /// ```
+/// # extern crate lock_core as fencelock;
 /// use std::collections::HashMap;
 /// use std::hash::BuildHasherDefault;
-/// use lock_core::{KeyHasher, LockKey};
+/// use fencelock::{KeyHasher, LockKey};
 ///
 /// let mut held: HashMap<LockKey, u32, BuildHasherDefault<KeyHasher>> = HashMap::default();
 /// held.insert(LockKey::new("order:7")?, 1);
 /// assert!(held.contains_key(&LockKey::new(("order", 7))?));
-/// # Ok::<(), lock_core::LockError>(())
+/// # Ok::<(), fencelock::LockError>(())
 /// ```
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KeyHasher(u64);

@@ -35,8 +35,9 @@ pub trait Connect: Display + Send + Sync + 'static {
 /// demoted. Clones share it.
 ///
 /// ```
-/// use lock_core::backend::kit::{Connect, Reconnecting};
-/// use lock_core::backend::{BackendError, Moment};
+/// # extern crate lock_core as fencelock;
+/// use fencelock::backend::kit::{Connect, Reconnecting};
+/// use fencelock::backend::{BackendError, Moment};
 /// # struct Client;
 /// # enum Reply { Done, NotThePrimary }
 /// # impl Client {
