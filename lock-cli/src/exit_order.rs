@@ -49,20 +49,21 @@ mod linux {
         }
 
         pub(crate) fn watch(&mut self, command: Pid) {
-            let watch = || {
-                let command = pidfd_open(command, PidfdFlags::empty()).ok()?;
-                let set = epoll::create(CreateFlags::CLOEXEC).ok()?;
-                epoll::add(&set, &command, EventData::new_u64(COMMAND), EventFlags::IN).ok()?;
-                epoll::add(
-                    &set,
-                    self.run.as_ref()?,
-                    EventData::new_u64(RUN),
-                    EventFlags::IN,
-                )
-                .ok()?;
-                Some((set, command))
-            };
-            self.events = watch();
+            self.events = self.epoll_set(command);
+        }
+
+        fn epoll_set(&self, command: Pid) -> Option<(OwnedFd, OwnedFd)> {
+            let command = pidfd_open(command, PidfdFlags::empty()).ok()?;
+            let set = epoll::create(CreateFlags::CLOEXEC).ok()?;
+            epoll::add(&set, &command, EventData::new_u64(COMMAND), EventFlags::IN).ok()?;
+            epoll::add(
+                &set,
+                self.run.as_ref()?,
+                EventData::new_u64(RUN),
+                EventFlags::IN,
+            )
+            .ok()?;
+            Some((set, command))
         }
 
         /// Whether the command is known to have outlived `run`, whose pipe is closed.
