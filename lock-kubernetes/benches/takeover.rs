@@ -36,8 +36,8 @@ use server::ApiServer;
 
 const LIBRARIES: [&str; 3] = ["fencelock", "client-go", "kube-leader-election"];
 const TTL: Duration = Duration::from_secs(15);
-const ROUNDS: u32 = 7;
-const COUNTING: Duration = Duration::from_secs(120);
+const ROUNDS: u32 = 5;
+const COUNTING: Duration = Duration::from_secs(60);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -205,13 +205,12 @@ async fn next_holder(
     loop {
         let Some(event) = timeout(4 * TTL, events.next()).await.unwrap() else {
             // The server may end a watch at any time. A new one begins with the current state.
-            *events = leases
-                .watch(&WatchParams::default(), "0")
-                .await
-                .unwrap()
-                .boxed();
+            // With bookmarks, it would need a newer etcd.
+            let settings = WatchParams::default().disable_bookmarks();
+            *events = leases.watch(&settings, "").await.unwrap().boxed();
             continue;
         };
+        assert!(!matches!(event, Ok(WatchEvent::Error(_))), "{event:?}");
         if let WatchEvent::Added(lease) | WatchEvent::Modified(lease) = event.unwrap() {
             let holder = lease.spec.unwrap().holder_identity.unwrap_or_default();
             if !holder.is_empty() && holder != old {

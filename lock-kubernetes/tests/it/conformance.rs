@@ -1,12 +1,11 @@
-//! The conformance suite and the deployment cases, with the client of a URL.
+//! The conformance suite, with the client of a URL.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::{BackendError, ForceRelease, LockKey};
+use lock_core::{ForceRelease, LockKey};
 use lock_kubernetes::KubernetesBackend;
 use lock_record::kit::hashed_name;
-use lock_testkit::deployment::Deployment;
 use lock_testkit::server::Port;
 use lock_testkit::tcp_proxy::TcpProxy;
 use lock_testkit::{Ability, Case, Fixture, Gap};
@@ -145,32 +144,3 @@ impl Fixture for Cluster {
 }
 
 lock_testkit::conformance!(Cluster);
-
-/// A namespace on the shared server.
-struct OneServer(String);
-
-impl Deployment for OneServer {
-    type Backend = KubernetesBackend;
-
-    fn is_here() -> bool {
-        server::is_here()
-    }
-
-    async fn start() -> Self {
-        Self(ApiServer::shared().new_namespace())
-    }
-
-    fn ports(&self) -> Vec<u16> {
-        vec![ApiServer::shared().port()]
-    }
-
-    async fn client(&self, ports: &[u16]) -> Result<KubernetesBackend, BackendError> {
-        let url = ApiServer::shared().url("admin", ports[0], &self.0);
-        KubernetesBackend::builder(url).connect().await
-    }
-}
-
-// A cluster has one address and no password, and the cases with late copies cannot read TLS.
-mod deployment {
-    lock_testkit::deployment_cases!(super::OneServer: connections, distance);
-}

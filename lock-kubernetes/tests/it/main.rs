@@ -16,3 +16,4 @@ mod leases;
 mod rights;
 mod server;
 mod urls;
+mod with_proxies;

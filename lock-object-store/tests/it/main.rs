@@ -14,6 +14,7 @@ mod requests;
 mod server;
 mod servers;
 mod urls;
+mod with_proxies;
 
 use std::time::Duration;
 
