@@ -90,7 +90,7 @@ impl Members {
                 names.push(name);
                 // The member catches up, and the holders renew their locks.
                 let _ = cluster.leader();
-                sleep(STEADY_TTL / 3);
+                sleep(STEADY_TTL.div_f32(3.0));
             }
             names
         });
