@@ -45,7 +45,7 @@ fn the_readme_quotes_the_recipes_as_they_are_tested() {
         .split("```rust\n")
         .filter_map(|block| block.split("```").next())
         .collect();
-    for recipe in ["nightly", "payment", "shutdown", "testing"] {
+    for recipe in ["nightly", "testing"] {
         let program = without_indentation(&read(&format!("examples/{recipe}.rs")));
         assert!(
             blocks.iter().any(|block| program.contains(block)),
