@@ -7,9 +7,9 @@ mod leases;
 mod list;
 mod releases;
 mod renewals;
+mod turns;
 
 use lock_core::BackendError;
-use tokio::sync::Semaphore;
 
 use crate::client::messages::{Compare, RequestOp, Txn, TxnResponse};
 use crate::client::{Client, Effect, Keys};
@@ -17,20 +17,21 @@ use crate::entry::Entries;
 use crate::layout::{Directory, Folder};
 pub(crate) use holders::longest;
 use leases::Leases;
+use turns::Turns;
 
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) client: Client,
     pub(crate) folder: Folder,
     leases: Leases,
-    moves: Semaphore,
+    moves: Turns,
 }
 
 impl Store {
     pub(crate) fn new(client: Client, folder: Folder) -> Self {
         Self {
             leases: Leases::new(client.clone()),
-            moves: Semaphore::new(renewals::MOVES_AT_ONCE),
+            moves: Turns::new(),
             client,
             folder,
         }

@@ -24,9 +24,6 @@ use crate::layout::Directory;
 /// The renewals of one transaction. Each has two conditions, and etcd allows 128 by default.
 const GROUP: usize = 32;
 
-/// After an election all entries move. Without a limit, none might finish within its time limit.
-pub(super) const MOVES_AT_ONCE: usize = 256;
-
 type Answer = Result<Ownership, BackendError>;
 
 /// The locks of a group of renewals, as they were read in one term.
@@ -128,9 +125,10 @@ impl Store {
         first_read: &Entries,
         renewal: &RenewRequest<'_>,
     ) -> Answer {
-        let _permit = self.moves.acquire().await;
-        let (start, mut later_read) = (Moment::now(), None);
+        let _turn = self.moves.wait_for(renewal.key, renewal.owner).await;
+        let mut later_read = None;
         loop {
+            let start = Moment::now();
             let entries = later_read.as_ref().unwrap_or(first_read);
             let Some((stored, value)) = entries.of(renewal.owner) else {
                 return entries.for_stranger();
@@ -141,7 +139,7 @@ impl Store {
             if later_read.is_none() {
                 return Ok(Ownership::Held);
             }
-            // Two renewals of one entry would cancel each other's moves for ever.
+            // Two backends that renew one entry would cancel each other's moves for ever.
             sleep(start.elapsed().mul_f64(fastrand::f64())).await;
         }
     }
