@@ -4,16 +4,14 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use lock_record::kit::REQUEST_LIMIT;
 use lock_tls::{Advice, Settings, client_config};
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-};
+use object_store::client::{HttpClient, HttpConnector};
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use rustls::ClientConfig;
 
 /// Few and short repetitions, which outlast the limit of GCS: one write a second to an object.
+/// They also hide that a server has closed a connection, which MinIO does at times.
 pub(super) const RETRIES: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),
@@ -61,24 +59,6 @@ impl HttpConnector for Connector {
             store: "TLS",
             source,
         };
-        Ok(HttpClient::new(Service(self.client().map_err(failed)?)))
-    }
-}
-
-#[derive(Debug)]
-struct Service(reqwest::Client);
-
-#[async_trait]
-impl HttpService for Service {
-    /// object_store would send a write again after its connection was cut. lock-core decides that.
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let is_write = request.method() == "PUT";
-        self.0
-            .call(request)
-            .await
-            .map_err(|error| match error.kind() {
-                HttpErrorKind::Request if is_write => HttpError::new(HttpErrorKind::Unknown, error),
-                _ => error,
-            })
+        self.client().map(HttpClient::new).map_err(failed)
     }
 }
