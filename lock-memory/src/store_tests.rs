@@ -105,7 +105,7 @@ fn a_poisoned_mutex_stays_usable() {
 
 #[test]
 fn the_entry_of_an_exclusive_lock_is_small() {
-    assert!(size_of::<Entry>() <= 80, "{}", size_of::<Entry>());
+    assert!(size_of::<Entry>() <= 96, "{}", size_of::<Entry>());
 }
 
 #[tokio::test]

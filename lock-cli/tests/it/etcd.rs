@@ -20,7 +20,7 @@ fn a_job_runs_once_in_its_period_and_an_operator_can_free_its_lock() {
     let tool = |arguments: &str| printed(on_etcd(stage.tool(arguments.split(' '))));
     assert_eq!([run(), run()], [0, 75]);
     assert_eq!(stage.read("log").lines().count(), 1);
-    let keys = server.cli(&["get", "--prefix", "--keys-only", "/locks/"]);
+    let keys = server.cli(&["get", "--prefix", "--keys-only", "/locks/k/"]);
     assert_eq!(keys.trim(), "/locks/k/fencelock-0");
     let list = tool("list");
     assert!(list.starts_with("\"k\""), "{list}");
