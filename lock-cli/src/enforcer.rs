@@ -17,7 +17,7 @@ use rustix::process::{self, Pid, Signal};
 
 use crate::args::Enforce;
 use crate::exit_order::ExitOrder;
-use crate::orphan;
+use crate::{orphan, zombies};
 
 /// The start of the line with the message of [`orphan`].
 pub(crate) const ORPHAN: &str = "orphan ";
@@ -186,7 +186,9 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
             }
         }
         let group = watchdog.group.and_then(Pid::from_raw);
-        if watchdog.ending.is_some() && group.is_none_or(is_gone) {
+        let has_ended =
+            |group| is_gone(group) || outlived_run.is_some() && zombies::are_all_of(group);
+        if watchdog.ending.is_some() && group.is_none_or(has_ended) {
             if let Some(outlived_run) = outlived_run
                 && let Ok(Some(message)) = reader.join()
             {

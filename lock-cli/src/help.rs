@@ -120,9 +120,9 @@ If the lock is lost:
 Waiting for the lock:
   Commands get the lock in the order in which they came. So a command with --shared also waits while
   an earlier command without it is waiting. On several servers, right after an outage of the store,
-  and on PostgreSQL before its table is migrated, the first command that finds the lock free gets
-  it. Inside a command that has the same lock, fencelock makes a single attempt, because it could
-  wait for the command around it.
+  on etcd, on Kubernetes, in a bucket, and on PostgreSQL before its table is migrated, the first
+  command that finds the lock free gets it. Inside a command that has the same lock, fencelock makes
+  a single attempt, because it could wait for the command around it.
 
 Scheduled jobs:
   With --once-per, a start belongs to the minute, hour, day, week or month that this machine's clock

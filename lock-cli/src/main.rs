@@ -10,7 +10,7 @@
 //! | `command`, `terminal` | the two child processes of `run`, and the terminal that the command needs |
 //! | `starter` | the child process that becomes the command |
 //! | `enforcer` | the child process that ends the command in time |
-//! | `orphan`, `exit_order` | the enforcer releases the locks if `run` is killed |
+//! | `orphan`, `exit_order`, `zombies` | the enforcer releases the locks if `run` is killed |
 //! | `inspect` | `fencelock status`, `watch` and `list` |
 //! | `report`, `job`, `table` | `status --all` and `list --table` |
 //! | `check` | `fencelock check` |
@@ -65,6 +65,8 @@ mod table;
 #[cfg(unix)]
 mod terminal;
 mod times;
+#[cfg(unix)]
+mod zombies;
 
 use std::process::ExitCode;
 

@@ -199,3 +199,21 @@ fn a_list_warns_of_a_file_that_it_leaves_out_and_has_no_copy() {
         ],
     );
 }
+
+#[test]
+fn a_killed_run_is_released_in_a_container_that_reaps_no_orphans() {
+    let container = "unshare --pid --fork --mount-proc";
+    let script = format!(
+        r#"mkfifo end; {container} sh -c '(
+            "$FENCELOCK" run --key k --ttl 1h -- sh -c "touch started; exec sleep 1000" &
+            until [ -e started ]; do sleep 0.02; done
+            kill -9 $!
+            "$FENCELOCK" run --key k --wait 1m -- echo next
+            echo > end
+        ) & exec cat end'"#
+    );
+    if let Some(output) = Shell::new("orphans").run_isolated(&format!("{container} true"), &script)
+    {
+        assert!(output.lines().any(|line| line == "next"), "{output}");
+    }
+}
