@@ -160,7 +160,7 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
     // Whether the command has outlived `run`, once that is gone.
     let mut outlived_run = None;
     let mut pause = Duration::ZERO;
-    let mut killed = None;
+    let (mut killed, mut only_zombies) = (None, None);
     loop {
         match messages.recv_timeout(pause) {
             Ok(message) => {
@@ -186,8 +186,10 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
             }
         }
         let group = watchdog.group.and_then(Pid::from_raw);
-        let has_ended =
-            |group| is_gone(group) || outlived_run.is_some() && zombies::are_all_of(group);
+        if outlived_run.is_some() && only_zombies.is_none() {
+            only_zombies = group.and_then(zombies::wait_for);
+        }
+        let has_ended = |group| is_gone(group) || only_zombies.iter().any(JoinHandle::is_finished);
         if watchdog.ending.is_some() && group.is_none_or(has_ended) {
             if let Some(outlived_run) = outlived_run
                 && let Ok(Some(message)) = reader.join()

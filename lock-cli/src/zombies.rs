@@ -4,11 +4,26 @@
 //! can take seconds, and in a container without an init process it never happens.
 
 use std::fs;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use rustix::process::Pid;
 
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Starts a thread that ends when the group has only zombies left. Reading all processes takes too
+/// long for the thread that sends the signals.
+pub(crate) fn wait_for(group: Pid) -> Option<JoinHandle<()>> {
+    let wait = move || {
+        while !are_all_of(group) {
+            thread::sleep(PAUSE);
+        }
+    };
+    thread::Builder::new().spawn(wait).ok()
+}
+
 /// Whether the group has only zombies left. `false` on systems without the `/proc` of Linux.
-pub(crate) fn are_all_of(group: Pid) -> bool {
+fn are_all_of(group: Pid) -> bool {
     // One pass can miss the child of a process that forks and ends meanwhile.
     (0..2).all(|_| {
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
