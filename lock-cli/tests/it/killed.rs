@@ -53,10 +53,15 @@ fn each_kind_of_lock_is_released() {
 fn a_job_that_was_running_leaves_its_period_to_the_next_machine() {
     for period in [daily(), "--every 1h".to_owned()] {
         for stage in Stage::of_each_store() {
-            kill(
-                &stage,
-                Tool::start(stage.run(&format!("--ttl 1h {period}"), HANGS)),
-            );
+            let tool = Tool::start(stage.run(&format!("--ttl 1h {period}"), HANGS));
+            let enforcer = tool.enforcer(stage.pid("pid")).unwrap().as_raw_nonzero();
+            // Before that, it cannot know which process has ended first, and leaves the lock.
+            eventually("the enforcer watches both processes", || {
+                let files = fs::read_dir(format!("/proc/{enforcer}/fdinfo")).unwrap();
+                let mut files = files.flatten().flat_map(|it| fs::read_to_string(it.path()));
+                files.any(|file| file.matches("tfd:").count() == 2)
+            });
+            kill(&stage, tool);
             assert_eq!(
                 code(stage.run(&format!("--try {period}"), "exit 5")),
                 5,
