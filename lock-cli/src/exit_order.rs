@@ -66,7 +66,7 @@ mod linux {
             Some((set, command))
         }
 
-        /// Whether the command is known to have outlived `run`, whose pipe is closed.
+        /// Whether the command is known to have outlived `run`. The pipe from `run` must be closed.
         pub(crate) fn has_outlived_run(&self) -> bool {
             // Without any event, the command still runs, and the signal is on its way.
             let mut first = [Event {

@@ -186,8 +186,9 @@ async fn take(
     Ok(Some(Held::Locks(guard)))
 }
 
-/// The failure of a job whose period is not done, and whose lock is `busy`. Unless another machine
-/// is doing that period, it is reported even with `--busy-code 0`: the period may be skipped.
+/// The failure to report if the job's lock is `busy` and its period is not done. Unless another
+/// machine runs the job for that period, even `--busy-code 0` reports it: the period may be
+/// skipped.
 async fn busy_job(store: &Store, run: &Run, period: &Period, busy: &LockError) -> Failure {
     let runs = first_lock(store, run).job_runs().await.unwrap_or_default();
     // The job may have ended just now.

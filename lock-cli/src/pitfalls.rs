@@ -35,7 +35,8 @@ pub(crate) fn warn(matches: &ArgMatches) {
     }
 }
 
-/// Suggests an option whose letters were swapped. In short names, such as `--kye`, clap finds none.
+/// Suggests the right option if the user has swapped its letters. clap has no suggestion for short
+/// names, such as `--kye`.
 pub(crate) fn with_suggestion(mut error: clap::Error) -> clap::Error {
     let sorted = |name: &str| {
         let mut letters: Vec<_> = name.trim_start_matches('-').chars().collect();

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use crate::common::{Stage, TABLE, Tool, eventually, told};
 
-/// Starts a candidate whose standard error is the file `log`.
+/// Starts a candidate that writes its standard error to the file `log`.
 fn lead(stage: &Stage, url: &str) -> Tool {
     let mut tool = stage.tool(["lead", "--key", "k", "--ttl", "9", "--", "sleep", "1000"]);
     tool.env("LOCK_URL", url)

@@ -1,4 +1,4 @@
-//! The guard of a job whose period is still to do.
+//! The guard of a job that has not yet succeeded in this period.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use crate::runtime::shield::Shield;
 use crate::telemetry;
 use crate::types::error::LockError;
 
-/// The held lock of a job whose period is still to do. It dereferences to the [`LockGuard`].
+/// The held lock of a job that has not yet succeeded in this period. It dereferences to the
+/// [`LockGuard`].
 ///
 /// Call [`done`](Self::done) after the job has succeeded. Dropping the guard releases the lock, and
 /// leaves the period to the next caller.

@@ -194,7 +194,7 @@ impl OncePer {
             Err(busy) if busy.is_busy() => return self.give_up(&period, busy).await,
             guard => guard?,
         };
-        // Only this reading counts: nobody else records a success while the lock is held.
+        // Only this reading counts: only the holder of the lock records a success.
         let found = loop {
             match guard.run(lock.find_note(USED_UP, &period)).await? {
                 Err(error) if waits && error.is_retryable() && start.elapsed() < wait => {
