@@ -56,8 +56,8 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 
     /// Whether a request costs the store milliseconds of processor time. Default: `false`.
     ///
-    /// The cases that send thousands of requests, or that need a server of their own to pause or
-    /// restart, then run only with the environment variable `FENCELOCK_LOAD`, and one at a time.
+    /// The cases that send thousands of requests then send a sixth of them, unless `FENCELOCK_LONG`
+    /// is set. They run one at a time, and so do the cases that pause or restart the store.
     const SLOW: bool = false;
 
     /// Whether the store is available here. If not, the cases are skipped. Default: `true`.
@@ -164,6 +164,7 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 #[derive(Debug, Clone, Copy)]
 pub struct Constants {
     pub(crate) paused: bool,
+    pub(crate) slow: bool,
     pub(crate) gaps: &'static [Gap],
     pub(crate) resolution: Duration,
     pub(crate) passing_on: PassingOn,
@@ -173,6 +174,7 @@ impl Constants {
     pub(crate) const fn of<F: Fixture>() -> Self {
         Self {
             paused: F::PAUSED,
+            slow: F::SLOW,
             gaps: F::GAPS,
             resolution: F::RESOLUTION,
             passing_on: F::PASSING_ON,

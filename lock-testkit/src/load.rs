@@ -34,10 +34,6 @@ fn is_heavy(case: &Case) -> bool {
     MANY_REQUESTS.contains(&case.test) || case.needs.iter().any(needs_server)
 }
 
-pub(crate) fn is_left_out(case: &Case) -> bool {
-    is_heavy(case) && std::env::var_os("FENCELOCK_LOAD").is_none()
-}
-
 #[allow(dead_code, reason = "they are only held")]
 pub(crate) enum Turn {
     Alone(RwLockWriteGuard<'static, ()>),

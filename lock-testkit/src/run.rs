@@ -119,9 +119,6 @@ fn skipped<F: Fixture>(case: &Case) -> Option<String> {
     if !F::is_here() {
         return Some("the store is not available".to_owned());
     }
-    if F::SLOW && load::is_left_out(case) {
-        return Some("it loads a slow store, and FENCELOCK_LOAD is not set".to_owned());
-    }
     let lacks = case.lacks::<F>();
     (!lacks.is_empty()).then(|| format!("of the declared gaps {lacks:?}"))
 }

@@ -117,7 +117,11 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
     }
 
     async fn cut_connections(&self) -> bool {
-        self.network.as_ref().unwrap().0.cut();
+        // The client repeats a request for 1.2 s, which hides a single cut.
+        self.stop().await;
+        tokio::time::sleep(Duration::from_millis(1500)).await;
+        let (proxy, _) = self.network.as_ref().unwrap();
+        proxy.redirect(([127, 0, 0, 1], self.kind.shared().port()).into());
         true
     }
 

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::shared::join;
-use super::{BOUND, HOLD, SHORT, eager, key, locks, owner, release};
+use super::{BOUND, HOLD, SHORT, affordable, eager, key, locks, owner, release};
 use crate::fixture::Fixture;
 
 /// Of sixteen concurrent attempts, exactly as many are granted as the lock may have holders. A
@@ -20,8 +20,8 @@ pub async fn there_are_exactly_as_many_holders_as_allowed<F: Fixture>(fixture: F
     for _ in 0..16 {
         clients.push(Arc::new(fixture.client().await));
     }
-    for round in 0..24 {
-        let (key, at_most) = (key(&fixture, "k"), 2 + round % 5);
+    for at_most in (2..7).cycle().take(affordable(&fixture, 24)) {
+        let key = key(&fixture, "k");
         let mut attempts = JoinSet::new();
         for client in &clients {
             let (client, key, owner) = (Arc::clone(client), key.clone(), owner());

@@ -68,7 +68,7 @@ pub async fn a_store_that_is_down_is_a_failure_and_never_busy<F: Fixture>(fixtur
         key(&fixture, "other"),
     );
     // The guard outlives all the calls before it, each of which may take as long as it can.
-    let guard = hold(&renewed(&locks, &key).with_ttl(12 * ANSWER)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key).with_ttl(12 * ANSWER)).await;
     stop(&fixture).await;
     let lock = unrenewed(&locks, &other).with_wait(SHORT);
     let errors = [

@@ -10,9 +10,9 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 
 use super::{
-    ANSWER, BOUND, HOLD, MILLISECOND, assert_lasts, attempt, beside, eager, hold, inspect,
-    is_enough, is_paused, key, labelled, locks, owner, refused, release, renew, resolution, scaled,
-    take, unrenewed, watched_locks,
+    ANSWER, BOUND, HOLD, MILLISECOND, affordable, assert_lasts, attempt, beside, eager, hold,
+    inspect, is_enough, is_paused, key, labelled, locks, owner, refused, release, renew,
+    resolution, scaled, take, unrenewed, watched_locks,
 };
 use crate::fixture::Fixture;
 use crate::history::History;
@@ -92,12 +92,12 @@ pub async fn of_many_concurrent_attempts_one_is_granted<F: Fixture>(fixture: F) 
 /// Sixteen tasks take and release one key, and never hold it at the same time.
 pub async fn two_holds_never_overlap<F: Fixture>(fixture: F) {
     let (key, inside) = (key(&fixture, "k"), Arc::new(AtomicUsize::new(0)));
-    let mut tasks = JoinSet::new();
+    let (of_each, mut tasks) = (affordable(&fixture, 8), JoinSet::new());
     for task in 0..16 {
         let (client, key, inside) = (fixture.client().await, key.clone(), Arc::clone(&inside));
         tasks.spawn(async move {
             let mut sections = 0;
-            while sections < 8 {
+            while sections < of_each {
                 let owner = owner();
                 if let Attempt::Granted(_) = attempt(&client, &key, &owner, HOLD).await {
                     assert_eq!(
@@ -165,7 +165,7 @@ pub async fn a_lock_is_not_reentrant<F: Fixture>(fixture: F) {
 /// Sixteen tasks at four clients take three locks in turn. No two holds overlap, and a counter that
 /// each holder reads and writes loses no update.
 pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
-    let rounds = scaled(24, 500);
+    let rounds = affordable(&fixture, scaled(24, 500));
     let history = if is_paused(&fixture) {
         History::in_paused_time()
     } else {
@@ -238,7 +238,7 @@ pub async fn small_histories_are_linearizable<F: Fixture>(fixture: F) {
     for _ in 0..5 {
         clients.push(Arc::new(fixture.client().await));
     }
-    for round in 0..24 {
+    for round in 0..affordable(&*fixture, 24) {
         let (key, calls) = (key(&*fixture, "k"), Arc::new(Calls::default()));
         let mut tasks = JoinSet::new();
         for (me, client) in clients.iter().enumerate().take(2 + round % 4) {

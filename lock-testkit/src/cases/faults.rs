@@ -155,7 +155,7 @@ pub async fn requests_that_arrive_twice_are_done_once<F: Fixture>(fixture: F) {
     }
     // These renewals are for the ttl of the grant, which every store supports.
     let (asked, before) = (Moment::now(), client.calls_of(Op::Renew).len());
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     let again = async || client.calls_of(Op::Renew).len() > before + 1;
     eventually("the lock is renewed twice", again).await;
     assert_lasts(&fixture, &oracle, &key, LEASE, asked).await;
@@ -204,7 +204,7 @@ pub async fn a_late_copy_shortens_nothing<F: Fixture>(fixture: F) {
 pub async fn a_late_copy_leaves_the_next_holder_alone<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (resending(&fixture).await, fixture.client().await);
     let (key, next) = (key(&fixture, "k"), owner());
-    let lock = renewed(&locks, &key).with_ttl(HOLD);
+    let lock = renewed(&fixture, &locks, &key).with_ttl(HOLD);
     for op in [Op::Acquire, Op::Renew, Op::Release] {
         client.on(op).next(Effect::Copy);
     }

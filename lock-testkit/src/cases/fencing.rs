@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{
-    ANSWER, HOLD, MILLISECOND, eager, evict, hold, is_enough, is_paused, key, locks, owner,
-    release, renew, take, take_and_let_end, unrenewed,
+    ANSWER, HOLD, MILLISECOND, affordable, eager, evict, hold, is_enough, is_paused, key, locks,
+    owner, release, renew, take, take_and_let_end, unrenewed,
 };
 use crate::fixture::Fixture;
 
@@ -23,6 +23,7 @@ use crate::fixture::Fixture;
 pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
     // Each task writes while it holds the lock, so this is the order of the grants.
     let (key, blocks) = (key(&fixture, "k"), Arc::new(Mutex::new(Vec::new())));
+    let of_each = affordable(&fixture, 100);
     let fixture = Arc::new(fixture);
     let start = Moment::now();
     let mut tasks = JoinSet::new();
@@ -31,7 +32,7 @@ pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
         let fixture = Arc::clone(&fixture);
         tasks.spawn(async move {
             let mut grants = 0;
-            while grants < 100 && !is_enough(start) {
+            while usize::from(grants) < of_each && !is_enough(start) {
                 let owner = owner();
                 let request =
                     AcquireRequest::new(&key, &owner, HOLD).with_tokens(1 + grants % MAX_TOKENS);
@@ -61,7 +62,7 @@ pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
     let blocks = blocks.lock().unwrap_or_else(PoisonError::into_inner);
     let granted = blocks.len();
     assert!(
-        granted == 1000 || is_enough(start) && granted > 20,
+        granted == 10 * of_each || is_enough(start) && granted > 20,
         "{granted} grants"
     );
     for pair in blocks.windows(2) {
@@ -150,7 +151,11 @@ async fn take_block(
 
 /// Each guard has a greater token than the one before, whichever of ten clients it belongs to.
 pub async fn each_guard_carries_a_greater_token<F: Fixture>(fixture: F) {
-    let grants = if is_paused(&fixture) { 100 } else { 20 };
+    let grants = if is_paused(&fixture) {
+        100
+    } else {
+        affordable(&fixture, 20)
+    };
     // Each task writes while it holds the lock, so this is the order of the grants.
     let (key, newest) = (key(&fixture, "k"), Arc::new(Mutex::new(None)));
     let (start, mut tasks) = (Moment::now(), JoinSet::new());

@@ -104,7 +104,7 @@ pub async fn tokens_rise_across_force<F: Fixture>(fixture: F) {
 pub async fn a_holder_loses_its_lock_at_the_next_renewal_after_force<F: Fixture>(fixture: F) {
     let (operator, locks) = (operator(&fixture).await, locks(&fixture).await);
     let (oracle, key, next) = (fixture.client().await, key(&fixture, "k"), owner());
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     assert!(force(&*operator, &key).await.is_some(), "the lock is held");
     assert_eq!(loss(&guard).await, LossReason::Absent);
     assert!(!guard.is_held());

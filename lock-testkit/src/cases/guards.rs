@@ -14,9 +14,9 @@ use tokio::task::{LocalSet, spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    ANSWER, BOUND, BRIEF, HOLD, LEASE, MILLISECOND, OP, SECOND, TERM, assert_outlives, brief,
-    comes_free, distant_locks, eventually_within, evict, hold, is_free, is_paused, key, locks,
-    loss, owner, refused, release, renewed, take, unrenewed, watched_locks, with_all,
+    ANSWER, BOUND, BRIEF, HOLD, LEASE, MILLISECOND, OP, SECOND, TERM, affordable, assert_outlives,
+    brief, comes_free, distant_locks, eventually_within, evict, hold, is_free, is_paused, key,
+    locks, loss, owner, refused, release, renewed, take, unrenewed, watched_locks, with_all,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -164,7 +164,9 @@ pub async fn two_hundred_locks_of_one_client_are_all_kept<F: Fixture>(fixture: F
         (6 * LEASE, 100)
     };
     let renewal = RenewalPolicy::per_ttl(often);
-    let keys: Vec<_> = (0..200).map(|_| key(&fixture, "k")).collect();
+    let keys: Vec<_> = (0..affordable(&fixture, 200))
+        .map(|_| key(&fixture, "k"))
+        .collect();
     let guards = with_all(keys, |key| {
         let lock = locks.lock(key.name()).with_ttl(ttl).with_renewal(renewal);
         let lock = lock.with_op_timeout(ttl / 3);
@@ -267,7 +269,7 @@ pub async fn with_says_that_the_lock_was_lost<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
     // The calls must not time out: a release without an answer does not report the loss.
-    let lock = renewed(&locks, &key);
+    let lock = renewed(&fixture, &locks, &key);
 
     let outlives = lock.with(async |_| {
         evict(&fixture, &key).await;

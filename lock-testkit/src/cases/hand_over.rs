@@ -91,7 +91,7 @@ pub async fn a_ticket_works_once<F: Fixture>(fixture: F) {
         fixture.client().await,
     );
     let key = key(&fixture, "k");
-    let guard = hold(&renewed(&a, &key)).await;
+    let guard = hold(&renewed(&fixture, &a, &key)).await;
     let before = guard.fencing_token();
     let ticket = guard.into_ticket().await.expect("the lock is held");
     refused(&oracle, &key, &owner()).await;

@@ -14,10 +14,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    ANSWER, BOUND, HOLD, MILLISECOND, SECOND, SHORT, Stopwatch, TERM, assert_lasts, attempt,
-    comes_free, eventually, evict, hold, hook, is_enough, is_free, is_paused, key, labelled, locks,
-    loss, owner, refused, release, remaining, renew, renewed, resolution, sweep, take,
-    take_and_let_end, unrenewed, with_all,
+    ANSWER, BOUND, HOLD, MILLISECOND, SECOND, SHORT, Stopwatch, TERM, affordable, assert_lasts,
+    attempt, comes_free, eventually, evict, hold, hook, is_enough, is_free, is_paused, key,
+    labelled, locks, loss, owner, refused, release, remaining, renew, renewed, resolution, sweep,
+    take, take_and_let_end, unrenewed, with_all,
 };
 use crate::fixture::Fixture;
 use crate::gap::Gap;
@@ -259,7 +259,7 @@ pub async fn a_shutdown_releases_held_locks_and_refuses_later_calls<F: Fixture>(
     let waiter = Handle::current().spawn(async move { waiter.acquire().await });
     let mut guards = Vec::new();
     for key in held {
-        guards.push(hold(&renewed(&locks, key)).await);
+        guards.push(hold(&renewed(&fixture, &locks, key)).await);
     }
     // A shutdown gives up after five seconds, which a busy machine may need several times.
     let is_over = async || {
@@ -303,7 +303,7 @@ pub async fn two_hundred_holds_leave_no_task_behind<F: Fixture>(fixture: F) {
         let start = Moment::now();
         for life in (0..times).take_while(|_| !is_enough(start)) {
             let key = key(&fixture, "k");
-            let guard = hold(&renewed(&locks, &key)).await;
+            let guard = hold(&renewed(&fixture, &locks, &key)).await;
             match life % 3 {
                 0 => drop(guard),
                 1 => {
@@ -321,7 +321,7 @@ pub async fn two_hundred_holds_leave_no_task_behind<F: Fixture>(fixture: F) {
     // A client may keep the tasks that it starts with its first calls and its first wait.
     repeat_holds(4).await;
     let key = key(&fixture, "k");
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     let other = unrenewed(&locks, &key).with_wait(SHORT);
     other.acquire().await.expect_err("the lock is held");
     drop(guard);
@@ -330,7 +330,7 @@ pub async fn two_hundred_holds_leave_no_task_behind<F: Fixture>(fixture: F) {
     })
     .await;
     let leaks = LeakCheck::start();
-    repeat_holds(200).await;
+    repeat_holds(affordable(&fixture, 200)).await;
     leaks.assert_none(BOUND).await;
 }
 
@@ -340,7 +340,7 @@ pub async fn losses_leave_no_task_behind<F: Fixture>(fixture: F) {
     let repeat_holds = async |times: usize| {
         with_all(0..times, async |_| {
             let key = key(&fixture, "k");
-            let guard = hold(&renewed(&locks, &key)).await;
+            let guard = hold(&renewed(&fixture, &locks, &key)).await;
             evict(&fixture, &key).await;
             // A renewal notices the loss.
             loss(&guard).await;
@@ -350,7 +350,7 @@ pub async fn losses_leave_no_task_behind<F: Fixture>(fixture: F) {
     // A client may keep the tasks that it starts with its first calls.
     repeat_holds(2).await;
     let leaks = LeakCheck::start();
-    repeat_holds(200).await;
+    repeat_holds(affordable(&fixture, 200)).await;
     leaks.assert_none(BOUND).await;
 }
 
@@ -439,7 +439,7 @@ pub async fn locks_work_on_a_runtime_with_one_thread<F: Fixture>(fixture: F) {
                 }
             })
         };
-        let guard = hold(&renewed(&locks, &key).with_ttl(HOLD)).await;
+        let guard = hold(&renewed(&fixture, &locks, &key).with_ttl(HOLD)).await;
         let busy = unrenewed(&others, &key).with_wait(SHORT).acquire().await;
         assert!(matches!(busy, Err(LockError::TimedOut { .. })), "{busy:?}");
         assert!(guard.is_held());

@@ -18,7 +18,7 @@ pub async fn a_lock_that_was_taken_over_is_lost_and_left_alone<F: Fixture>(fixtu
     let (oracle, key, next) = (fixture.client().await, key(&fixture, "k"), owner());
     // Before the lock is taken, so that no renewal in progress finds the key absent.
     hold_back_renewals(&client);
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     let handle = guard.loss();
     evict(&fixture, &key).await;
     let asked = Moment::now();
@@ -58,7 +58,7 @@ pub async fn a_lock_that_was_deleted_is_lost_and_not_brought_back<F: Fixture>(fi
         fixture.client().await,
         key(&fixture, "k"),
     );
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     evict(&fixture, &key).await;
     assert_eq!(loss(&guard).await, LossReason::Absent);
     assert!(!guard.is_held());
@@ -78,7 +78,7 @@ pub async fn a_lock_that_ended_early_is_lost<F: Fixture>(fixture: F) {
         fixture.client().await,
         key(&fixture, "k"),
     );
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     // A renewal may come first and prolong the entry again.
     eventually("the entry ends", async || {
         expire(&fixture, &key).await;
@@ -99,9 +99,9 @@ pub async fn a_lost_guard_stays_lost_when_its_client_takes_the_lock_again<F: Fix
     let others = beside(&fixture, &client);
     // Before the lock is taken, so that no renewal in progress finds the key absent.
     hold_back_renewals(&client);
-    let old = hold(&renewed(&locks, &key)).await;
+    let old = hold(&renewed(&fixture, &locks, &key)).await;
     evict(&fixture, &key).await;
-    let new = hold(&renewed(&others, &key)).await;
+    let new = hold(&renewed(&fixture, &others, &key)).await;
     client.on(Op::Renew).clear();
     assert_eq!(loss(&old).await, LossReason::Taken);
     assert!(new.is_held());
@@ -116,7 +116,7 @@ pub async fn a_lost_lock_can_be_taken_again_beside_the_old_guard<F: Fixture>(fix
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
     let old = hold(&unrenewed(&locks, &key)).await;
     evict(&fixture, &key).await;
-    let new = hold(&renewed(&beside(&fixture, &client), &key)).await;
+    let new = hold(&renewed(&fixture, &beside(&fixture, &client), &key)).await;
     drop(old);
     eventually("the old guard is released", async || {
         !client.calls_of(Op::Release).is_empty()

@@ -19,7 +19,7 @@ use crate::fixture::Fixture;
 /// A renewed lock is kept although all connections are cut again and again.
 pub async fn a_held_lock_outlives_cut_connections<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     let asked = Moment::now();
     for _ in 0..5 {
         cut_connections(&fixture).await;
@@ -182,7 +182,7 @@ pub async fn calls_to_a_stalled_store_fail_after_their_timeout<F: Fixture>(fixtu
 /// be taken again.
 pub async fn a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
-    let lock = renewed(&locks, &key);
+    let lock = renewed(&fixture, &locks, &key);
     let guard = hold(&lock).await;
     restart(&fixture).await;
     // Without renewals, less time would remain by then, at any resolution of the store.

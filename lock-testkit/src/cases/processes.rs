@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 use super::expiry::assert_guard_is_stale;
 use super::{
-    ANSWER, BOUND, HOLD, MILLISECOND, OP, SECOND, assert_lasts, attempt, eager, eventually,
-    eventually_within, hold, locks, loss, owner, refused, release, remaining, resolution, scaled,
-    unrenewed, with_all,
+    ANSWER, BOUND, HOLD, MILLISECOND, OP, SECOND, affordable, assert_lasts, attempt, eager,
+    eventually, eventually_within, hold, locks, loss, owner, refused, release, remaining,
+    resolution, scaled, unrenewed, with_all,
 };
 use crate::child_processes::{ChildContext, ChildProcesses};
 use crate::fixture::Fixture;
@@ -28,7 +28,7 @@ const START: Duration = Duration::from_secs(60);
 pub async fn holds_of_several_processes_do_not_overlap<F: Fixture>(fixture: F) {
     const PROCESSES: usize = 3;
     const TASKS: usize = 8;
-    let rounds = scaled(4, 100);
+    let rounds = affordable(&fixture, scaled(4, 100));
     if let Some(child) = ChildContext::from_env() {
         let (here, key) = (&*child.directory, key_in(&fixture, &child.directory));
         let log = here.join(format!("history-{}", child.number));

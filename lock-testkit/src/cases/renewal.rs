@@ -17,9 +17,10 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::{
-    HOLD, LEASE, MILLISECOND, SECOND, assert_lasts, assert_outlives, attempt, eventually, evict,
-    hold, is_free, is_paused, key, locks, loss, obstruct, owner, refused, release, remaining,
-    renew, renewed, resolution, scaled, take, take_and_let_end, unrenewed, watched_locks, with_all,
+    HOLD, LEASE, MILLISECOND, SECOND, affordable, assert_lasts, assert_outlives, attempt,
+    eventually, evict, hold, is_free, is_paused, key, locks, loss, obstruct, owner, refused,
+    release, remaining, renew, renewed, resolution, scaled, take, take_and_let_end, unrenewed,
+    watched_locks, with_all,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -157,7 +158,7 @@ pub async fn a_thousand_renewals_are_answered_in_order<F: Fixture>(fixture: F) {
     let (client, me, other) = (fixture.client().await, owner(), owner());
     assert!(client.renew(&[]).await.is_empty());
     let (mut keys, mut held) = (Vec::new(), Vec::new());
-    for n in 0..1000_usize {
+    for n in 0..affordable(&fixture, 1000) {
         let key = key(&fixture, "k");
         // The pattern is irregular, so that answers in the wrong place differ.
         let expected = match n * n % 7 {
@@ -285,7 +286,7 @@ async fn assert_kept<F: Fixture>(fixture: &F, ttl: Duration, often: u32, long: D
 pub async fn a_renewal_whose_answer_is_lost_is_repeated<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     for _ in 0..3 {
         let lost = BackendError::unknown("the answer was lost");
         client.on(Op::Renew).next(Effect::LoseReply(lost));
@@ -367,7 +368,7 @@ pub async fn a_guard_is_prolonged_and_shortened_and_never_free<F: Fixture>(fixtu
 pub async fn extending_beside_renewals_keeps_the_longer_time<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
-    let guard = hold(&renewed(&locks, &key)).await;
+    let guard = hold(&renewed(&fixture, &locks, &key)).await;
     let (asked, before) = (Moment::now(), guard.remaining());
     let add = LEASE / 2;
     for late_first in [false, true, false, true, false] {

@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    BOUND, HOLD, LEASE, MILLISECOND, SECOND, assert_outlives, attempt, comes_free, cut_connections,
-    eager, eventually, hold, is_free, is_paused, key, locks, owner, release, scaled, unrenewed,
-    watched_locks, with_all,
+    BOUND, HOLD, LEASE, MILLISECOND, SECOND, affordable, assert_outlives, attempt, comes_free,
+    cut_connections, eager, eventually, hold, is_free, is_paused, key, locks, owner, release,
+    scaled, unrenewed, watched_locks, with_all,
 };
 use crate::child_processes;
 use crate::faulty::{Effect, Faulty, Op};
@@ -37,7 +37,7 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
     let renewal = RenewalPolicy::per_ttl(often);
     drop(hold(&unrenewed(&locks, &key(&fixture, "first"))).await);
     let leaks = LeakCheck::start();
-    let names: Vec<_> = (0..scaled(256, 10_000))
+    let names: Vec<_> = (0..affordable(&fixture, scaled(256, 10_000)))
         .map(|_| key(&fixture, "k"))
         .collect();
     let guards = with_all(&names, |key| {

@@ -20,8 +20,8 @@ use tokio::time::{sleep, timeout};
 use super::force::{force, operator};
 use super::waiting::{assert_order, patient, record, start_waiter};
 use super::{
-    ANSWER, BOUND, HOLD, LEASE, MILLISECOND, SHORT, answered, assert_lasts, eventually, hold,
-    is_free, key, labelled, locks, owner, refused, release, renew, renewed, take,
+    ANSWER, BOUND, HOLD, LEASE, MILLISECOND, SHORT, affordable, answered, assert_lasts, eventually,
+    hold, is_free, key, labelled, locks, owner, refused, release, renew, renewed, take,
 };
 use crate::fixture::Fixture;
 
@@ -59,7 +59,7 @@ pub async fn concurrent_readers_and_writers_do_not_meet<F: Fixture>(fixture: F) 
     for _ in 0..16 {
         clients.push(Arc::new(fixture.client().await));
     }
-    for round in 0..24 {
+    for round in 0..affordable(&fixture, 24) {
         let (key, mut attempts) = (key(&fixture, "k"), JoinSet::new());
         for (place, client) in clients.iter().enumerate() {
             let is_writer = (place + round) % 4 == 0;
@@ -243,7 +243,7 @@ pub async fn a_ticket_moves_one_reader<F: Fixture>(fixture: F) {
     );
     let (key, before, after) = (key(&fixture, "k"), owner(), owner());
     read(&oracle, &key, &before, HOLD).await;
-    let guard = hold(&renewed(&a, &key).shared()).await;
+    let guard = hold(&renewed(&fixture, &a, &key).shared()).await;
     let token = guard.fencing_token();
     let ticket = guard.into_ticket().await.expect("the lock is held");
     let guard = b.resume(&ticket).await.expect("the ticket works");

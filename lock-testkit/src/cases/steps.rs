@@ -73,6 +73,15 @@ pub(crate) fn scaled<T>(usual: T, long: T) -> T {
     }
 }
 
+/// `count`, or a sixth of it on a [slow](Fixture::SLOW) store.
+pub(crate) fn affordable(fixture: &impl Fixture, count: usize) -> usize {
+    if fixture.constants().slow {
+        scaled(count.div_ceil(6), count)
+    } else {
+        count
+    }
+}
+
 /// How long one case may take, in virtual time if the fixture is paused.
 pub(crate) fn case_timeout() -> Duration {
     Duration::from_secs(scaled(120, 1800))
@@ -165,8 +174,10 @@ pub(crate) fn beside<F: Fixture>(fixture: &F, client: &Faulty<F::Backend>) -> Lo
 
 /// The lock of `key`, with the ttl [`LEASE`] and a renewal every 100 ms. A busy machine may miss
 /// many of them.
-pub(crate) fn renewed(locks: &Locks, key: &LockKey) -> DistributedLock {
-    let renewal = RenewalPolicy::per_ttl(100);
+pub(crate) fn renewed(fixture: &impl Fixture, locks: &Locks, key: &LockKey) -> DistributedLock {
+    // Renewals without a pause would keep all other writers from a record.
+    let times = if fixture.constants().slow { 10 } else { 100 };
+    let renewal = RenewalPolicy::per_ttl(times);
     let lock = locks.lock(key.name()).with_ttl(LEASE);
     lock.with_renewal(renewal).with_op_timeout(ANSWER)
 }

@@ -14,9 +14,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    ANSWER, BOUND, EARLY, HOLD, MILLISECOND, OP, SHORT, answered, assert_lasts, distant_locks,
-    eager, eventually, is_free, is_paused, key, labelled, locks, owner, refused, release, scaled,
-    take, unrenewed, watched_locks, with_all,
+    ANSWER, BOUND, EARLY, HOLD, MILLISECOND, OP, SHORT, affordable, answered, assert_lasts,
+    distant_locks, eager, eventually, is_free, is_paused, key, labelled, locks, owner, refused,
+    release, scaled, take, unrenewed, watched_locks, with_all,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -125,7 +125,7 @@ pub async fn a_waiter_is_served_after_a_release<F: Fixture>(fixture: F) {
 /// there are a thousand.
 pub async fn a_hundred_waiters_are_all_served<F: Fixture>(fixture: F) {
     let (key, holder) = (key(&fixture, "k"), fixture.client().await);
-    let (me, of_each) = (owner(), scaled(25, 250));
+    let (me, of_each) = (owner(), affordable(&fixture, scaled(25, 250)));
     take(&fixture, &holder, &key, &me, HOLD).await;
     let mut waiters = JoinSet::new();
     for _ in 0..4 {
