@@ -64,7 +64,7 @@ impl<S: RecordStore> RecordBackend<S> {
         refused: &mut Sent<T>,
     ) -> Result<T, BackendError> {
         let mut guess = self.guess(key, purpose);
-        let (mut lost, mut last_base) = (0_u32, None);
+        let (mut lost, mut last_base, mut removed) = (0_u32, None, Vec::new());
         while lost < MAX_ROUNDS {
             let is_guess = guess.is_some();
             let view = match guess.take() {
@@ -76,8 +76,9 @@ impl<S: RecordStore> RecordBackend<S> {
                 return Ok(refused.answers.swap_remove(index));
             }
             // Later writes can push an id out of the record. Repeating a force would then hit the
-            // next holder. The other requests are idempotent.
-            let may_be_applied = last_base.as_ref().is_some_and(|id| !ids.contains(id));
+            // next holder, unless its own is still there. The other requests are idempotent.
+            let may_be_applied = last_base.as_ref().is_some_and(|id| !ids.contains(id))
+                && !view.owners().any(|owner| removed.contains(owner));
             if may_be_applied && matches!(purpose, Purpose::Force) {
                 break;
             }
@@ -93,7 +94,9 @@ impl<S: RecordStore> RecordBackend<S> {
                 view.span.asked
             };
             let mut state = self.state(&view, moment);
+            removed = state.entries.iter().map(|it| it.owner.clone()).collect();
             let step = step(&mut state, self.now(is_new))?;
+            removed.retain(|owner| state.entries.iter().all(|it| it.owner != *owner));
             if !step.is_changed {
                 // Only the store can tell whether a guess is right, and it checks only writes.
                 if is_guess {

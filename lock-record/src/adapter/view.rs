@@ -73,6 +73,10 @@ impl<V> View<V> {
         self.record.entries.iter().zip(&self.writes)
     }
 
+    pub(super) fn owners(&self) -> impl Iterator<Item = &Owner> {
+        self.record.entries.iter().map(|entry| &entry.owner)
+    }
+
     fn time_of(&self, entry: &StoredEntry) -> Option<WriteTime> {
         let is_same = |known: &StoredEntry| {
             known.notes.write == entry.notes.write && known.owner == entry.owner

@@ -118,6 +118,24 @@ async fn a_force_that_is_refused_late_leaves_the_next_holder_alone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_force_that_lost_to_many_renewals_is_repeated() {
+    let (sim, key) = (Sim::new(USUAL, 1), LockKey::new("k").unwrap());
+    let guard = sim.process().lock("k").try_acquire().await.unwrap();
+    sim.state().slow_write = Some(5 * SECOND);
+    // These writes push the version that the force has read out of the record.
+    let renewals = async {
+        sleep(SECOND).await;
+        for _ in 0..5 {
+            guard.extend(SECOND).await.unwrap();
+        }
+    };
+    let operator = sim.backend(0);
+    let (forced, ()) = tokio::join!(operator.force_release(&key), renewals);
+    assert!(forced.unwrap().is_some());
+    assert_eq!(operator.inspect(&key).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_list_has_the_held_locks_of_a_prefix_in_order() {
     let sim = Sim::new(USUAL, 1);
     let locks = sim.process();

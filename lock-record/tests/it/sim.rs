@@ -76,6 +76,8 @@ pub(crate) struct State {
     pub(crate) is_stalled: bool,
     /// How long the answer to the next write takes. It says that the write was refused.
     pub(crate) slow_refusal: Option<Duration>,
+    /// How long the next write takes to arrive.
+    pub(crate) slow_write: Option<Duration>,
     /// Reads of this key are never answered.
     pub(crate) silent_key: Option<String>,
     /// Reads, writes and samples of the clock.
@@ -255,6 +257,10 @@ impl RecordStore for Sim {
             self.travel().await;
             self.put(&write.key, &write.text);
             return Ok(Some(write.text));
+        }
+        let slow_write = self.state().slow_write.take();
+        if let Some(time) = slow_write {
+            sleep(time).await;
         }
         let slow_refusal = self.state().slow_refusal.take();
         let version = self.call(|state| self.apply(state, write)).await?;
