@@ -11,9 +11,9 @@ use crate::inspect::print_line;
 use crate::store::{Connecting, open};
 
 pub(crate) async fn check(check: &Check) -> Result<u8, Failure> {
-    let findings = match open(&check.store, Connecting::NowOrLater).await {
+    let findings = match open(&check.store, Connecting::Later).await {
         Ok(store) => store.check(&check.store.prefix).await?,
-        // The server has refused the connection.
+        // Such as a directory that cannot be opened.
         Err(failure) if failure.code == exit::UNAVAILABLE => {
             let error = BackendError::permanent(failure.to_string());
             vec![Finding::not_connected(&error)]

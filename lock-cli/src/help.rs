@@ -209,9 +209,9 @@ On PostgreSQL, creates the table `fencelock`. If the table exists, adds the colu
 The user needs the right to create the table, or must own it. Other stores need nothing.";
 
 pub(crate) const CHECK: &str = "\
-Checks the connection, TLS and the user's rights, on Redis the eviction of keys, and on PostgreSQL
-the table and its migration. Then takes, renews and releases the lock `fencelock-check`. Use the
---prefix of your locks, because rights can depend on it. Each of several servers is checked.
+Checks the connection, TLS, the user's rights and the store's settings, such as the eviction of keys
+on Redis. Then takes, renews and releases the lock `fencelock-check`. Use the --prefix of your
+locks, because rights can depend on it. Each of several servers is checked.
 
 Each check ends as ok, warning, unknown or failed. Unless it is ok, the next line says what to do.
 The exit code is 69 if a check has failed, and otherwise 0, also after a warning.";

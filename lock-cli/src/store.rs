@@ -37,6 +37,8 @@ pub(crate) enum Connecting {
     Now,
     /// If the store is not there yet, at its first call.
     NowOrLater,
+    /// At the store's first call.
+    Later,
 }
 
 impl Store {
@@ -90,6 +92,7 @@ async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store,
     let now = || connector.clone().connect();
     match when {
         Connecting::Now => connect_patiently(now).await,
+        Connecting::Later => Ok(connector.connect_lazy()?),
         Connecting::NowOrLater => match timeout(FIRST_ATTEMPT, now()).await {
             Ok(Ok(store)) => Ok(store),
             Ok(Err(error)) if error.kind() != BackendErrorKind::Transient => Err(error.into()),

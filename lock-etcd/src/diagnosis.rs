@@ -1,13 +1,13 @@
 //! Checks the connection and the user's rights, for operators.
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendErrorKind, LockKey, Owner};
+use lock_core::{BackendError, BackendErrorKind, LockKey, Owner};
 
 use crate::locks::Store;
 
 pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
     if let Err(error) = store.client.connect().await {
-        return vec![Finding::not_connected(&error)];
+        return vec![not_connected(&error)];
     }
     let connector = store.client.connector();
     let answers = format!("etcd at {connector} answers, and has a leader");
@@ -28,4 +28,16 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
         connector.diagnose_tls(),
         rights,
     ]
+}
+
+/// A member without a majority is as silent as one that is down.
+fn not_connected(error: &BackendError) -> Finding {
+    let finding = Finding::not_connected(error);
+    if finding.topic == "tls" || error.kind() == BackendErrorKind::Permanent {
+        return finding;
+    }
+    let advice = "check that a majority of the members runs, that the URL has their client ports \
+                  and a valid user, that no firewall is between, and that both sides use TLS or \
+                  neither does";
+    Finding::new("connection", Verdict::Failed, error, advice)
 }

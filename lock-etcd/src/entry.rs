@@ -153,7 +153,7 @@ impl Entries {
     /// Fails if the directory has keys that are no part of a lock.
     pub(crate) fn check(&self) -> Result<(), BackendError> {
         if self.has_data {
-            let what = "a directory in etcd with other keys than those of a lock";
+            let what = "a folder with keys of another program";
             return Err(BackendError::new(BackendErrorKind::Conflict, what));
         }
         Ok(())

@@ -12,6 +12,7 @@
 //! | `builder.rs`, `client.rs` | `kubernetes://` URLs, and the client of kube for them |
 //! | `backend.rs` | the backend and its options |
 //! | `store.rs` | reads, writes and lists Leases, and asks for the server's time |
+//! | `diagnosis.rs` | checks the namespace and the rights |
 //! | `watch.rs` | wake-ups |
 //! | `api.rs` | one request to the API server, and its errors |
 //! | `lease.rs` | the name and the content of a Lease |
@@ -22,6 +23,7 @@ mod backend;
 mod builder;
 #[cfg(feature = "client")]
 mod client;
+mod diagnosis;
 mod lease;
 mod store;
 mod watch;

@@ -7,12 +7,14 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use http::{Method, StatusCode};
+use lock_core::backend::force::Finding;
 use lock_core::{BackendError, Capabilities, LockKey, Wakeups};
 use lock_record::{Draft, RecordStore, Stamp, Stored};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use crate::api::{Answer, Api, Call, not_applied};
+use crate::diagnosis::diagnose;
 use crate::lease::{self, LABEL, at, name_of};
 use crate::watch::Watches;
 
@@ -126,6 +128,10 @@ impl RecordStore for Leases {
                 Some(token) => next = utf8_percent_encode(token, NON_ALPHANUMERIC).to_string(),
             }
         }
+    }
+
+    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        diagnose(&self.api, key).await
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join3;
+use futures_util::future::{join, try_join};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use lock_core::backend::kit::warn;
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 use lock_record::kit::{REQUESTS_AT_ONCE, hashed_name, is_hashed_name};
 use lock_record::{Stamp, Stored};
@@ -17,6 +16,9 @@ use crate::error::{Effect, failed};
 
 /// Clients spread their probes over so many objects, because GCS allows one write a second to each.
 const PROBES: u8 = 64;
+
+/// The probe that only a write with a version creates, which a server should refuse.
+const MISSING: &str = "_missing";
 
 /// A larger object is no record, and is not downloaded.
 const MAX_RECORD_BYTES: u64 = 4 << 20;
@@ -44,37 +46,39 @@ impl Folder {
 
     /// Tries three writes that the server must refuse. Returns the value for `swaps_missing`.
     pub(crate) async fn check(&self) -> Result<bool, BackendError> {
-        let probe = self.write_probe().await?;
-        let missing = format!("_missing-{}", random_text());
-        let missing = self.path.clone().join(missing);
+        let missing = self.path.clone().join(MISSING);
         // Valid on all three clouds, and the version of no object.
         let wrong = PutMode::Update(UpdateVersion {
             e_tag: Some("\"0x8D0000000000000\"".to_owned()),
             version: Some("1".to_owned()),
         });
-        let put = |path, mode| self.put(path, random_text(), mode, Effect::None);
-        let (created, swapped, revived) = try_join3(
-            put(&probe, PutMode::Create),
-            put(&probe, wrong.clone()),
-            put(&missing, wrong),
-        )
-        .await?;
-        if revived.is_some() {
-            let _ = self.store.delete(&missing).await;
-        }
+        let put = async |path: &Path, mode| self.put(path, random_text(), mode, Effect::None).await;
+        let on_existing = async {
+            let probe = self.write_probe().await?;
+            try_join(put(&probe, PutMode::Create), put(&probe, wrong.clone())).await
+        };
+        // The object stays if the server creates it, and then tells all later clients.
+        let on_missing = async {
+            put(&missing, wrong.clone()).await?;
+            self.exists(&missing).await
+        };
+        let (on_existing, swaps_missing) = join(on_existing, on_missing).await;
+        let (created, swapped) = on_existing?;
         let place = &self.place;
         if created.is_some() || swapped.is_some() {
             let why = "the server ignores the conditions of writes, so its locks would not exclude";
             let kind = BackendErrorKind::Unsupported;
             return Err(BackendError::new(kind, format!("{place}: {why}")));
         }
-        if revived.is_some() {
-            warn(
-                "the object store accepts a conditional write to a missing object: \
-                 do not delete the object of a lock that is in use",
-            );
+        swaps_missing
+    }
+
+    async fn exists(&self, path: &Path) -> Result<bool, BackendError> {
+        match self.store.head(path).await {
+            Ok(_) => Ok(true),
+            Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(self.not_applied(&error)),
         }
-        Ok(revived.is_some())
     }
 
     pub(crate) fn path_of(&self, key: &LockKey) -> Path {
@@ -108,11 +112,8 @@ impl Folder {
         text: String,
     ) -> Result<Option<UpdateVersion>, BackendError> {
         let _turn = self.turns.acquire().await;
-        if self.swaps_missing && expected.is_some() {
-            match self.store.head(path).await {
-                Err(Error::NotFound { .. }) => return Ok(None),
-                found => drop(found.map_err(|error| self.not_applied(&error))?),
-            }
+        if self.swaps_missing && expected.is_some() && !self.exists(path).await? {
+            return Ok(None);
         }
         let mode = expected.map_or(PutMode::Create, PutMode::Update);
         self.put(path, text, mode, Effect::Write).await
@@ -125,13 +126,17 @@ impl Folder {
     }
 
     pub(crate) async fn list(&self) -> Result<Vec<Stored<UpdateVersion>>, BackendError> {
-        let listed = self.store.list_with_delimiter(Some(&self.path)).await;
-        let objects = listed.map_err(|error| self.not_applied(&error))?.objects;
-        let mut paths: Vec<_> = objects.into_iter().map(|it| it.location).collect();
+        let mut paths = self.paths().await?;
         paths.retain(|path| path.filename().is_some_and(is_hashed_name));
         let reads = stream::iter(paths).map(|path| async move { self.read(&path).await });
         let records: Vec<_> = reads.buffered(REQUESTS_AT_ONCE).try_collect().await?;
         Ok(records.into_iter().flatten().collect())
+    }
+
+    pub(crate) async fn paths(&self) -> Result<Vec<Path>, BackendError> {
+        let listed = self.store.list_with_delimiter(Some(&self.path)).await;
+        let objects = listed.map_err(|error| self.not_applied(&error))?.objects;
+        Ok(objects.into_iter().map(|it| it.location).collect())
     }
 
     async fn write_probe(&self) -> Result<Path, BackendError> {

@@ -13,6 +13,7 @@
 //! | `backend.rs` | the backend and its options |
 //! | `store.rs` | runs each request on the right runtime |
 //! | `cloud/` | the URLs, the variables and the HTTP client of the three clouds |
+//! | `diagnosis.rs` | checks the server and the rights, for operators |
 //! | `folder.rs` | reads, writes and lists objects, and checks the server |
 //! | `error.rs` | the errors of object_store, without secrets |
 
@@ -21,6 +22,7 @@ mod backend;
 mod builder;
 #[cfg(feature = "cloud")]
 mod cloud;
+mod diagnosis;
 mod error;
 mod folder;
 mod store;

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::backend::force::Finding;
 #[cfg(feature = "cloud")]
 use lock_core::backend::{SharedRuntime, kit::Reconnecting};
 use lock_core::{BackendError, Capabilities, LockKey};
 use lock_record::{Draft, RecordStore, Stamp, Stored};
 use object_store::UpdateVersion;
 
+use crate::diagnosis;
 use crate::folder::Folder;
 
 /// The first pause of a waiter. Each of its attempts costs money.
@@ -76,6 +78,19 @@ impl RecordStore for Objects {
 
     async fn list(&self, _: &str) -> Result<Vec<Stored<UpdateVersion>>, BackendError> {
         self.run(|folder| async move { folder.list().await }).await
+    }
+
+    async fn diagnose(&self, _: &LockKey) -> Vec<Finding> {
+        let findings = self.run(|folder| {
+            let tls = match self {
+                Self::Given(_) => None,
+                #[cfg(feature = "cloud")]
+                Self::Own(pool, _) => Some(pool.connector().diagnose_tls()),
+            };
+            async move { diagnosis::of_folder(&folder, tls).await }
+        });
+        let not_connected = |error| vec![diagnosis::not_connected(&error)];
+        findings.await.unwrap_or_else(not_connected)
     }
 
     fn capabilities(&self) -> Capabilities {

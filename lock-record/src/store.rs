@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::backend::force::Finding;
 use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, Wakeups};
 
 /// A store that keeps one record for each key, and replaces it only if it is unchanged.
@@ -57,6 +58,14 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         let _ = prefix;
         let what = "listing locks";
         Err(BackendError::new(BackendErrorKind::Unsupported, what))
+    }
+
+    /// See [`ForceRelease::diagnose`](lock_core::ForceRelease::diagnose). The default reads `key`.
+    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        vec![match self.read(key).await {
+            Ok(_) => Finding::passed("connection", "the store answers"),
+            Err(error) => Finding::not_connected(&error),
+        }]
     }
 
     /// Wakes the subscribers of a key after each write of its record. The default is `None`, and

@@ -123,8 +123,10 @@ fn advice(topic: &str, error: &LockError) -> &'static str {
         LockError::TimedOut { .. } => "another client keeps this lock: release it by force",
         LockError::Conflict { .. } => "delete this value, or use another prefix",
         LockError::Lost { .. } => LOSES_LOCKS,
-        LockError::Late { .. } | LockError::Unknown { .. } => {
-            "the store is slow: check its load and the network"
+        LockError::Late { .. } => "the store is slow: check its load and the network",
+        LockError::Unknown { .. } => {
+            "check the store's log, its load and its free space. Far from the store, use a longer \
+             operation timeout than the 2 s of this check"
         }
         _ if topic == "quorum" => "make most of the stores work, and name independent ones only",
         _ => {

@@ -126,7 +126,7 @@ impl Connector {
     fn refusal(&self, status: &Status, member: &Member) -> BackendError {
         if let Some(source) = status.source() {
             let advice = match &self.url.tls {
-                None => "if the server uses TLS, write etcds://",
+                None => "check that the member runs. If it uses TLS, write etcds://",
                 Some(_) => "the server may need a client certificate, or refuse this one",
             };
             let cause = root_cause(source);

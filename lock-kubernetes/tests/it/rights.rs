@@ -1,5 +1,6 @@
 //! The Role of the guide is enough, and a missing right or namespace is named.
 
+use lock_core::backend::force::{Finding, Verdict};
 use lock_core::{ForceRelease as _, LockBackend as _, LockKey, Released};
 use lock_kubernetes::KubernetesBackend;
 use serde_json::json;
@@ -107,4 +108,51 @@ async fn a_wrong_token_is_refused_and_not_repeated() {
     assert_eq!(error.kind(), lock_core::BackendErrorKind::Permanent);
     let text = format!("{error} {error:?}");
     assert!(text.contains("401") && !text.contains("hunter2"), "{text}");
+}
+
+async fn last_finding(backend: KubernetesBackend) -> Finding {
+    let findings = backend.diagnose(&LockKey::new("k").unwrap()).await;
+    findings.last().unwrap().clone()
+}
+
+#[tokio::test]
+async fn a_check_names_each_missing_right() {
+    for (verb, verdict) in [
+        ("none", Verdict::Passed),
+        ("get", Verdict::Failed),
+        ("create", Verdict::Failed),
+        ("update", Verdict::Failed),
+        ("watch", Verdict::Warning),
+        ("list", Verdict::Warning),
+    ] {
+        let Some(namespace) = Namespace::new() else {
+            return;
+        };
+        grant(&namespace, verb).await;
+        // The answers differ once the Lease exists.
+        for _ in 0..2 {
+            let finding = last_finding(namespace.backend("app")).await;
+            assert_eq!((finding.topic, finding.verdict), ("rights", verdict));
+            let names_it = |advice: &String| advice.ends_with(verb);
+            assert!(finding.advice.as_ref().is_none_or(names_it), "{finding:?}");
+            let guard = namespace.locks().lock("k").try_acquire().await.unwrap();
+            guard.release().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_check_names_a_missing_namespace_and_wrong_credentials() {
+    let Some(Namespace { server, .. }) = Namespace::new() else {
+        return;
+    };
+    for (user, topic, advice) in [
+        ("admin", "namespace", "create the namespace"),
+        ("hunter2", "connection", "kubeconfig"),
+    ] {
+        let builder = KubernetesBackend::builder(server.url(user, server.port(), "nowhere"));
+        let finding = last_finding(builder.connect_lazy().unwrap()).await;
+        assert_eq!((finding.topic, finding.verdict), (topic, Verdict::Failed));
+        assert!(finding.advice.unwrap().contains(advice));
+    }
 }

@@ -131,7 +131,7 @@ impl Bucket {
     }
 
     fn check_endpoint(&self, endpoint: Option<String>) -> Result<(), BackendError> {
-        if endpoint.is_none_or(|endpoint| is_endpoint(&endpoint)) {
+        if endpoint.is_none_or(|text| is_endpoint(self.endpoint.get_or_init(|| text))) {
             return Ok(());
         }
         Err(self.invalid("the endpoint in a variable must be a plain http:// or https:// URL"))

@@ -9,10 +9,12 @@ mod http;
 mod variables;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use lock_core::BackendError;
+use lock_core::backend::force::Finding;
 use lock_core::backend::kit::Connect;
+use lock_core::backend::plaintext_password::is_local;
 use lock_record::kit::{Url, invalid_url};
 use object_store::ObjectStore;
 use object_store::path::Path;
@@ -30,6 +32,8 @@ pub(crate) struct Bucket {
     new_client: NewClient,
     /// A client that replaces a silent one does not check the server again.
     check: OnceCell<bool>,
+    /// That of the URL or of a variable, once a client is built. The clouds themselves need none.
+    endpoint: OnceLock<String>,
 }
 
 impl Bucket {
@@ -66,7 +70,17 @@ impl Bucket {
             variables,
             new_client,
             check: OnceCell::new(),
+            endpoint: OnceLock::new(),
         })
+    }
+
+    pub(crate) fn diagnose_tls(&self) -> Finding {
+        let endpoint = self.endpoint.get();
+        let endpoint = endpoint.and_then(|text| reqwest::Url::parse(text).ok());
+        let plain = endpoint.filter(|url| url.scheme() == "http");
+        let host = plain.as_ref().and_then(reqwest::Url::host_str);
+        let advice = "use an https:// endpoint";
+        Finding::tls(plain.is_none(), host.is_some_and(is_local), advice)
     }
 }
 

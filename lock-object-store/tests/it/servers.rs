@@ -1,6 +1,8 @@
 //! What the conformance suite does not test on real servers.
 
-use lock_core::{BackendErrorKind, ForceRelease as _};
+use lock_core::backend::force::Finding;
+use lock_core::backend::force::Verdict::{self, Failed, Passed, Warning};
+use lock_core::{BackendErrorKind, ForceRelease as _, LockKey};
 use lock_object_store::ObjectStoreBackend;
 use lock_testkit::wrong_clocks;
 
@@ -89,4 +91,43 @@ async fn azure_takes_a_connection_string_or_a_signature() {
             .await
             .unwrap();
     }
+}
+
+async fn diagnose(url: &str, keys: &[(&str, &str)]) -> Vec<(&'static str, Verdict, String)> {
+    let variables = KEYS.iter().chain(keys).copied();
+    let builder = ObjectStoreBackend::builder(url).with_variables(variables);
+    let key = LockKey::new("k").unwrap();
+    let findings = builder.connect_lazy().unwrap().diagnose(&key).await;
+    let parts = |it: Finding| (it.topic, it.verdict, it.advice.unwrap_or_default());
+    findings.into_iter().map(parts).collect()
+}
+
+#[tokio::test]
+async fn each_client_finds_the_fault_of_minio_with_the_same_probe() {
+    for (kind, conditions) in [(Kind::Minio, Warning), (Kind::Azurite, Passed)] {
+        let Some(url) = new_url(kind) else { return };
+        for _ in 0..2 {
+            let findings = diagnose(&url, &[]).await;
+            let verdicts: Vec<_> = findings.iter().map(|it| (it.0, it.1)).collect();
+            let expected = [
+                ("connection", Passed),
+                ("tls", Passed),
+                ("conditions", conditions),
+                ("rights", Passed),
+            ];
+            assert_eq!(verdicts, expected, "{findings:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_advice_for_wrong_keys_names_the_variables() {
+    let Some(url) = new_url(Kind::Minio) else {
+        return;
+    };
+    let findings = diagnose(&url, &[("AWS_SECRET_ACCESS_KEY", "aHVudGVy")]).await;
+    let [("connection", Failed, advice)] = &findings[..] else {
+        panic!("{findings:?}");
+    };
+    assert!(advice.contains("variables"), "{advice}");
 }

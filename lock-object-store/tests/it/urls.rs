@@ -55,7 +55,7 @@ async fn refusal(
             let mut request = String::new();
             while request
                 .split_once("\r\n\r\n")
-                .is_none_or(|it| it.1.len() < 16)
+                .is_none_or(|it| it.0.starts_with("PUT") && it.1.len() < 16)
             {
                 let Ok(byte) = client.read_u8().await else {
                     break;

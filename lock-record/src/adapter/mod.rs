@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use lock_core::backend::force::{ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockKey, Moment, Owner, Ownership, RenewRequest, Wakeups,
@@ -235,6 +235,10 @@ impl<S: RecordStore> ForceRelease for RecordBackend<S> {
         // A record has no queue.
         details.waiters = None;
         Ok(details)
+    }
+
+    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        self.store.diagnose(key).await
     }
 
     async fn list(

@@ -73,6 +73,10 @@ macro_rules! forward_backend {
                     self.0.details(key).await
                 }
 
+                async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+                    self.0.diagnose(key).await
+                }
+
                 async fn list(
                     &self,
                     prefix: &str,
