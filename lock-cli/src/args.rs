@@ -335,6 +335,12 @@ pub(crate) struct Hold {
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) grace: Option<Duration>,
 
+    /// How long an attempt, a renewal or a release may take, for a distant store
+    ///
+    /// At most a quarter of the ttl without the grace. Default: that, or 2s if it is more.
+    #[arg(long, value_name = "TIME", value_parser = times::duration, hide_short_help = true)]
+    pub(crate) op_timeout: Option<Duration>,
+
     /// End the command when it has held the lock for this long
     ///
     /// As if the lock were lost. It gets SIGTERM one grace earlier.
@@ -377,6 +383,18 @@ impl Hold {
     pub(crate) fn grace(&self) -> Duration {
         let third = self.ttl.checked_div(3).unwrap_or_default();
         self.grace.unwrap_or(third.min(Duration::from_secs(10)))
+    }
+
+    /// Two requests over a dead connection, and one over the next, must end before the command gets
+    /// SIGTERM.
+    pub(crate) fn longest_op_timeout(&self) -> Duration {
+        times::divide(self.ttl.saturating_sub(self.grace()), 4)
+    }
+
+    /// How long one request may take.
+    pub(crate) fn op_timeout(&self) -> Duration {
+        let usual = self.longest_op_timeout().min(Duration::from_secs(2));
+        self.op_timeout.unwrap_or(usual)
     }
 }
 

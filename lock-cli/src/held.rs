@@ -18,10 +18,10 @@ use crate::log::{self, print_error};
 use crate::store::Store;
 use crate::times::divide;
 
-/// How often the lock is renewed per ttl, and the longest time for one request. Two requests over a
-/// dead connection, and one over the next, must end before the command gets SIGTERM.
 const RENEWALS_PER_TTL: u32 = 10;
-const MAX_REQUEST_TIME: Duration = Duration::from_secs(2);
+
+/// The least time for the question whether an outer `fencelock run` has the lock.
+const OUTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The locks under which the command runs.
 pub(crate) enum Held {
@@ -57,11 +57,10 @@ fn options(run: &Run) -> LockOptions {
     if let Some(limit) = hold.hold_at_most {
         renewal = renewal.hold_at_most(limit);
     }
-    let request_time = divide(hold.ttl.saturating_sub(hold.grace()), 4);
     LockOptions::default()
         .with_ttl(hold.ttl)
         .with_renewal(renewal)
-        .with_op_timeout(request_time.min(MAX_REQUEST_TIME))
+        .with_op_timeout(hold.op_timeout())
         // One process needs one fencing token, and `status` then shows exactly that one.
         .with_local_handoff(LocalHandoff::never())
         .with_label(run.label())
@@ -75,7 +74,7 @@ pub(crate) async fn acquire(
 ) -> Result<Held, Failure> {
     // The command around this one may have a lock together with others, and then there can be room
     // for this one too.
-    let outer = timeout(run.wait.max(MAX_REQUEST_TIME), outer_lock(store, run)).await;
+    let outer = timeout(run.wait.max(OUTER_TIMEOUT), outer_lock(store, run)).await;
     let outer = outer.unwrap_or_default();
     let waits = !run.one_attempt && outer.is_none();
     // A leader tells each change of its state, also without `--verbose`.

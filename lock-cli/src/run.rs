@@ -110,6 +110,13 @@ fn check_times(run: &Run) -> Result<(), Failure> {
             "a grace of {grace:?} does not fit a ttl of {ttl:?}: use {least:?} to {most:?}"
         )));
     }
+    let (timeout, longest) = (run.hold.op_timeout(), run.hold.longest_op_timeout());
+    if timeout.is_zero() || timeout > longest {
+        return Err(Failure::usage(format!(
+            "--op-timeout {timeout:?} does not fit a ttl of {ttl:?}: \
+             use more than 0 and at most {longest:?}, or a longer --ttl"
+        )));
+    }
     if let Some(limit) = run.hold.hold_at_most.filter(|limit| *limit <= grace) {
         return Err(Failure::usage(format!(
             "--hold-at-most {limit:?} leaves the command no time to run, because it gets SIGTERM {grace:?} earlier: \

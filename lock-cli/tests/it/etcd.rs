@@ -1,8 +1,10 @@
 //! The command on etcd.
 
 use std::process::Command;
+use std::time::Duration;
 
 use lock_testkit::server::EtcdServer;
+use lock_testkit::tcp_proxy::TcpProxy;
 
 use crate::common::{Stage, code, output, printed};
 
@@ -51,4 +53,24 @@ fn a_job_runs_once_in_a_period_of_the_calendar() {
     let log = stage.read("log");
     let months: Vec<_> = log.lines().collect();
     assert_ne!(months.first(), months.get(1));
+}
+
+#[test]
+fn a_job_runs_far_from_etcd_with_a_longer_op_timeout() {
+    if !EtcdServer::is_here() {
+        return;
+    }
+    let (stage, server) = (Stage::new(), EtcdServer::start());
+    let proxy = TcpProxy::start(server.port());
+    // The three requests of a grant take longer than the default of 2 s.
+    proxy.set_delay(Duration::from_millis(350));
+    let run = |options| {
+        let mut command = stage.run(options, "echo ran >> log");
+        command.env("LOCK_URL", format!("etcd://{}", proxy.address()));
+        code(command)
+    };
+    assert_eq!(run("--op-timeout 6s --ttl 30s"), 64);
+    assert_eq!(run("--op-timeout 0"), 64);
+    assert_eq!(run("--op-timeout 20s --ttl 2m"), 0);
+    assert_eq!(stage.read("log"), "ran");
 }
