@@ -43,7 +43,7 @@ pub mod managed {}
 #[doc = "```no_run"]
 #[doc = include_str!("../examples/testing.rs")]
 #[doc = "```"]
-#[doc = include_str!("guide/mock.md")]
+#[cfg_attr(feature = "mock", doc = include_str!("guide/mock.md"))]
 pub mod testing {}
 
 #[doc = include_str!("guide/links.txt")]
