@@ -57,17 +57,12 @@ fn main() {
     let count = count.parse().expect("a number");
     match contestant.as_str() {
         "memory" => run::<ours::InMemory>(None, count),
-        "lock-memory" => run::<ours::MemoryStore>(None, count),
         "lockable" => run::<in_process::Lockable>(None, count),
         "keyed-lock" => run::<in_process::KeyedLock>(None, count),
         "redis" => run::<ours::OnRedis>(Some(RedisServer::start()), count),
         "fred" => run::<ours::OnFred>(Some(RedisServer::start()), count),
-        "scripts" => run::<raw::OurScripts>(Some(RedisServer::start()), count),
         "raw" => run::<raw::Redis>(Some(RedisServer::start()), count),
-        _ => panic!(
-            "the contestant must be memory, lock-memory, lockable, keyed-lock, redis, fred, \
-             scripts or raw"
-        ),
+        _ => panic!("the contestant must be memory, lockable, keyed-lock, redis, fred or raw"),
     }
 }
 

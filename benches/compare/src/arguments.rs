@@ -1,30 +1,28 @@
 //! The command line.
 
-use std::fs;
 use std::path::PathBuf;
 
 use lexopt::prelude::*;
 
 pub(crate) const USAGE: &str = "\
-fencelock-compare [--quick] [--workload NAME]... [--contestant P]... [--repetitions N] [--plots FOLDER]
+fencelock-compare [--quick] [--headline] [--workload NAME]... [--contestant P]... [--repetitions N]
+                  [--plots FOLDER]
 
   --quick          a short run, to see whether everything works; its figures mean nothing
-  --workload NAME  run only workloads that begin with NAME: w1, w2, w2-one-thread, w2-network,
-                   w3-processes, w3-clients, w3-readers, w4, w5, w7, quorum-3, quorum-3-crowd-2,
-                   quorum-3-crowd-32, quorum-5, quorum-5-crowd-2, quorum-5-crowd-32, postgres-one,
-                   postgres-many, memory-one, memory-own, memory-same, allocations,
-                   flow-readers, flow-semaphore, growth-waiters, growth-held, growth-keys,
-                   files-one, files-command, and with the feature etcd: etcd-one, etcd-crowd
+  --headline       run only the workloads of docs/benchmarks.md, and print its table last
+  --workload NAME  run only workloads that begin with NAME, such as redis, postgres-work, quorum,
+                   flow, etcd, files or memory; the folder src/suite has them all
   --contestant P   run only contestants that contain P; the first of them is the baseline
   --repetitions N  the number of turns of each contestant
-  --plots FOLDER   write plots (SVG) to this folder";
+  --plots FOLDER   write the plots of docs/benchmarks.md to this folder";
 
 pub(crate) struct Arguments {
     pub(crate) quick: bool,
+    pub(crate) headline: bool,
     pub(crate) workloads: Vec<String>,
     pub(crate) contestants: Vec<String>,
     repetitions: Option<usize>,
-    plots: Option<PathBuf>,
+    pub(crate) plots: Option<PathBuf>,
 }
 
 impl Arguments {
@@ -33,6 +31,7 @@ impl Arguments {
         let mut parser = lexopt::Parser::from_env();
         let mut arguments = Self {
             quick: false,
+            headline: false,
             workloads: Vec::new(),
             contestants: Vec::new(),
             repetitions: None,
@@ -41,6 +40,7 @@ impl Arguments {
         while let Some(argument) = parser.next()? {
             match argument {
                 Long("quick") => arguments.quick = true,
+                Long("headline") => arguments.headline = true,
                 Long("workload") => arguments.workloads.push(parser.value()?.string()?),
                 Long("contestant") => arguments.contestants.push(parser.value()?.string()?),
                 Long("repetitions") => arguments.repetitions = Some(parser.value()?.parse()?),
@@ -54,7 +54,8 @@ impl Arguments {
 
     pub(crate) fn wants(&self, name: &str) -> bool {
         let begins = |wanted: &String| name.starts_with(wanted.as_str());
-        self.workloads.is_empty() || self.workloads.iter().any(begins)
+        let is_chosen = self.workloads.is_empty() || self.workloads.iter().any(begins);
+        is_chosen && (!self.headline || crate::headline::needs(name))
     }
 
     /// The number of turns of each contestant. `usual` is enough for a reliable figure.
@@ -73,11 +74,5 @@ impl Arguments {
         } else {
             usual
         }
-    }
-
-    pub(crate) fn plot(&self, name: &str, svg: impl FnOnce() -> String) {
-        let Some(folder) = &self.plots else { return };
-        fs::create_dir_all(folder).expect("the folder for the plots");
-        fs::write(folder.join(format!("{name}.svg")), svg()).expect("a plot is written");
     }
 }

@@ -17,12 +17,8 @@ use crate::client::{Again, Workload};
 pub(crate) fn uncontended(workload: &mut impl Workload) {
     workload.add::<raw::Redis>();
     workload.add::<Again<raw::Redis>>();
-    workload.add::<raw::OurScripts>();
-    workload.add::<raw::OurScripts<true>>();
-    workload.add::<raw::OurScripts<false, true>>();
     workload.add::<ours::OnRedis>();
     workload.add::<raw::Fred>();
-    workload.add::<raw::OurScriptsByFred>();
     workload.add::<ours::OnFred>();
     workload.add::<rivals::Rslock>();
     workload.add::<rivals::DistributedLock>();
@@ -69,6 +65,7 @@ pub(crate) fn contended_on_quorum(workload: &mut impl Workload) {
 pub(crate) fn contended_on_postgres(workload: &mut impl Workload) {
     workload.add::<postgres::Advisory>();
     workload.add::<ours::OnPostgres>();
+    workload.add::<postgres::DistributedLock>();
 }
 
 /// For readers and a writer. rslock has no shared locks.
@@ -114,21 +111,7 @@ pub(crate) fn in_process(workload: &mut impl Workload) {
     workload.add::<in_process::Lockable>();
     workload.add::<Again<in_process::Lockable>>();
     workload.add::<ours::InMemory>();
-    workload.add::<ours::MemoryStore>();
-    workload.add::<ours::MemoryStore<true>>();
     workload.add::<in_process::KeyedLock>();
     workload.add::<in_process::KeyLock>();
     workload.add::<in_process::Plain>();
-}
-
-/// For the growth with the number of keys.
-pub(crate) fn growing(workload: &mut impl Workload) {
-    workload.add::<ours::OnRedis>();
-    workload.add::<raw::Redis>();
-}
-
-/// For the growth with the number of waiters.
-pub(crate) fn growing_contended(workload: &mut impl Workload) {
-    workload.add::<ours::OnRedis>();
-    workload.add::<rivals::RslockEvery<10>>();
 }

@@ -8,7 +8,7 @@ mod arguments;
 mod client;
 mod contestants;
 mod goal;
-mod growth;
+mod headline;
 mod measure;
 mod network;
 mod plot;
@@ -69,28 +69,24 @@ fn main() -> ExitCode {
     };
     let (start, before) = (Instant::now(), load());
     let (mut reached, mut sections) = (Vec::new(), String::new());
-    for entry in suite::SUITE {
+    let mut outcomes = headline::Outcomes::new();
+    for entry in suite::entries() {
         if !arguments.wants(entry.name) {
             continue;
         }
         eprintln!("{:>4} s: {}", start.elapsed().as_secs(), entry.name);
         let outcome = (entry.run)(&environment, &arguments);
         sections += &report::section(entry, &outcome);
-        arguments.plot(entry.name, || plot::bars(&outcome, entry.figure));
         for goal in entry.goals {
             reached.push((outcome.title.clone(), *goal, goal.seen(&outcome)));
         }
+        outcomes.insert(entry.name, outcome);
     }
-    for growth in growth::ALL {
-        if !arguments.wants(growth.name) {
-            continue;
-        }
-        eprintln!("{:>4} s: {}", start.elapsed().as_secs(), growth.name);
-        let lines = (growth.run)(&environment, &arguments);
-        sections += &growth::section(growth, &lines);
-        arguments.plot(growth.name, || {
-            plot::lines(growth.title, growth.figure, &lines)
-        });
+    if let Some(folder) = &arguments.plots {
+        headline::write_plots(&outcomes, folder);
+    }
+    if arguments.headline {
+        sections += &format!("## Headline figures\n\n{}", headline::table(&outcomes));
     }
     let conditions = report::Conditions {
         cores: thread::available_parallelism().map_or(0, usize::from),

@@ -20,14 +20,8 @@ pub(crate) struct Conditions {
 
 /// The section about one workload.
 pub(crate) fn section(entry: &Entry, outcome: &Outcome) -> String {
-    let head = heading(&outcome.title, entry.name, entry.note);
-    format!("{head}{}\n", table(outcome))
-}
-
-/// The title, the option that selects the workload, and the plot.
-pub(crate) fn heading(title: &str, name: &str, note: &str) -> String {
-    let note = wrapped(&format!("`--workload {name}`. {note}"));
-    format!("## {title}\n\n{note}\n\n![{title}](benchmarks/{name}.svg)\n\n")
+    let note = wrapped(&format!("`--workload {}`. {}", entry.name, entry.note));
+    format!("## {}\n\n{note}\n\n{}\n", outcome.title, table(outcome))
 }
 
 /// Breaks a paragraph into lines of at most 100 columns.

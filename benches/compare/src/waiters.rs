@@ -24,14 +24,28 @@ const KEY: &str = "compare:contended";
 /// What a process writes when it is connected.
 const READY: &str = "ready";
 
+/// How long a waiter with [`Habit::Working`] holds the lock.
+const WORK: Duration = Duration::from_millis(5);
+
+/// What waiters do with the lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Habit {
+    /// They release it at once, and ask for it again.
+    Greedy,
+    /// All except [`WRITER`] are readers.
+    Reading,
+    /// They hold it for [`WORK`]. Then they pause at random, on average for as long as one turn of
+    /// all of them takes. So together they want the lock nearly all of the time.
+    Working,
+}
+
 /// Waiters that take one lock again and again.
 #[derive(Clone, Copy)]
 pub(crate) struct Crowd {
     pub(crate) waiters: usize,
     /// The waiters are spread over so many processes. Each process has one client.
     pub(crate) processes: usize,
-    /// Whether all waiters except [`WRITER`] are readers.
-    pub(crate) has_readers: bool,
+    pub(crate) habit: Habit,
     pub(crate) duration: Duration,
 }
 
@@ -41,6 +55,8 @@ pub(crate) struct Grant {
     pub(crate) waiter: usize,
     pub(crate) requested: Duration,
     pub(crate) granted: Duration,
+    /// When the waiter began to release the lock.
+    pub(crate) done: Duration,
 }
 
 pub(crate) struct Grants {
@@ -109,7 +125,7 @@ impl Crowd {
             .arg(COMMAND)
             .arg(C::name())
             .arg(url)
-            .arg(self.has_readers.to_string())
+            .arg(format!("{:?}", self.habit))
             .args([first, step, self.waiters].map(|number| number.to_string()))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -124,11 +140,12 @@ impl Grant {
         let mut numbers = line
             .split(' ')
             .map(|number| number.parse::<u64>().expect("a number"));
-        let mut next = || numbers.next().expect("three numbers");
+        let mut next = || numbers.next().expect("four numbers");
         Self {
             waiter: next() as usize,
             requested: Duration::from_nanos(next()),
             granted: Duration::from_nanos(next()),
+            done: Duration::from_nanos(next()),
         }
     }
 }
@@ -142,7 +159,12 @@ pub(crate) fn longest_wait(grants: &[Grant]) -> f64 {
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (requested, granted) = (self.requested.as_nanos(), self.granted.as_nanos());
-        write!(f, "{} {requested} {granted}", self.waiter)
+        write!(
+            f,
+            "{} {requested} {granted} {}",
+            self.waiter,
+            self.done.as_nanos()
+        )
     }
 }
 
@@ -150,20 +172,26 @@ impl fmt::Display for Grant {
 struct Part {
     contestant: String,
     target: Target,
-    has_readers: bool,
+    habit: Habit,
+    /// The number of waiters in all processes.
+    crowd: usize,
     waiters: Vec<usize>,
 }
 
 /// Runs a process of waiters, with the arguments from [`Crowd::start`] behind [`COMMAND`].
 pub(crate) fn run(arguments: &[String]) {
-    let [contestant, url, has_readers, first, step, waiters] = arguments else {
+    let [contestant, url, habit, first, step, waiters] = arguments else {
         panic!("the program itself starts the processes of waiters");
     };
     let number = |text: &String| text.parse::<usize>().expect("a number");
+    let mut habits = [Habit::Greedy, Habit::Reading, Habit::Working].into_iter();
     let mut part = Part {
         contestant: contestant.clone(),
         target: Target::new(url.clone()),
-        has_readers: has_readers == "true",
+        habit: habits
+            .find(|it| format!("{it:?}") == *habit)
+            .expect("a habit"),
+        crowd: number(waiters),
         waiters: (number(first)..number(waiters))
             .step_by(number(step))
             .collect(),
@@ -172,7 +200,7 @@ pub(crate) fn run(arguments: &[String]) {
     if url.starts_with("etcd:") {
         return contestants::etcd::contended(&mut part);
     }
-    if part.has_readers {
+    if part.habit == Habit::Reading {
         contestants::shared(&mut part);
     } else if part.target.urls().len() > 1 {
         contestants::contended_on_quorum(&mut part);
@@ -214,7 +242,13 @@ impl Part {
         let end = wait_for_start();
         let mut running = JoinSet::new();
         for waiter in &self.waiters {
-            running.spawn(take_until(end, client.clone(), *waiter, self.has_readers));
+            running.spawn(take_until(
+                end,
+                client.clone(),
+                *waiter,
+                self.habit,
+                self.crowd,
+            ));
         }
         running.join_all().await.concat()
     }
@@ -240,12 +274,16 @@ async fn take_until<C: Client>(
     end: Duration,
     client: C,
     waiter: usize,
-    has_readers: bool,
+    habit: Habit,
+    crowd: usize,
 ) -> Vec<Grant> {
-    let is_writer = has_readers && waiter == WRITER;
-    let is_reader = has_readers && !is_writer;
+    let is_writer = habit == Habit::Reading && waiter == WRITER;
+    let is_reader = habit == Habit::Reading && !is_writer;
     let mut grants = Vec::new();
     loop {
+        if habit == Habit::Working {
+            sleep(WORK.mul_f64(2.0 * crowd as f64 * fastrand::f64())).await;
+        }
         let requested = now();
         if requested >= end {
             return grants;
@@ -255,16 +293,20 @@ async fn take_until<C: Client>(
         } else {
             client.take(KEY).await
         };
-        grants.push(Grant {
-            waiter,
-            requested,
-            granted: now(),
-        });
-        let pause = Duration::from_micros(fastrand::u64(..5000));
+        let (granted, pause) = (now(), Duration::from_micros(fastrand::u64(..5000)));
         if is_reader {
             // The holds of readers overlap, so the lock is hardly ever free by itself.
             sleep(pause).await;
+        } else if habit == Habit::Working {
+            // tokio's timer would add a millisecond.
+            tokio::task::block_in_place(|| thread::sleep(WORK));
         }
+        grants.push(Grant {
+            waiter,
+            requested,
+            granted,
+            done: now(),
+        });
         client.give_back(held).await;
         if is_writer {
             sleep(pause).await;
@@ -282,6 +324,7 @@ mod tests {
             waiter: 63,
             requested: Duration::new(86_400, 1),
             granted: Duration::new(86_400, 999_999_999),
+            done: Duration::new(86_401, 2),
         };
         assert_eq!(Grant::parse(&grant.to_string()), grant);
     }

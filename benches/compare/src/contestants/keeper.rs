@@ -1,4 +1,4 @@
-//! The baselines of W4 and W5: what wake-ups and renewals cost without a lock library.
+//! Baselines: what wake-ups and renewals cost without a lock library.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,16 +1,14 @@
 //! fencelock, with each of its stores.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use fencelock::tokio_postgres::{self, NoTls};
 use fencelock::{
-    AcquireRequest, Attempt, FredBackend, LockBackend, LockGuard, LockKey, Locks, MemoryBackend,
-    Moment, Owner, Ownership, PostgresBackend, Quorum, RedisBackend, Released, RenewalPolicy,
+    FredBackend, LockBackend, LockGuard, Locks, MemoryBackend, PostgresBackend, Quorum,
+    RedisBackend, Released, RenewalPolicy,
 };
 
 use crate::client::{Client, PATIENCE, Target};
-use crate::contestants::raw;
 
 fn locks(backend: impl LockBackend, target: &Target) -> Locks {
     Locks::new(backend).with_ttl(target.ttl)
@@ -212,55 +210,5 @@ impl Client for InMemory {
 
     async fn give_back(&self, guard: LockGuard) {
         give_back(guard).await;
-    }
-}
-
-/// lock-memory without lock-core. The difference to fencelock is the cost of lock-core.
-/// `CHECKS_DEADLINE`: it also reads the clocks before the request and after the grant, which every
-/// lock with a deadline must do.
-#[derive(Clone)]
-pub(crate) struct MemoryStore<const CHECKS_DEADLINE: bool = false> {
-    backend: Arc<dyn LockBackend>,
-    ttl: Duration,
-}
-
-impl<const CHECKS_DEADLINE: bool> Client for MemoryStore<CHECKS_DEADLINE> {
-    type Held = (LockKey, Owner);
-
-    fn name() -> String {
-        let rest = if CHECKS_DEADLINE {
-            "and a deadline"
-        } else {
-            "alone"
-        };
-        format!("lock-memory {rest}")
-    }
-
-    async fn connect(target: &Target) -> Self {
-        Self {
-            backend: Arc::new(MemoryBackend::new()),
-            ttl: target.ttl,
-        }
-    }
-
-    async fn take(&self, key: &str) -> (LockKey, Owner) {
-        let key = LockKey::new(key).expect("a key");
-        let owner = Owner::from_exposed(raw::token());
-        loop {
-            let request = AcquireRequest::new(&key, &owner, self.ttl);
-            let deadline = CHECKS_DEADLINE.then(|| Moment::now().after(self.ttl));
-            let attempt = self.backend.try_acquire(request).await;
-            if let Attempt::Granted(_) = attempt.expect("an answer") {
-                assert!(deadline.is_none_or(|end| !end.left(&Moment::now()).is_zero()));
-                return (key, owner);
-            }
-            // The backend does not wait by itself.
-            tokio::task::yield_now().await;
-        }
-    }
-
-    async fn give_back(&self, (key, owner): (LockKey, Owner)) {
-        let released = self.backend.release(&key, &owner).await;
-        assert!(matches!(released, Ok(Ownership::Held)));
     }
 }

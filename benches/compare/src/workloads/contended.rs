@@ -1,8 +1,16 @@
 //! Many waiters want one lock: how often it changes its owner, and how fair that is.
 
+use std::time::Duration;
+
 use crate::client::{Client, Workload};
 use crate::rotation::{Environment, Run, Sample};
-use crate::waiters::{Crowd, Grants, longest_wait};
+use crate::waiters::{Crowd, Grants, Habit, longest_wait};
+
+/// The share of the time in which a waiter works under the lock.
+pub(crate) const HELD: &str = "time held, %";
+
+/// The time within which 99 of 100 waiters get the lock.
+pub(crate) const SLOW_WAIT: &str = "99th percentile of the wait, ms";
 
 /// The crowd takes an exclusive lock again and again.
 pub(crate) struct Contended<'a> {
@@ -46,6 +54,24 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
     let changes = owners.chunk_by(|one, next| one == next).count();
     let seconds = crowd.duration.as_secs_f64();
     let mut sample = Sample::new();
+    if crowd.habit == Habit::Working {
+        let held = grants
+            .all
+            .iter()
+            .map(|it| it.done.min(grants.end).saturating_sub(it.granted));
+        sample.set(HELD, held.sum::<Duration>().as_secs_f64() / seconds * 100.0);
+        let mut waits: Vec<_> = grants
+            .all
+            .iter()
+            .map(|it| it.granted - it.requested)
+            .collect();
+        waits.sort_unstable();
+        let slow = waits
+            .get(waits.len() * 99 / 100)
+            .copied()
+            .unwrap_or_default();
+        sample.set(SLOW_WAIT, slow.as_secs_f64() * 1e3);
+    }
     sample.set("owner changes a second", changes as f64 / seconds);
     sample.set("acquisitions a second", owners.len() as f64 / seconds);
     sample.set("Jain index", jain(&by_waiter));

@@ -10,7 +10,7 @@ use crate::contestants;
 use crate::measure::Spread;
 use crate::rotation::{Environment, Outcome, Run, rotate};
 use crate::server::EtcdServer;
-use crate::waiters::Crowd;
+use crate::waiters::{Crowd, Habit};
 
 /// The median time from the start of a release to the grant in another process.
 pub(crate) const PASSED: &str = "release to grant, ms";
@@ -38,7 +38,7 @@ pub(crate) fn crowd(environment: &Environment, arguments: &Arguments) -> Outcome
         crowd: Crowd {
             waiters: 16,
             processes: 16,
-            has_readers: false,
+            habit: Habit::Greedy,
             duration: Duration::from_millis(arguments.size(3000) as u64),
         },
         runs: Vec::new(),

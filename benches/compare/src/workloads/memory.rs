@@ -1,5 +1,4 @@
-//! The allocations of a pair and of a held key. Everything runs on one thread, because only its
-//! allocations are counted.
+//! The memory of a held key. Everything runs on one thread, because only its allocations count.
 
 use std::sync::Arc;
 
@@ -8,42 +7,6 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::client::{Client, Workload};
 use crate::rotation::{Environment, Run, Sample};
-
-/// The allocations of `count` pairs, one after the other, after the client has warmed up.
-pub(crate) struct Allocations<'a> {
-    pub(crate) environment: &'a Environment,
-    pub(crate) count: usize,
-    pub(crate) runs: Vec<Run<'a>>,
-}
-
-impl Workload for Allocations<'_> {
-    fn add<C: Client>(&mut self) {
-        if !self.environment.admits(&C::name()) {
-            return;
-        }
-        let runtime = one_thread();
-        let client = runtime.block_on(C::connect(&self.environment.target()));
-        let count = self.count;
-        let repetition = move || {
-            let counted = counted(&runtime, pairs(&client, count));
-            let mut sample = Sample::new();
-            sample.set(
-                "allocations a pair",
-                counted.count_total as f64 / count as f64,
-            );
-            sample.set("bytes a pair", counted.bytes_total as f64 / count as f64);
-            sample
-        };
-        self.runs.push(Run::new(C::name(), repetition));
-    }
-}
-
-async fn pairs<C: Client>(client: &C, count: usize) {
-    for _ in 0..count {
-        let held = client.take("compare:counted").await;
-        client.give_back(held).await;
-    }
-}
 
 /// The client's memory for each of `count` held keys.
 pub(crate) struct BytesHeld<'a> {

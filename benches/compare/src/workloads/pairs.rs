@@ -1,7 +1,5 @@
 //! Pairs: a key is taken and given back, over and over.
 
-use std::sync::Arc;
-
 use tokio::task::JoinSet;
 
 use crate::client::{Client, Target, Workload};
@@ -20,10 +18,6 @@ pub(crate) enum Keys {
     /// One key for all tasks.
     One,
     OneEach,
-    /// This many keys for each task, in turn.
-    Many(usize),
-    /// One key for each task, while this many other keys are held.
-    OneWhileHeld(usize),
 }
 
 /// `tasks` tasks make `count` pairs each in one repetition.
@@ -45,13 +39,7 @@ impl Workload for Pairs<'_> {
         }
         let client = self.environment.runtime.block_on(C::connect(&self.target));
         let (environment, count, figure) = (self.environment, self.count, self.figure);
-        let keys: Vec<Arc<[String]>> = (0..self.tasks)
-            .map(|task| names(self.keys, task).into())
-            .collect();
-        let held = match self.keys {
-            Keys::OneWhileHeld(held) => environment.runtime.block_on(hold(&client, held)),
-            Keys::One | Keys::OneEach | Keys::Many(_) => Vec::new(),
-        };
+        let keys: Vec<_> = (0..self.tasks).map(|task| name(self.keys, task)).collect();
         let repetition = move || {
             let commands = environment.commands(C::SENDS);
             let server_cpu = environment.server_cpu();
@@ -73,45 +61,26 @@ impl Workload for Pairs<'_> {
                 let sent = environment.commands(C::SENDS) - commands;
                 sample.set("commands a pair", sent as f64 / done);
             }
-            // The keys stay held as long as this closure lives.
-            let _held = &held;
             sample
         };
         self.runs.push(Run::new(C::name(), repetition));
     }
 }
 
-fn names(keys: Keys, task: usize) -> Vec<String> {
+fn name(keys: Keys, task: usize) -> String {
     match keys {
-        Keys::One => vec!["compare:one".to_owned()],
-        Keys::OneEach => vec![format!("compare:{task}")],
-        // The keys of the pairs must differ from the held keys.
-        Keys::OneWhileHeld(_) => vec![format!("compare:beside:{task}")],
-        Keys::Many(many) => (0..many)
-            .map(|key| format!("compare:{task}:{key}"))
-            .collect(),
+        Keys::One => "compare:one".to_owned(),
+        Keys::OneEach => format!("compare:{task}"),
     }
 }
 
-async fn hold<C: Client>(client: &C, count: usize) -> Vec<C::Held> {
-    // Other contestants hold keys at the same time, and those of the size before may not be
-    // released yet.
-    let run_id = fastrand::u64(..);
-    let mut held = Vec::with_capacity(count);
-    for key in 0..count {
-        held.push(client.take(&format!("compare:held:{run_id}:{key}")).await);
-    }
-    held
-}
-
-async fn all<C: Client>(client: &C, keys: &[Arc<[String]>], count: usize) {
+async fn all<C: Client>(client: &C, keys: &[String], count: usize) {
     let mut running = JoinSet::new();
-    for keys in keys {
-        let (client, keys) = (client.clone(), Arc::clone(keys));
+    for key in keys {
+        let (client, key) = (client.clone(), key.clone());
         running.spawn(async move {
-            let first = fastrand::usize(..keys.len());
-            for key in keys.iter().cycle().skip(first).take(count) {
-                let held = client.take(key).await;
+            for _ in 0..count {
+                let held = client.take(&key).await;
                 client.give_back(held).await;
             }
         });

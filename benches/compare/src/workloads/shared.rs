@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::client::{Client, Workload};
 use crate::rotation::{Environment, Run, Sample};
-use crate::waiters::{Crowd, Grant, WRITER, longest_wait};
+use crate::waiters::{Crowd, Grant, Habit, WRITER, longest_wait};
 
 /// The longest wait of the writer.
 pub(crate) const WRITER_WAITS: &str = "longest wait of the writer, ms";
@@ -27,7 +27,7 @@ impl Workload for Shared<'_> {
         let crowd = Crowd {
             waiters,
             processes: waiters,
-            has_readers: true,
+            habit: Habit::Reading,
             duration,
         };
         let repetition = move || {

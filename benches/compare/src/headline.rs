@@ -1,0 +1,158 @@
+//! The figures for users, in real units: the table and the plots of `docs/benchmarks.md`.
+
+use std::collections::HashMap;
+use std::fs;
+use std::path::Path;
+
+use crate::plot;
+use crate::report::number;
+use crate::rotation::Outcome;
+use crate::workloads::contended::{HELD, SLOW_WAIT};
+use crate::workloads::pairs::{PAIRS, TIME};
+
+/// One figure in several workloads: a plot, and some rows of the table.
+struct Headline {
+    file: &'static str,
+    title: &'static str,
+    figure: &'static str,
+    unit: &'static str,
+    is_more_better: bool,
+    /// The name of each workload, and its heading.
+    workloads: &'static [(&'static str, &'static str)],
+}
+
+const AT_WORK: &[(&str, &str)] = &[
+    ("redis-work-16", "Redis, 16 processes"),
+    ("redis-work-64", "Redis, 64 processes"),
+    ("postgres-work-16", "PostgreSQL, 16 processes"),
+    ("postgres-work-64", "PostgreSQL, 64 processes"),
+];
+
+const HEADLINES: &[Headline] = &[
+    Headline {
+        file: "wait",
+        title: "Work of 5 ms under one lock: the wait that 99 of 100 turns stay below",
+        figure: SLOW_WAIT,
+        unit: "milliseconds",
+        is_more_better: false,
+        workloads: AT_WORK,
+    },
+    Headline {
+        file: "held",
+        title: "Work of 5 ms under one lock: the share of the time in which it is in use",
+        figure: HELD,
+        unit: "per cent",
+        is_more_better: true,
+        workloads: AT_WORK,
+    },
+    Headline {
+        file: "one-task",
+        title: "One task takes a free lock and releases it",
+        figure: TIME,
+        unit: "microseconds",
+        is_more_better: false,
+        workloads: &[
+            ("redis-one", "Redis"),
+            ("postgres-one", "PostgreSQL"),
+            ("files-one", "files"),
+        ],
+    },
+    Headline {
+        file: "many-tasks",
+        title: "64 tasks take and release a lock each",
+        figure: PAIRS,
+        unit: "locks a second",
+        is_more_better: true,
+        workloads: &[
+            ("redis-many", "Redis"),
+            ("redis-many-network", "Redis, 0.5 ms away"),
+            ("postgres-many", "PostgreSQL"),
+        ],
+    },
+    Headline {
+        file: "crowd",
+        title: "64 waiters ask for one lock without a pause: grants",
+        figure: "acquisitions a second",
+        unit: "grants a second",
+        is_more_better: true,
+        workloads: CROWDS,
+    },
+    Headline {
+        file: "crowd-wait",
+        title: "64 waiters ask for one lock without a pause: the longest wait",
+        figure: "longest wait, ms",
+        unit: "milliseconds",
+        is_more_better: false,
+        workloads: CROWDS,
+    },
+];
+
+const CROWDS: &[(&str, &str)] = &[
+    ("redis-crowd-tasks", "Redis, in 8 processes"),
+    ("redis-crowd-processes", "Redis, a process each"),
+];
+
+/// The outcome of each workload that has run.
+pub(crate) type Outcomes = HashMap<&'static str, Outcome>;
+
+pub(crate) fn needs(workload: &str) -> bool {
+    let mut workloads = HEADLINES.iter().flat_map(|headline| headline.workloads);
+    workloads.any(|(name, _)| *name == workload)
+}
+
+impl Headline {
+    /// The contestants that a user can choose between, without controls and variants.
+    fn panels<'a>(&self, outcomes: &'a Outcomes) -> Vec<plot::Panel<'a>> {
+        let panel = |(workload, heading): &(&'static str, &'static str)| {
+            let outcome = outcomes.get(workload)?;
+            let store = workload.split('-').next()?;
+            let is_shown = |name: &&str| match name.strip_prefix("fencelock ") {
+                Some(variant) => variant == format!("({store})"),
+                None => !name.ends_with(", again") && *name != "raw fred",
+            };
+            let bar = |name| Some((name, outcome.spread(name, self.figure)?.median));
+            let mut bars: Vec<_> = outcome.names().filter(is_shown).filter_map(bar).collect();
+            bars.sort_by_key(|(name, _)| !name.starts_with("fencelock"));
+            Some((*heading, bars))
+        };
+        self.workloads.iter().filter_map(panel).collect()
+    }
+
+    fn axis(&self) -> String {
+        let better = if self.is_more_better { "more" } else { "less" };
+        format!("{}: {better} is better", self.unit)
+    }
+}
+
+/// The table of all headlines: fencelock beside the best of the others.
+pub(crate) fn table(outcomes: &Outcomes) -> String {
+    let mut text = "| | fencelock | Best other | Which |\n|---|---:|---:|---|\n".to_owned();
+    for headline in HEADLINES {
+        text += &format!("| **{}** ({}) | | | |\n", headline.title, headline.axis());
+        let sign = if headline.is_more_better { 1.0 } else { -1.0 };
+        for (heading, bars) in headline.panels(outcomes) {
+            let Some(((_, ours), others)) = bars.split_first() else {
+                continue;
+            };
+            let best = others
+                .iter()
+                .max_by(|one, other| (sign * one.1).total_cmp(&(sign * other.1)));
+            if let Some((name, best)) = best {
+                text += &format!(
+                    "| {heading} | {} | {} | {name} |\n",
+                    number(*ours),
+                    number(*best)
+                );
+            }
+        }
+    }
+    text
+}
+
+pub(crate) fn write_plots(outcomes: &Outcomes, folder: &Path) {
+    fs::create_dir_all(folder).expect("the folder for the plots");
+    for headline in HEADLINES {
+        let svg = plot::bars(headline.title, &headline.axis(), &headline.panels(outcomes));
+        fs::write(folder.join(format!("{}.svg", headline.file)), svg).expect("a plot is written");
+    }
+}

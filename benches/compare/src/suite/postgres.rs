@@ -1,0 +1,115 @@
+//! The workloads on PostgreSQL.
+
+use std::time::Duration;
+
+use super::{Entry, FAIRNESS, WORK_NOTE, pairs, working};
+use crate::arguments::Arguments;
+use crate::client::Target;
+use crate::contestants;
+use crate::goal::Bound::{AtLeast, AtMost};
+use crate::goal::Goal;
+use crate::network::Network;
+use crate::rotation::{Environment, Outcome, rotate, rotate_cold};
+use crate::server::PostgresServer;
+use crate::waiters::{Crowd, Habit};
+use crate::workloads::contended::{Contended, HELD, SLOW_WAIT};
+use crate::workloads::pairs::{Keys, PAIRS, Pairs, TIME};
+
+const ON_POSTGRES: &str = "fencelock (postgres)";
+const RAW_POSTGRES: &str = "raw tokio-postgres";
+
+pub(super) const ENTRIES: &[Entry] = &[
+    Entry {
+        name: "postgres-one",
+        note: "Each grant waits for the disk that has the folder for temporary files. \
+               Advisory locks write nothing.",
+        run: |environment, arguments| {
+            let pairs = pairs(environment, arguments, 1, Keys::OneEach, 200, TIME);
+            let repetitions = arguments.repetitions(40);
+            on_postgres(pairs, "one task, one key", repetitions)
+        },
+        goals: &[Goal::of(ON_POSTGRES, TIME, AtMost(1.3)).over(RAW_POSTGRES)],
+    },
+    Entry {
+        name: "postgres-many",
+        note: "Each grant waits for the disk that has the folder for temporary files. \
+               distributed-lock needs a connection for each lock.",
+        run: |environment, arguments| {
+            let pairs = pairs(environment, arguments, 64, Keys::OneEach, 25, PAIRS);
+            let repetitions = arguments.repetitions(8);
+            on_postgres(pairs, "64 tasks, a key each", repetitions)
+        },
+        goals: &[Goal::of(ON_POSTGRES, PAIRS, AtLeast(3.0)).over(RAW_POSTGRES)],
+    },
+    Entry {
+        name: "postgres-crowd",
+        note: "Each process releases the lock at once, and asks for it again.",
+        run: contended_on_postgres,
+        goals: &[Goal::of(ON_POSTGRES, FAIRNESS, AtLeast(0.99))],
+    },
+    Entry {
+        name: "postgres-work-16",
+        note: WORK_NOTE,
+        run: |environment, arguments| at_work(environment, arguments, 16),
+        goals: WORK_GOALS,
+    },
+    Entry {
+        name: "postgres-work-64",
+        note: WORK_NOTE,
+        run: |environment, arguments| at_work(environment, arguments, 64),
+        goals: WORK_GOALS,
+    },
+];
+
+/// A server with the default settings for its disk, and the beginning of a title.
+fn postgres() -> (PostgresServer, String) {
+    let server =
+        PostgresServer::start_with(&["fsync=on", "wal_writer_delay=200ms", "max_connections=800"]);
+    let version = server.sql("SHOW server_version");
+    let version = version.split(' ').next().unwrap_or_default();
+    (server, format!("PostgreSQL {version}"))
+}
+
+fn on_postgres(mut pairs: Pairs<'_>, title: &str, repetitions: usize) -> Outcome {
+    let (server, name) = postgres();
+    pairs.target = Target::new(server.url());
+    contestants::on_postgres(&mut pairs);
+    rotate(&format!("{name}: {title}"), pairs.runs, repetitions)
+}
+
+fn contended_on_postgres(environment: &Environment, arguments: &Arguments) -> Outcome {
+    let (server, name) = postgres();
+    let network = Network::with_delay(server.port(), Duration::from_millis(1));
+    let [near, far] = [server.port(), network.port].map(|port| format!(":{port}/"));
+    let mut contended = Contended {
+        environment,
+        url: server.url(),
+        far_url: Some(server.url().replace(&near, &far)),
+        crowd: Crowd {
+            waiters: 16,
+            processes: 16,
+            habit: Habit::Greedy,
+            duration: Duration::from_millis(arguments.size(3000) as u64),
+        },
+        runs: Vec::new(),
+    };
+    contestants::contended_on_postgres(&mut contended);
+    let title = format!("{name}: 16 processes want one lock, one of them from 2 ms farther away");
+    rotate(&title, contended.runs, arguments.repetitions(4))
+}
+
+const WORK_GOALS: &[Goal] = &[
+    Goal::of(ON_POSTGRES, SLOW_WAIT, AtMost(1.0)).over("advisory lock"),
+    Goal::of(ON_POSTGRES, HELD, AtLeast(0.9)).over("advisory lock"),
+];
+
+fn at_work(environment: &Environment, arguments: &Arguments, processes: usize) -> Outcome {
+    let (server, name) = postgres();
+    let network = Network::start(server.port());
+    let [near, far] = [server.port(), network.port].map(|port| format!(":{port}/"));
+    let url = server.url().replace(&near, &far);
+    let mut crowd = working(environment, arguments, url, processes);
+    contestants::contended_on_postgres(&mut crowd);
+    let title = format!("{name}, 0.5 ms away: {processes} processes work under one lock");
+    rotate_cold(&title, crowd.runs, arguments.repetitions(3))
+}
