@@ -1,83 +1,60 @@
 //! Which commits wait for the disk and for a standby.
 
-use std::time::Duration;
-
-use lock_core::{Attempt, ForceRelease as _, LockBackend as _, Moment, Ownership};
+use lock_core::backend::UNLIMITED;
+use lock_core::{
+    AcquireRequest, ForceRelease as _, LockBackend as _, LockKey, Owner, Ownership, Place,
+};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::PostgresServer;
 use tokio::time::timeout;
 
 use crate::support::*;
 
-/// The least time of a commit that waits for the disk. A statement that has waited for a row waits
-/// only until the end of its `lock_timeout`, and the others for the whole `commit_delay`.
-const DISK: Duration = Duration::from_millis(50);
-
-/// How many times a call is tried. One that takes less time than the disk is enough, because a busy
-/// machine may delay the others.
-const TRIES: usize = 50;
-
-async fn server_with_a_slow_disk() -> (PostgresServer, PostgresBackend) {
-    let server = PostgresServer::start_with(&[
-        "fsync=on",
-        "commit_delay=100000",
-        "commit_siblings=0",
-        // Otherwise this process may write a commit before it is waited for.
-        "wal_writer_delay=10s",
-    ]);
+/// A server on which a commit that waits for the disk never returns, because it also waits for a
+/// standby that does not exist. The lock `key` is held by `holder`.
+async fn server_without_its_standby(
+    key: &LockKey,
+    holder: &Owner,
+) -> (PostgresServer, PostgresBackend) {
+    let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
+    let local = server.url() + "?options=-c%20synchronous_commit%3Dlocal";
+    take(&client_of(&local).await, key, holder).await;
     let backend = client_of(&server.url()).await;
     (server, backend)
 }
 
-#[tokio::test]
-async fn a_release_does_not_wait_for_the_disk() {
-    let (_server, backend) = server_with_a_slow_disk().await;
-    let (key, me) = (key("k"), owner());
-    for _ in 0..TRIES {
-        take(&backend, &key, &me).await;
-        let sent = Moment::now();
-        assert_eq!(backend.release(&key, &me).await.unwrap(), Ownership::Held);
-        if sent.elapsed() < DISK {
-            return;
-        }
+/// Fails as soon as the server shows that the commit of `request` waits.
+async fn without_waiting<T>(server: &PostgresServer, request: impl Future<Output = T>) -> T {
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    tokio::select! {
+        biased;
+        answer = request => answer,
+        () = until(server, waiting, "1") => panic!("the commit waits for the disk"),
     }
-    panic!("each release took {DISK:?} or longer");
 }
 
-/// It keeps the row locked until its commit, and the winner's release waits for that.
+#[tokio::test]
+async fn a_release_does_not_wait_for_the_disk() {
+    let (key, me) = (key("k"), owner());
+    let (server, backend) = server_without_its_standby(&key, &me).await;
+    let released = without_waiting(&server, backend.release(&key, &me)).await;
+    assert_eq!(released.unwrap(), Ownership::Held);
+}
+
+/// The attempt keeps the row locked until its commit, and the winner's release waits for that.
 #[tokio::test]
 async fn an_attempt_that_lost_a_race_does_not_wait_for_the_disk() {
-    let (server, backend) = server_with_a_slow_disk().await;
     let (key, me) = (key("k"), owner());
-    take(&backend, &key, &me).await;
-    backend.release(&key, &me).await.unwrap();
-    let mut winner = connect(&server.url()).await;
-    let quick = "SET synchronous_commit = off";
-    winner.batch_execute(quick).await.unwrap();
-    for _ in 0..TRIES {
-        let transaction = winner.transaction().await.unwrap();
-        let wins = "UPDATE fencelock SET owner = 'winner', ends = now() + interval '1 day'";
-        transaction.batch_execute(wins).await.unwrap();
-        let sent = Moment::now();
-        let attempt = async { (attempt(&backend, &key, &me).await, sent.elapsed()) };
-        let ((answer, took), ()) = tokio::join!(attempt, async {
-            // The attempt has found a free lock and waits for its row.
-            let waiting = "SELECT FROM pg_locks WHERE NOT granted";
-            for _ in 0..TRIES {
-                if !transaction.query(waiting, &[]).await.unwrap().is_empty() {
-                    break;
-                }
-            }
-            transaction.commit().await.unwrap();
-        });
-        assert!(matches!(answer.unwrap(), Attempt::Busy(_)));
-        if took < DISK {
-            return;
-        }
-        let ends = "UPDATE fencelock SET owner = NULL";
-        winner.batch_execute(ends).await.unwrap();
+    let (server, backend) = server_without_its_standby(&key, &owner()).await;
+    // Like the loser of a race, these attempts lock the row before they see the holder. The reader
+    // then changes nothing, and the waiter enters the queue.
+    let (request, place) = (AcquireRequest::new(&key, &me, TTL), Place::new("1"));
+    for request in [
+        request.with_at_most(UNLIMITED),
+        request.with_place(Some(&place)),
+    ] {
+        without_waiting(&server, busy(&backend, request)).await;
     }
-    panic!("each attempt that lost a race took {DISK:?} or longer");
 }
 
 #[tokio::test]
