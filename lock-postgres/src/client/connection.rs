@@ -55,8 +55,11 @@ impl ClientConnection {
                 () = dropped.changed().then(|_| tokio::time::sleep(CLOSING)) => {}
             }
         });
+        // The server would plan each statement anew for its first five runs, which takes longer
+        // than the runs. No plan gains from the values of the arguments.
         let set_up = format!(
             "SELECT set_config('lock_timeout', '50ms', false), \
+               set_config('plan_cache_mode', 'force_generic_plan', false), \
                set_config('default_transaction_isolation', 'read committed', false) \
              WHERE pg_backend_pid() = {}",
             announced_process(&client).await.unwrap_or_default()
