@@ -2,6 +2,9 @@
 //!
 //! A release sends the hash of its key. If the lock has a queue, a message with the hash and the
 //! last place that may try now comes first. The hash is then only for subscribers without a place.
+//!
+//! The server wakes every session that listens, for each release of any lock. So a process without
+//! waiters stops listening when messages keep coming, and keeps the connection for its next waiter.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +14,7 @@ use std::time::Duration;
 use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{Backoff, Subscribers, warn};
 use lock_core::{BackendError, BackendErrorKind, LockKey, Wakeup};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::connections::{Route, Server, Session, Task};
@@ -23,6 +26,10 @@ use crate::statement::{self, Layout, hash};
 /// How often the connection is checked while there are waiters, and how long the answer may take.
 /// The connection is closed after one to two times this without a waiter.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How many messages in a row a process without waiters ignores before it stops listening. Its own
+/// release sends two, and it may wait again right after that.
+const IGNORED_MESSAGES: u32 = 2;
 
 /// The payload of the messages for `key`. Keys with the same one wake each other, which is
 /// harmless.
@@ -43,6 +50,8 @@ struct Waiters {
     /// The task that has the connection.
     task: Mutex<Option<Task<()>>>,
     listening: watch::Sender<Listening>,
+    /// Tells the task that it may have to stop or resume listening.
+    demand_changed: Arc<Notify>,
     /// Whether listening works, but for outages. `None` before the first attempt.
     hears: Mutex<Option<bool>>,
     /// The server is behind a pooler, so there is no further attempt.
@@ -56,7 +65,7 @@ struct Subscriber {
     _listener: Listener,
 }
 
-/// Whether releases are heard. `None` while connecting.
+/// Whether releases are heard. `None` while connecting, and while listening is paused.
 type Listening = Option<Result<(), BackendError>>;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -82,6 +91,7 @@ impl Listener {
             subscribers: Subscribers::default(),
             task: Mutex::default(),
             listening: watch::Sender::new(None),
+            demand_changed: Arc::default(),
             hears: Mutex::default(),
             is_pooled: AtomicBool::new(false),
             was_used: AtomicBool::new(false),
@@ -107,6 +117,7 @@ impl Listener {
         let subscription = self.0.subscribers.subscribe([payload(key)], subscriber);
         self.0.was_used.store(true, Ordering::Relaxed);
         self.0.start_task();
+        self.0.demand_changed.notify_one();
         let mut listening = self.0.listening.subscribe();
         match listening.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(Err(error))) => Err(error.clone()),
@@ -130,6 +141,7 @@ impl Waiters {
                 waiters: Arc::downgrade(self),
                 server: self.server.clone(),
                 subscribers: self.subscribers.clone(),
+                demand_changed: Arc::clone(&self.demand_changed),
             };
             *task = Some(Task(self.runtime.handle().spawn(new.run())));
         }
@@ -144,6 +156,13 @@ impl Waiters {
             self.listening.send_replace(None);
         }
         is_idle
+    }
+
+    /// Makes later subscribers wait for the next `LISTEN`, unless there is a subscriber now. Both
+    /// happen in one step, so no subscriber relies on a `LISTEN` that is about to end.
+    fn pause_if_idle(&self) -> bool {
+        self.listening
+            .send_if_modified(|it| self.subscribers.is_empty() && it.take().is_some())
     }
 
     fn report(&self, listening: Listening) {
@@ -173,6 +192,7 @@ struct Receiver {
     waiters: Weak<Waiters>,
     server: Server,
     subscribers: Subscribers<Subscriber>,
+    demand_changed: Arc<Notify>,
 }
 
 impl Receiver {
@@ -224,10 +244,29 @@ impl Receiver {
         self.with_waiters(|waiters| waiters.report(Some(Ok(()))));
         tokio::select! {
             _ = self.check(&session) => {}
+            _ = self.pause_while_idle(&session) => {}
             () = session.connection.closed() => {}
             () = session.epoch_ended() => {}
         }
         Ok(())
+    }
+
+    /// Stops and resumes listening. Returns when that fails. `check` limits the time.
+    async fn pause_while_idle(&self, session: &Session) -> Option<()> {
+        let connection = &session.connection;
+        loop {
+            self.demand_changed.notified().await;
+            if !self.with_waiters(Waiters::pause_if_idle)? {
+                continue;
+            }
+            connection.execute("UNLISTEN fencelock").await.ok()?;
+            while self.subscribers.is_empty() {
+                self.demand_changed.notified().await;
+            }
+            connection.execute("LISTEN fencelock").await.ok()?;
+            // No subscriber has missed a release, because none has been active during the pause.
+            self.with_waiters(|waiters| waiters.listening.send_replace(Some(Ok(()))))?;
+        }
     }
 
     /// Whether all requests of a connection reach one session, which no other client uses. A pooler
@@ -254,13 +293,21 @@ impl Receiver {
         let subscribers = self.subscribers.clone();
         // The sender and the key of the last message, if that named a place.
         let mut aimed: Option<(i64, String)> = None;
-        Box::new(move |sender, payload| match payload.split_once(' ') {
-            Some((key, last)) => {
+        let (demand_changed, mut ignored) = (Arc::clone(&self.demand_changed), 0_u32);
+        Box::new(move |sender, payload| {
+            ignored = if subscribers.is_empty() {
+                ignored.saturating_add(1)
+            } else {
+                0
+            };
+            if ignored > IGNORED_MESSAGES {
+                demand_changed.notify_one();
+            }
+            if let Some((key, last)) = payload.split_once(' ') {
                 let last = last.parse().unwrap_or(i64::MAX);
                 subscribers.wake_if(key, |it| it.place.is_some_and(|place| place <= last));
                 aimed = Some((sender, key.to_owned()));
-            }
-            None => {
+            } else {
                 let is_for_all = aimed
                     .take()
                     .is_none_or(|it| (it.0, &*it.1) != (sender, payload));

@@ -19,6 +19,7 @@ mod borrowed;
 mod check;
 mod conformance;
 mod connections;
+mod contention;
 mod databases;
 mod deployments;
 mod disk;
