@@ -234,6 +234,26 @@ async fn a_success_is_recorded_although_requests_fail_or_the_call_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_job_ends_in_time_if_the_store_never_prolongs_its_note() {
+    for has_succeeded in [true, false] {
+        let (store, clock) = (Scripted::honest(), Clock::at("2027-03-01T02:00:00Z"));
+        let lock = Locks::new(store.clone()).lock("job");
+        let job = lock.clone().once_in(clock.period(Per::Day));
+        let guard = job.acquire().await.unwrap().unwrap();
+        store.on(Op::Renew).always(Effect::HangBefore);
+        let start = Moment::now();
+        if has_succeeded {
+            guard.done().await.unwrap();
+        } else {
+            guard.failed().await;
+        }
+        assert!(start.elapsed() < 60 * SECOND, "{:?}", start.elapsed());
+        assert_eq!(lock.status().await.unwrap(), None);
+        assert_eq!(job.acquire().await.unwrap().is_none(), has_succeeded);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_is_dropped_when_its_lock_is_lost_and_runs_again() {
     let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T02:00:00Z"));
     let job = clock.job(&store, Per::Day);

@@ -5,6 +5,7 @@
 //! job has a fixed number of these keys, because some stores keep a record for each key for ever.
 
 use std::fmt;
+use std::pin::pin;
 use std::time::Duration;
 
 use super::period::Period;
@@ -12,8 +13,9 @@ use crate::api::concurrent::join_all;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::{LockOptions, MAX_TTL, ResolvedOptions};
+use crate::runtime::timer;
 use crate::telemetry;
-use crate::types::error::LockError;
+use crate::types::error::{BackendError, LockError};
 use crate::types::holder::Holder;
 use crate::types::label::shortened;
 use crate::types::owner::MAX_LABEL_BYTES;
@@ -226,7 +228,7 @@ impl DistributedLock {
         note.with_wait(wait).acquire().await.ok()
     }
 
-    /// Writes a note about `period`. If the store fails, tries again for `wait`.
+    /// Writes a note about `period`. If the store fails, each of two steps tries again for `wait`.
     pub(super) async fn write_note(
         &self,
         key: &str,
@@ -244,7 +246,13 @@ impl DistributedLock {
         );
         // The first request is enough for a day, in case the second one fails.
         let note = note.with_ttl(time.min(MAX_TTL).max(ttl)).with_wait(wait);
-        match note.acquire().await?.keep_for(time).await {
+        let note = note.acquire().await?;
+        // On its own, `keep_for` would try again for the note's whole ttl.
+        let op_timeout = ResolvedOptions::new(self.options())?.op_timeout();
+        let limit = wait.max(op_timeout.saturating_mul(2));
+        let kept = timer::timeout(limit, pin!(note.keep_for(time))).await;
+        let late = || LockError::from_backend(&self.key, BackendError::no_answer("renew", limit));
+        match kept.unwrap_or_else(|| Err(late())) {
             Err(error) if error.is_lost() => return Err(error),
             Err(error) if time > MAX_TTL => telemetry::not_kept(&error),
             _ => {}
