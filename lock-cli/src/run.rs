@@ -55,13 +55,17 @@ async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
     } else {
         Connecting::NowOrLater
     };
-    let store = match signals
+    let mut store = match signals
         .unless_ended(Store::open(&run.store, connecting))
         .await
     {
         Ok(store) => store?,
         Err(signal) => return Ok(exit::of_signal(signal.as_raw())),
     };
+    if let Some(timeout) = run.hold.op_timeout {
+        // For the requests beside those of the lock itself, such as the note of `--every`.
+        store.locks = store.locks.with_ttl(run.hold.ttl).with_op_timeout(timeout);
+    }
     let result = loop {
         let acquire = Box::pin(held::acquire(&store, run, period.as_ref()));
         let result = match signals.unless_ended(acquire).await {

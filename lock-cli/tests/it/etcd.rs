@@ -63,7 +63,7 @@ fn a_job_runs_far_from_etcd_with_a_longer_op_timeout() {
     let (stage, server) = (Stage::new(), EtcdServer::start());
     let proxy = TcpProxy::start(server.port());
     // The three requests of a grant take longer than the default of 2 s.
-    proxy.set_delay(Duration::from_millis(350));
+    proxy.set_delay(Duration::from_millis(400));
     let run = |options| {
         let mut command = stage.run(options, "echo ran >> log");
         command.env("LOCK_URL", format!("etcd://{}", proxy.address()));
@@ -71,6 +71,10 @@ fn a_job_runs_far_from_etcd_with_a_longer_op_timeout() {
     };
     assert_eq!(run("--op-timeout 6s --ttl 30s"), 64);
     assert_eq!(run("--op-timeout 0"), 64);
-    assert_eq!(run("--op-timeout 20s --ttl 2m"), 0);
+    assert_eq!(run("--op-timeout 20s --ttl 2m --every 1h"), 0);
     assert_eq!(stage.read("log"), "ran");
+    let mut status = stage.tool("status --all --key k".split(' '));
+    status.env("LOCK_URL", server.url());
+    let status = String::from_utf8(output(status).stdout).unwrap();
+    assert!(status.contains("only kept"), "{status}");
 }
