@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendError, ForceRelease, LockBackend, LockError, LockKey, Locks, Released};
+use lock_core::{
+    BackendError, ForceRelease, LockBackend, LockError, LockKey, Locks, Moment, Released,
+};
 use tokio::time::timeout;
 
 use super::Store;
@@ -19,6 +21,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The ttl of the lock. A check waits twice as long for another one, which may have died.
 const TTL: Duration = Duration::from_secs(10);
+
+/// The default operation timeout, and that of this check, which also works far from the store.
+const USUAL_OP_TIMEOUT: Duration = Duration::from_secs(2);
+const OP_TIMEOUT: Duration = Duration::from_millis(4500);
 
 impl Store {
     /// For operators: checks what locks with this `prefix` depend on, and says what to do.
@@ -89,7 +95,11 @@ async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &Lo
     // Finishes the requests to the slow members of a quorum. The ttl ends what is left.
     let _ = locks.shutdown().await;
     let (text, advice) = match tried {
-        Ok(Released::Released) => {
+        Ok((Released::Released, slowest)) if slowest > USUAL_OP_TIMEOUT => {
+            let text = format!("took and released {key}, but a step took {slowest:.1?}");
+            return Finding::new(topic, Verdict::Warning, text, IS_SLOW);
+        }
+        Ok((Released::Released, _)) => {
             return Finding::passed(topic, format!("took and released {key}"));
         }
         Ok(_) => (
@@ -101,19 +111,32 @@ async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &Lo
     Finding::new(topic, Verdict::Failed, text, advice)
 }
 
-/// `can_renew`: the store accepts a renewal with any ttl, which `renew_for` needs.
-async fn try_lock(locks: &Locks, can_renew: bool) -> Result<Released, LockError> {
+/// Also returns the time of the slowest step. `can_renew`: the store accepts a renewal with any
+/// ttl, which `renew_for` needs.
+async fn try_lock(locks: &Locks, can_renew: bool) -> Result<(Released, Duration), LockError> {
     let lock = locks.lock(NAME).with_ttl(TTL).with_label(NAME);
+    let (lock, mut slowest) = (lock.with_op_timeout(OP_TIMEOUT), Duration::ZERO);
     // A wait would also repeat the attempts that fail.
-    let guard = match lock.try_acquire().await {
+    let guard = match timed(&mut slowest, lock.try_acquire()).await {
         Err(LockError::Busy { .. }) => lock.with_wait(TTL.saturating_mul(2)).acquire().await,
         attempt => attempt,
     }?;
     if can_renew {
-        guard.renew_for(TTL).await?;
+        timed(&mut slowest, guard.renew_for(TTL)).await?;
     }
-    guard.release().await
+    let released = timed(&mut slowest, guard.release()).await?;
+    Ok((released, slowest))
 }
+
+async fn timed<T>(slowest: &mut Duration, step: impl Future<Output = T>) -> T {
+    let start = Moment::now();
+    let output = step.await;
+    *slowest = start.elapsed().max(*slowest);
+    output
+}
+
+const IS_SLOW: &str = "raise the operation timeout above its default of 2 s, with \
+                       `with_op_timeout` or `fencelock run --op-timeout`";
 
 const LOSES_LOCKS: &str =
     "check that the store keeps its data, and that the URL leads to one store";
@@ -125,13 +148,34 @@ fn advice(topic: &str, error: &LockError) -> &'static str {
         LockError::Lost { .. } => LOSES_LOCKS,
         LockError::Late { .. } => "the store is slow: check its load and the network",
         LockError::Unknown { .. } => {
-            "check the store's log, its load and its free space. Far from the store, use a longer \
-             operation timeout than the 2 s of this check"
+            "check the store's log, its load, its free space and the network"
         }
         _ if topic == "quorum" => "make most of the stores work, and name independent ones only",
         _ => {
             "check that the store accepts writes: that it is no replica, is not full, and lets \
               this user write"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lock_testkit::{Effect, Op, Scripted};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_needs_a_longer_op_timeout_gets_a_warning() {
+        let key = LockKey::new(NAME).unwrap();
+        for (seconds, verdict) in [
+            (1, Verdict::Passed),
+            (3, Verdict::Warning),
+            (6, Verdict::Failed),
+        ] {
+            let (store, delay) = (Scripted::honest(), Duration::from_secs(seconds));
+            store.on(Op::Acquire).always(Effect::DelayAfter(delay));
+            let finding = check_lock("lock", Arc::new(store), &key).await;
+            assert_eq!(finding.verdict, verdict, "{finding:?}");
         }
     }
 }
