@@ -6,10 +6,10 @@ use lock_core::{BackendError, BackendErrorKind, LockKey, Owner};
 use crate::locks::Store;
 
 pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
-    if let Err(error) = store.client.connect().await {
-        return vec![not_connected(&error)];
-    }
     let connector = store.client.connector();
+    if let Err(error) = store.client.connect().await {
+        return vec![not_connected(&error, connector.uses_tls())];
+    }
     let answers = format!("etcd at {connector} answers, and has a leader");
     // This release changes nothing, but etcd checks the rights to read and to write.
     let rights = match store.release(key, &Owner::from_exposed("")).await {
@@ -30,14 +30,15 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
     ]
 }
 
-/// A member without a majority is as silent as one that is down.
-fn not_connected(error: &BackendError) -> Finding {
-    let finding = Finding::not_connected(error);
-    if finding.topic == "tls" || error.kind() == BackendErrorKind::Permanent {
-        return finding;
-    }
-    let advice = "check that a majority of the members runs, that the URL has their client ports \
-                  and a valid user, that no firewall is between, and that both sides use TLS or \
-                  neither does";
+fn not_connected(error: &BackendError, uses_tls: bool) -> Finding {
+    let usual = Finding::not_connected(error);
+    let advice = match error.kind() {
+        BackendErrorKind::Permanent => "check the user and the password, or the client certificate",
+        _ if uses_tls && usual.topic == "tls" => return usual,
+        _ => {
+            "check that a majority of the members runs, that the URL has their client ports and a \
+             valid user, that no firewall is between, and that both sides use TLS or neither does"
+        }
+    };
     Finding::new("connection", Verdict::Failed, error, advice)
 }

@@ -1,9 +1,11 @@
 //! Opens a connection to a member that has a leader, and logs in.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::backend::force::Finding;
@@ -60,10 +62,14 @@ impl Connector {
         })
     }
 
+    pub(crate) const fn uses_tls(&self) -> bool {
+        self.url.tls.is_some()
+    }
+
     pub(crate) fn diagnose_tls(&self) -> Finding {
         let is_local = |member: &Member| plaintext_password::is_local(&member.host);
         let is_local = self.url.members.iter().all(is_local);
-        Finding::tls(self.url.tls.is_some(), is_local, "use etcds://")
+        Finding::tls(self.uses_tls(), is_local, "use etcds://")
     }
 
     async fn login(&self) -> Result<Login, BackendError> {
@@ -180,14 +186,27 @@ impl Connect for Connector {
         let login = &self.login().await?;
         let mut members: Vec<_> = self.url.members.iter().cloned().enumerate().collect();
         members.rotate_left(self.preferred.load(Ordering::Relaxed));
+        // A member that is down must not hide that the others have no leader.
+        let failures = &Mutex::new(BTreeMap::new());
+        let failures = || failures.lock().unwrap_or_else(PoisonError::into_inner);
         let open = |(index, member): (usize, Member)| async move {
-            let connection = self.open(&member, login).await?;
-            self.preferred.store(index, Ordering::Relaxed);
-            Ok(connection)
+            let opened = self.open(&member, login).await;
+            match &opened {
+                Ok(_) => self.preferred.store(index, Ordering::Relaxed),
+                Err(error) => drop(failures().insert(index, error.to_string())),
+            }
+            opened
         };
         let opening = first_to_answer(&members, PACE, open, is_final);
-        let opened = timeout(CONNECT_TIMEOUT, opening).await.unwrap_or(Err(None));
-        opened.map_err(|error| error.unwrap_or_else(|| self.no_answer()))
+        match timeout(CONNECT_TIMEOUT, opening).await.unwrap_or(Err(None)) {
+            Ok(connection) => Ok(connection),
+            Err(Some(error)) if is_final(&error) => Err(error),
+            Err(Some(error)) => {
+                let all: Vec<_> = failures().values().cloned().collect();
+                Err(BackendError::new(error.kind(), all.join("; ")))
+            }
+            Err(None) => Err(self.no_answer()),
+        }
     }
 
     fn is_usable(&self, connection: &Connection) -> bool {

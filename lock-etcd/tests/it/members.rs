@@ -2,7 +2,7 @@
 
 use lock_core::{BackendErrorKind, LockBackend as _};
 use lock_etcd::EtcdBackend;
-use lock_testkit::server::{EtcdCluster, EtcdServer};
+use lock_testkit::server::{EtcdCluster, EtcdServer, Port};
 use tokio::time::timeout;
 
 use crate::support::*;
@@ -34,6 +34,18 @@ async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused(
             .unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Transient);
         error.to_string().ends_with("no leader")
+    })
+    .await;
+
+    let down = Port::free();
+    let both = format!(
+        "{},127.0.0.1:{}",
+        cluster.members[leader].url(),
+        down.number()
+    );
+    eventually("the error names both members", async || {
+        let error = EtcdBackend::connect(&both).await.unwrap_err().to_string();
+        error.contains("no leader; ") && error.contains(&down.number().to_string())
     })
     .await;
 }

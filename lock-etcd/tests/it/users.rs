@@ -43,6 +43,11 @@ async fn the_rights_of_the_guide_are_enough_and_each_refusal_says_why() {
         "{findings:?}"
     );
 
+    let stranger = EtcdBackend::builder(url(&server, "", "/locks/")).connect_lazy();
+    let findings = stranger.unwrap().diagnose(&key).await;
+    assert_eq!(findings[0].topic, "connection", "{findings:?}");
+    assert!(findings[0].advice.as_ref().unwrap().contains("password"));
+
     for (user, folder, why) in [
         ("", "/locks/", "add user and password"),
         ("app:secret@", "/locks/", "authentication failed"),
