@@ -107,3 +107,20 @@ async fn an_attempt_that_is_dropped_while_it_waits_for_a_release_leaves_the_lock
     sleep(SECOND).await;
     assert!(is_free(&backend));
 }
+
+/// The store stalls for 3 s, and then handles the second release before the attempt.
+#[tokio::test(start_paused = true)]
+async fn an_attempt_that_a_release_overtakes_after_a_stall_is_released_again() {
+    let (backend, second) = (Scripted::honest(), Duration::from_secs(1));
+    let late = Effect::DelayBeforeDetached(3 * second + second / 2);
+    backend.on(Op::Acquire).next(late);
+    backend.on(Op::Release).next(Effect::HangBefore);
+    let lock = lock(&backend).with_op_timeout(second);
+    assert!(lock.try_acquire().await.is_err());
+    sleep(2 * second + 3 * second / 4).await;
+    assert_eq!(backend.entries().len(), 1);
+    sleep(second).await;
+    assert!(backend.entries().is_empty());
+    sleep(60 * second).await;
+    assert_eq!(backend.calls_of(Op::Release).len(), 3);
+}

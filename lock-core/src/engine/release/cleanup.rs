@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use crate::backend::Ownership;
 use crate::engine::release::limiter::ReleaseLimiter;
 use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::runtime::clock::{Deadline, Moment};
@@ -53,6 +54,23 @@ struct BackgroundRelease<T> {
     /// Dropped when the first release was answered or has timed out.
     until_answered: Option<T>,
     _call: InFlightCall,
+}
+
+/// How one background release has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// The entry is removed, or has ended on its own.
+    Gone,
+    /// The store has no such entry.
+    NotFound,
+    Failed,
+    TimedOut,
+}
+
+impl Outcome {
+    const fn is_answered(self) -> bool {
+        matches!(self, Self::Gone | Self::NotFound)
+    }
 }
 
 impl<'a> CleanupGuard<'a> {
@@ -145,20 +163,25 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
     type Output = ();
 
     async fn run(&mut self, delay: Option<EndDelay>) {
-        let answered = match delay {
+        let mut last = match delay {
             Some(_) => self.release_before_exit().await,
             None => self.release().await,
         };
         drop((self.until_answered.take(), delay));
-        if answered && !self.may_appear_later {
+        if last.is_answered() && !self.may_appear_later {
             return;
         }
         let mut pause = self.op_timeout;
         loop {
             timer::sleep(pause).await;
-            let answered = self.release().await;
+            let before = std::mem::replace(&mut last, self.release().await);
+            // A store that wakes from a stall can handle the release before the waiting attempt.
+            if self.may_appear_later && (before, last) == (Outcome::TimedOut, Outcome::NotFound) {
+                pause = self.op_timeout;
+                continue;
+            }
             let left = self.time_left();
-            if answered || left.is_zero() {
+            if last.is_answered() || left.is_zero() {
                 return;
             }
             if self.store.calls() > MAX_CALLS {
@@ -182,31 +205,37 @@ impl<T> BackgroundRelease<T> {
 
     /// As [`release`](Self::release), while the end of a runtime waits. The process may exit
     /// afterwards, so a release that fails slowly is sent again at once.
-    async fn release_before_exit(&self) -> bool {
+    async fn release_before_exit(&self) -> Outcome {
         let start = Moment::now();
         loop {
             let sent = Moment::now();
-            let answered = self.release().await;
-            if answered || sent.elapsed() < SLOW_FAILURE || start.elapsed() >= END_LIMIT {
-                return answered;
+            let outcome = self.release().await;
+            let is_refused = sent.elapsed() < SLOW_FAILURE;
+            if outcome.is_answered() || is_refused || start.elapsed() >= END_LIMIT {
+                return outcome;
             }
         }
     }
 
-    /// Returns whether the store answered, or need not be asked any more.
-    async fn release(&self) -> bool {
+    async fn release(&self) -> Outcome {
         let permit = self.releases.permit().await;
         if permit.was_delayed && self.time_left().is_zero() {
-            return true;
+            return Outcome::Gone;
         }
         let release = self.store.backend.release(&self.key, &self.owner);
         let answer = permit.run(self.op_timeout, release).await;
+        let outcome = match answer {
+            Some(Ok(Ownership::Held)) => Outcome::Gone,
+            Some(Ok(_)) => Outcome::NotFound,
+            Some(Err(_)) => Outcome::Failed,
+            None => Outcome::TimedOut,
+        };
         let answer =
             answer.unwrap_or_else(|| Err(BackendError::no_answer("release", self.op_timeout)));
         let answer = self.store.released(&self.key, answer);
         if !self.may_appear_later {
             telemetry::released(&self.key, &answer);
         }
-        answer.is_ok()
+        outcome
     }
 }
