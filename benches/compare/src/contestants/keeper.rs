@@ -11,6 +11,13 @@ use tokio_stream::StreamExt as _;
 use super::raw::{self, Held, Redis};
 use crate::client::{Client, Target};
 
+/// The text of Lua files in one folder, one after the other.
+macro_rules! lua {
+    ($folder:literal, $($name:literal),+) => {
+        concat!($(include_str!(concat!($folder, "/", $name, ".lua")), "\n"),+)
+    };
+}
+
 /// The number of renewals in one write, or in one script.
 const AT_ONCE: usize = 200;
 

@@ -20,10 +20,3 @@ macro_rules! script {
             std::sync::LazyLock::new(|| crate::contestants::script::Script::new($source));
     };
 }
-
-/// The text of Lua files in one folder, one after the other.
-macro_rules! lua {
-    ($folder:literal, $($name:literal),+) => {
-        concat!($(include_str!(concat!($folder, "/", $name, ".lua")), "\n"),+)
-    };
-}
