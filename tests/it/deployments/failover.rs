@@ -76,7 +76,7 @@ async fn hold(
 fn assert_released(released: Result<Released, LockError>, took: Duration) {
     match released {
         Ok(released) => assert_eq!(released, Released::Released),
-        Err(error) => assert!(error.is_retryable() && took >= 2 * SECOND, "{error}"),
+        Err(error) => assert!(is_unknown(&error) && took >= 2 * SECOND, "{error}"),
     }
 }
 
