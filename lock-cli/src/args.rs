@@ -337,7 +337,7 @@ pub(crate) struct Hold {
 
     /// How long an attempt, a renewal or a release may take, for a distant store
     ///
-    /// At most a quarter of the ttl without the grace. Default: that, or 2s if it is more.
+    /// At most a quarter of the ttl minus the grace. Default: 2s, or that limit if it is shorter.
     #[arg(long, value_name = "TIME", value_parser = times::duration, hide_short_help = true)]
     pub(crate) op_timeout: Option<Duration>,
 

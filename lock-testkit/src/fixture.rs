@@ -57,7 +57,8 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// Whether a request costs the store milliseconds of processor time. Default: `false`.
     ///
     /// The cases that send thousands of requests then send a sixth of them, unless `FENCELOCK_LONG`
-    /// is set. They run one at a time, and so do the cases that pause or restart the store.
+    /// is set. They run one at a time, and so do the cases that pause or restart the store. The
+    /// cases also renew their locks less often.
     const SLOW: bool = false;
 
     /// Whether the store is available here. If not, the cases are skipped. Default: `true`.
