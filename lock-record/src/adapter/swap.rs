@@ -76,7 +76,8 @@ impl<S: RecordStore> RecordBackend<S> {
                 return Ok(refused.answers.swap_remove(index));
             }
             // Later writes can push an id out of the record. Repeating a force would then hit the
-            // next holder, unless its own is still there. The other requests are idempotent.
+            // next holder. The force was not applied if an entry that it removes is still there.
+            // The other requests are idempotent.
             let may_be_applied = last_base.as_ref().is_some_and(|id| !ids.contains(id))
                 && !view.owners().any(|owner| removed.contains(owner));
             if may_be_applied && matches!(purpose, Purpose::Force) {

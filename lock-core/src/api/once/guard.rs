@@ -37,7 +37,8 @@ impl PeriodGuard {
     }
 
     /// Records the success, and then releases the lock. If the store fails, the call tries again
-    /// until the lock would have ended. A release that fails is retried in the background.
+    /// for up to twice the lock's remaining time. A release that fails is retried in the
+    /// background.
     ///
     /// # Errors
     ///

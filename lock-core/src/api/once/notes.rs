@@ -247,7 +247,7 @@ impl DistributedLock {
         // The first request is enough for a day, in case the second one fails.
         let note = note.with_ttl(time.min(MAX_TTL).max(ttl)).with_wait(wait);
         let note = note.acquire().await?;
-        // On its own, `keep_for` would try again for the note's whole ttl.
+        // `keep_for` tries again for the note's whole ttl, so it continues in the background.
         let op_timeout = ResolvedOptions::new(self.options())?.op_timeout();
         let limit = wait.max(op_timeout.saturating_mul(2));
         let kept = timer::timeout(limit, pin!(note.keep_for(time))).await;
