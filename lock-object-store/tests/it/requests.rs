@@ -107,6 +107,17 @@ async fn a_write_that_the_client_repeats_is_one_grant() {
     assert!(other.try_acquire().await.is_ok());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_thousand_clients_leave_at_most_65_probe_objects() {
+    let bucket = Link::default();
+    for _ in 0..1000 {
+        bucket.to_same_bucket().locks().await;
+    }
+    let objects = bucket.objects.lock().unwrap();
+    assert!((1..=65).contains(&objects.len()), "{}", objects.len());
+    assert!(objects.keys().all(|path| path.contains("/locks/_")));
+}
+
 /// The guide has these figures.
 #[tokio::test(start_paused = true)]
 async fn an_hour_of_waiting_costs_less_than_an_hour_of_holding() {
