@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, getuid, kill_process};
 
 use super::eventually;
-use super::process::{Directory, Port, Process};
+use super::process::{Directory, Port, Process, data_folder};
 #[cfg(feature = "tls")]
 use super::tls::Identity;
 
@@ -264,7 +264,7 @@ fn template() -> PathBuf {
         .filter(char::is_ascii_alphanumeric)
         .collect();
     let name = format!("fencelock-{version}-{}", getuid().as_raw());
-    let template = std::env::temp_dir().join(name);
+    let template = data_folder().join(name);
     if !template.exists() {
         let directory = Directory::new();
         let data = directory.path().join("data");

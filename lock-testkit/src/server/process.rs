@@ -171,7 +171,13 @@ impl Watchdog {
     }
 }
 
-/// A directory in the system's temporary directory, which is removed on drop.
+/// The folder that has the data of all servers.
+pub(super) fn data_folder() -> PathBuf {
+    std::env::var_os("FENCELOCK_SERVER_DATA").map_or_else(std::env::temp_dir, PathBuf::from)
+}
+
+/// A directory for a server, which is removed on drop. It is in the folder that
+/// `FENCELOCK_SERVER_DATA` names, or else in the system's temporary directory.
 #[derive(Debug)]
 pub struct Directory(PathBuf);
 
@@ -188,7 +194,7 @@ impl Directory {
         loop {
             let number = NUMBER.fetch_add(1, Ordering::Relaxed);
             let name = format!("fencelock-{}-{number}", std::process::id());
-            let path = std::env::temp_dir().join(name);
+            let path = data_folder().join(name);
             match std::fs::create_dir(&path) {
                 Ok(()) => return Self(path),
                 // Left behind by a killed process with the same id.
