@@ -30,7 +30,7 @@ impl KubernetesBackend {
     /// server and the credentials, and returns the answer with its body unread.
     ///
     /// ```
-    /// use lock_kubernetes::KubernetesBackend;
+    /// use fencelock::KubernetesBackend;
     ///
     /// # fn doc(client: kube::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let leases = KubernetesBackend::new("shop", client, |client, request| async move {

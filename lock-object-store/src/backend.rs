@@ -24,10 +24,11 @@ impl ObjectStoreBackend {
     /// the server honours conditions.
     ///
     /// ```
+    /// # extern crate lock_object_store as fencelock;
     /// use std::sync::Arc;
     ///
-    /// use lock_object_store::ObjectStoreBackend;
-    /// use lock_object_store::object_store::memory::InMemory;
+    /// use fencelock::ObjectStoreBackend;
+    /// use fencelock::object_store::memory::InMemory;
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -4,8 +4,9 @@
 //! table](crate::guide#other-libraries).
 //!
 //! ```
+//! # extern crate lock_redis_core as fencelock;
 //! # use lock_core::{LockBackend, Locks};
-//! use lock_redis_core::prefix;
+//! use fencelock::prefix;
 //!
 //! # async fn example(backend: impl LockBackend) {
 //! let locks = Locks::new(backend).with_prefix(prefix::POTTERY);
