@@ -18,7 +18,7 @@
 //! | Feature | Effect |
 //! |---|---|
 //! | `deadpool` | `PostgresBackend::from_pool` |
-//! | `sqlx-0_8`, `sqlx-0_9` | `PostgresBackend::from_sqlx`, and `begin_checked` on a pool of sqlx. 0.9 needs Rust 1.94 |
+//! | `sqlx-0_8`, `sqlx-0_9` | `PostgresBackend::from_sqlx`, and `begin_checked` on a pool of sqlx |
 //! | `tls` | TLS for URLs, with rustls and the crypto provider that the program installs |
 //! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
 //! | `tracing` | warnings as events, also if a password is sent without encryption |
