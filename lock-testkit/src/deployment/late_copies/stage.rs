@@ -121,7 +121,7 @@ impl Stage {
         assert_eq!(
             released,
             Released::Released,
-            "the holder has lost its entry"
+            "a second holder is possible: the holder has lost its entry"
         );
     }
 }

@@ -127,12 +127,13 @@ rejections! {
         "passwords::new_connections_use_the_rotated_password", "a password is printed";
     a_repeated_attempt_that_sets_the_ttl: RepeatsShorten Nothing,
         "late_copies::a_late_attempt_does_not_shorten_an_extended_entry", "a second holder";
+    // The entry of the copy is still there, or its client has released it in the background.
     an_attempt_that_replaces_a_holder: GrantsWhatIsHeld Nothing,
-        "late_copies::a_late_attempt_leaves_the_next_holder_alone", "has lost its entry";
+        "late_copies::a_late_attempt_leaves_the_next_holder_alone", "a second holder";
     an_entry_without_an_end: HasNoEnd Nothing,
         "late_copies::a_late_attempt_for_a_free_lock_ends_with_its_ttl", "has no end";
     a_hand_over_from_any_owner: HandsOverFromAnyOwner Nothing,
-        "late_copies::a_late_hand_over_takes_the_lock_from_no_holder", "has lost its entry";
+        "late_copies::a_late_hand_over_takes_the_lock_from_no_holder", "a second holder";
     deleting_the_entry_when_a_waiter_leaves: LeavingDeletesTheEntry Nothing,
         "late_copies::a_late_request_to_leave_the_queue_changes_no_held_lock", "a second holder";
     a_release_for_any_owner: DeletesWithoutComparing Nothing,
