@@ -1,6 +1,7 @@
 //! The errors of object_store, without secrets.
 
 use std::error::Error as _;
+use std::io::{self, ErrorKind};
 use std::iter::successors;
 
 use lock_core::{BackendError, BackendErrorKind};
@@ -32,6 +33,18 @@ pub(crate) fn failed(place: &str, error: &Error, effect: Effect) -> BackendError
         _ => (BackendErrorKind::Transient, ""),
     };
     BackendError::new(kind, format!("{place}: {cause}{advice}"))
+}
+
+/// Whether the server has ended the connection of the request without an answer.
+pub(crate) fn is_reset(error: &Error) -> bool {
+    successors(error.source(), |&error| error.source())
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| {
+            matches!(
+                cause.kind(),
+                ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+            )
+        })
 }
 
 /// The cause of `error`, and whether the server has refused the request for good.

@@ -9,10 +9,12 @@ use lock_core::{BackendError, BackendErrorKind, LockKey};
 use lock_record::kit::{REQUESTS_AT_ONCE, hashed_name, is_hashed_name};
 use lock_record::{Stamp, Stored};
 use object_store::path::Path;
-use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
+use object_store::{
+    Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, UpdateVersion,
+};
 use tokio::sync::Semaphore;
 
-use crate::error::{Effect, failed};
+use crate::error::{Effect, failed, is_reset};
 
 /// Clients spread their probes over so many objects, because GCS allows one write a second to each.
 const PROBES: u8 = 64;
@@ -22,6 +24,10 @@ const MISSING: &str = "_missing";
 
 /// A larger object is no record, and is not downloaded.
 const MAX_RECORD_BYTES: u64 = 4 << 20;
+
+/// MinIO resets a connection after it has refused a write, and the next write may be on its way by
+/// then. object_store does not repeat such a write, but lock-record allows for copies.
+const REPEATS_AFTER_RESET: u8 = 3;
 
 pub(crate) struct Folder {
     store: Arc<dyn ObjectStore>,
@@ -156,7 +162,17 @@ impl Folder {
         effect: Effect,
     ) -> Result<Option<UpdateVersion>, BackendError> {
         let is_swap = matches!(mode, PutMode::Update(_));
-        match self.store.put_opts(path, text.into(), mode.into()).await {
+        let (payload, mut repeats) = (PutPayload::from(text), 0..REPEATS_AFTER_RESET);
+        let answer = loop {
+            let put = self
+                .store
+                .put_opts(path, payload.clone(), mode.clone().into());
+            match put.await {
+                Err(error) if is_reset(&error) && repeats.next().is_some() => {}
+                answer => break answer,
+            }
+        };
+        match answer {
             Ok(written) => Ok(Some(written.into())),
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(None),
             Err(Error::NotFound { .. }) if is_swap => Ok(None),

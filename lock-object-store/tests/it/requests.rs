@@ -1,6 +1,7 @@
 //! The S3 client of an application, on a bucket in memory and in virtual time.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::io;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -10,7 +11,7 @@ use lock_object_store::ObjectStoreBackend;
 use object_store::ClientOptions;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 
 use crate::SECOND;
@@ -24,6 +25,8 @@ struct Link {
     counts: Arc<Mutex<(usize, usize)>>,
     /// Applies each conditional write, and answers 500.
     loses_answers: bool,
+    /// Applies the first copy of each conditional write, and resets its connection.
+    resets: Option<Arc<Mutex<HashSet<String>>>>,
 }
 
 impl Link {
@@ -73,7 +76,7 @@ impl HttpService for Link {
             if is_conditional && expected != old.as_deref() {
                 412
             } else {
-                objects.insert(path.to_owned(), body);
+                objects.insert(path.to_owned(), body.clone());
                 if is_conditional && self.loses_answers {
                     500
                 } else {
@@ -81,6 +84,12 @@ impl HttpService for Link {
                 }
             }
         };
+        if let Some(seen) = self.resets.as_ref().filter(|_| is_conditional)
+            && seen.lock().unwrap().insert(body)
+        {
+            let reset = io::Error::from(io::ErrorKind::ConnectionReset);
+            return Err(HttpError::new(HttpErrorKind::Interrupted, reset));
+        }
         let text = objects.get(path).cloned().unwrap_or_default();
         let response = http::Response::builder()
             .status(status)
@@ -104,6 +113,21 @@ async fn a_write_that_the_client_repeats_is_one_grant() {
     assert_eq!(guard.release().await.unwrap(), Released::Released);
     // Two copies each of the attempt and of the release.
     assert_eq!(link.counts.lock().unwrap().1, 4);
+    assert!(other.try_acquire().await.is_ok());
+}
+
+/// MinIO does that to a connection over which it has refused a write.
+#[tokio::test(start_paused = true)]
+async fn connecting_and_locks_work_when_the_server_resets_connections() {
+    let link = Link {
+        resets: Some(Arc::default()),
+        ..Link::default()
+    };
+    let lock = link.locks().await.lock("k");
+    let other = link.to_same_bucket().locks().await.lock("k");
+    let guard = lock.try_acquire().await.unwrap();
+    assert!(other.try_acquire().await.unwrap_err().is_busy());
+    assert_eq!(guard.release().await.unwrap(), Released::Released);
     assert!(other.try_acquire().await.is_ok());
 }
 
