@@ -60,7 +60,8 @@ impl LateCopy {
     }
 
     /// Sends the data to the server as soon as it is kept. Returns when the server has begun to
-    /// answer, has closed the connection, or was silent for 20 s.
+    /// answer, has closed the connection, or was silent for 20 s. The connection to the server stays
+    /// open until this value is dropped.
     ///
     /// # Panics
     ///
@@ -108,5 +109,11 @@ impl Trap {
             let _ = tokio::time::timeout(ANSWER_TIMEOUT, server.read(&mut ignored)).await;
         }
         self.stage.send_replace(Stage::Delivered);
+        // The first answer can be a ping, and gRPC cancels the requests of a closed connection.
+        let drain = async { while let Ok(1..) = server.read(&mut ignored).await {} };
+        tokio::select! {
+            () = drain => {}
+            () = self.stage.closed() => {}
+        }
     }
 }

@@ -111,6 +111,8 @@ async fn a_late_copy_arrives_after_the_client_was_cut_off() {
     receive(&mut server, b"the second").await;
     server.write_all(b"reply").await.unwrap();
     late.deliver().await;
+    assert!(is_silent(&mut server).await, "the server can go on");
+    drop(late);
     assert!(is_closed(&mut server).await);
 }
 
