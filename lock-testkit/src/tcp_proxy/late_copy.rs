@@ -60,8 +60,8 @@ impl LateCopy {
     }
 
     /// Sends the data to the server as soon as it is kept. Returns when the server has begun to
-    /// answer, has closed the connection, or was silent for 20 s. The connection to the server stays
-    /// open until this value is dropped.
+    /// answer, has closed the connection, or was silent for 20 s. The connection to the server
+    /// stays open until this value is dropped.
     ///
     /// # Panics
     ///
