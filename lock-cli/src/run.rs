@@ -250,7 +250,7 @@ fn loss_reason(run: &Run, guard: &Held, start: &Moment) -> String {
         _ if run.hold.hold_at_most.is_some_and(is_over) => {
             "it was held for as long as --hold-at-most allows".into()
         }
-        Err(LockError::Lost { key, reason, .. }) => format!("{key}: {reason}"),
+        Err(LockError::Lost { reason, .. }) => reason.to_string(),
         Err(error) => error.to_string(),
         Ok(()) => "it could not be renewed in time".into(),
     }

@@ -156,6 +156,8 @@ fn a_lock_that_another_client_took_ends_the_command_at_the_next_renewal() {
         said.contains("lost the lock") && !said.contains("last error"),
         "{said}"
     );
+    let reason = "lost the lock: the store's entry belongs to another owner;";
+    assert!(said.contains(reason), "{said}");
     assert_eq!(stage.read("asked"), "asked");
     assert_eq!(stage.server.cli(&["GET", "k"]).text(), "other-client");
 }
