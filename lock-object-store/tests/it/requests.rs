@@ -1,12 +1,12 @@
 //! The S3 client of an application, on a bucket in memory and in virtual time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use http_body_util::BodyExt as _;
-use lock_core::{Locks, Released};
+use lock_core::{LockError, Locks, Released};
 use lock_object_store::ObjectStoreBackend;
 use object_store::ClientOptions;
 use object_store::aws::AmazonS3Builder;
@@ -25,8 +25,10 @@ struct Link {
     counts: Arc<Mutex<(usize, usize)>>,
     /// Applies each conditional write, and answers 500.
     loses_answers: bool,
-    /// Applies the first copy of each conditional write, and resets its connection.
-    resets: Option<Arc<Mutex<HashSet<String>>>>,
+    /// How many copies of each conditional write get a reset connection in place of their answer.
+    resets: Arc<Mutex<usize>>,
+    /// How many copies of each text have arrived.
+    copies: Arc<Mutex<HashMap<String, usize>>>,
 }
 
 impl Link {
@@ -84,9 +86,10 @@ impl HttpService for Link {
                 }
             }
         };
-        if let Some(seen) = self.resets.as_ref().filter(|_| is_conditional)
-            && seen.lock().unwrap().insert(body)
-        {
+        let mut copies = self.copies.lock().unwrap();
+        let count = copies.entry(body).or_default();
+        *count += 1;
+        if is_conditional && *count <= *self.resets.lock().unwrap() {
             let reset = io::Error::from(io::ErrorKind::ConnectionReset);
             return Err(HttpError::new(HttpErrorKind::Interrupted, reset));
         }
@@ -100,12 +103,8 @@ impl HttpService for Link {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_write_that_the_client_repeats_is_one_grant() {
-    let link = Link {
-        loses_answers: true,
-        ..Link::default()
-    };
+/// Takes and releases a lock over `link`, which makes the client send each write twice.
+async fn assert_two_copies_are_one_grant(link: Link) {
     let lock = link.locks().await.lock("k");
     let other = link.to_same_bucket().locks().await.lock("k");
     let guard = lock.try_acquire().await.unwrap();
@@ -116,19 +115,35 @@ async fn a_write_that_the_client_repeats_is_one_grant() {
     assert!(other.try_acquire().await.is_ok());
 }
 
-/// MinIO does that to a connection over which it has refused a write.
 #[tokio::test(start_paused = true)]
-async fn connecting_and_locks_work_when_the_server_resets_connections() {
+async fn a_write_that_the_client_repeats_is_one_grant() {
     let link = Link {
-        resets: Some(Arc::default()),
+        loses_answers: true,
         ..Link::default()
     };
+    assert_two_copies_are_one_grant(link).await;
+}
+
+/// MinIO resets a connection after it has refused a write.
+#[tokio::test(start_paused = true)]
+async fn connecting_and_locks_work_when_the_server_resets_connections() {
+    let link = Link::default();
+    *link.resets.lock().unwrap() = 1;
+    assert_two_copies_are_one_grant(link).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_is_always_reset_is_unknown_after_four_copies() {
+    let link = Link::default();
     let lock = link.locks().await.lock("k");
-    let other = link.to_same_bucket().locks().await.lock("k");
-    let guard = lock.try_acquire().await.unwrap();
-    assert!(other.try_acquire().await.unwrap_err().is_busy());
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
-    assert!(other.try_acquire().await.is_ok());
+    link.copies.lock().unwrap().clear();
+    *link.resets.lock().unwrap() = usize::MAX;
+    let error = lock.try_acquire().await.unwrap_err();
+    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    let mut copies = link.copies.lock().unwrap();
+    // Reads have no text.
+    copies.remove("");
+    assert_eq!(copies.values().max(), Some(&4));
 }
 
 #[tokio::test(start_paused = true)]
