@@ -121,7 +121,7 @@ impl Stage {
         assert_eq!(
             released,
             Released::Released,
-            "a second holder is possible: the holder has lost its entry"
+            "the holder has lost its entry"
         );
     }
 }

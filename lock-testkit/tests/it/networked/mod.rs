@@ -70,13 +70,15 @@ mod no_flaw {
     );
 }
 
-/// Checks that `case` fails with these flaws, and that its message contains `verdict`.
+/// Checks that `case` fails with these flaws, and that its message contains `verdict`. A `|`
+/// separates the verdicts of a flaw that has two outcomes.
 fn assert_rejects(case: &str, flaws: (Flaw, ClientFlaw), verdict: &str) {
     FLAWS.set(flaws);
     let panic = catch_unwind(|| Case::named(case).run::<Tiny>()).expect_err("it is not caught");
     let message = panic.downcast_ref::<String>().map(String::as_str);
     let message = message.or(panic.downcast_ref::<&str>().copied()).unwrap();
-    assert!(message.contains(verdict), "{message}");
+    let is_expected = verdict.split('|').any(|part| message.contains(part));
+    assert!(is_expected, "{message}");
 }
 
 /// One test for each row: its name, the flaw of the store or of the client, the case, and a part of
@@ -129,11 +131,12 @@ rejections! {
         "late_copies::a_late_attempt_does_not_shorten_an_extended_entry", "a second holder";
     // The entry of the copy is still there, or its client has released it in the background.
     an_attempt_that_replaces_a_holder: GrantsWhatIsHeld Nothing,
-        "late_copies::a_late_attempt_leaves_the_next_holder_alone", "a second holder";
+        "late_copies::a_late_attempt_leaves_the_next_holder_alone",
+        "has lost its entry|the entry lasts 0ns";
     an_entry_without_an_end: HasNoEnd Nothing,
         "late_copies::a_late_attempt_for_a_free_lock_ends_with_its_ttl", "has no end";
     a_hand_over_from_any_owner: HandsOverFromAnyOwner Nothing,
-        "late_copies::a_late_hand_over_takes_the_lock_from_no_holder", "a second holder";
+        "late_copies::a_late_hand_over_takes_the_lock_from_no_holder", "has lost its entry";
     deleting_the_entry_when_a_waiter_leaves: LeavingDeletesTheEntry Nothing,
         "late_copies::a_late_request_to_leave_the_queue_changes_no_held_lock", "a second holder";
     a_release_for_any_owner: DeletesWithoutComparing Nothing,
