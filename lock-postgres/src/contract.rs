@@ -19,10 +19,11 @@ use crate::locks::{Queueing, Store, read_place};
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for PostgresBackend {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
-        let queueing = match self.listener.as_ref().map(Listener::hears) {
-            None | Some(Some(false)) => Queueing::Ignores,
-            Some(None) => Queueing::Expects,
-            Some(Some(true)) => Queueing::Uses,
+        let listener = self.listener.as_ref();
+        let queueing = match listener.map(|it| (it.hears(), it.channel())) {
+            None | Some((Some(false), _)) => Queueing::Ignores,
+            Some((None, channel)) => Queueing::Expects(channel),
+            Some((Some(true), channel)) => Queueing::Uses(channel),
         };
         self.store.attempt(&request, queueing).await
     }

@@ -1,7 +1,10 @@
 //! Waking waiters. A process has one connection for that while its tasks wait.
 //!
-//! A release sends the hash of its key. If the lock has a queue, a message with the hash and the
-//! last place that may try now comes first. The hash is then only for subscribers without a place.
+//! | Channel | Payload | Wakes |
+//! |---|---|---|
+//! | `fencelock_` and the number of one process | a key's hash, a space and a place | its waiters up to that place |
+//! | `fencelock` | a key's hash | all subscribers, and processes of version 0.1.0 |
+//! | `fencelock` | the hash, a space and 0 | none. The next message is only for subscribers without a place |
 //!
 //! The server wakes every session that listens, for each release of any lock. So a process without
 //! waiters stops listening when messages keep coming, and keeps the connection for its next waiter.
@@ -47,6 +50,8 @@ struct Waiters {
     locks: Option<Arc<Database>>,
     runtime: SharedRuntime,
     subscribers: Subscribers<Subscriber>,
+    /// The number of its own channel. Processes with the same one get needless messages.
+    channel: u32,
     /// The task that has the connection.
     task: Mutex<Option<Task<()>>>,
     listening: watch::Sender<Listening>,
@@ -89,6 +94,7 @@ impl Listener {
             locks,
             runtime,
             subscribers: Subscribers::default(),
+            channel: fastrand::u32(..1_000_000),
             task: Mutex::default(),
             listening: watch::Sender::new(None),
             demand_changed: Arc::default(),
@@ -101,6 +107,10 @@ impl Listener {
     /// Whether listening works, but for outages. `None` before the first attempt.
     pub(crate) fn hears(&self) -> Option<bool> {
         *lock(&self.0.hears)
+    }
+
+    pub(crate) fn channel(&self) -> u32 {
+        self.0.channel
     }
 
     pub(crate) async fn subscribe(
@@ -140,6 +150,7 @@ impl Waiters {
             let new = Receiver {
                 waiters: Arc::downgrade(self),
                 server: self.server.clone(),
+                listen: format!("LISTEN fencelock; LISTEN fencelock_{}", self.channel),
                 subscribers: self.subscribers.clone(),
                 demand_changed: Arc::clone(&self.demand_changed),
             };
@@ -191,6 +202,8 @@ impl Waiters {
 struct Receiver {
     waiters: Weak<Waiters>,
     server: Server,
+    /// The statements that start listening.
+    listen: String,
     subscribers: Subscribers<Subscriber>,
     demand_changed: Arc<Notify>,
 }
@@ -239,7 +252,7 @@ impl Receiver {
             );
             return Err(BackendError::permanent(text));
         }
-        let listen = session.connection.execute("LISTEN fencelock");
+        let listen = session.connection.execute(&self.listen);
         self.server.in_time(listen).await?;
         self.with_waiters(|waiters| waiters.report(Some(Ok(()))));
         tokio::select! {
@@ -259,11 +272,11 @@ impl Receiver {
             if !self.with_waiters(Waiters::pause_if_idle)? {
                 continue;
             }
-            connection.execute("UNLISTEN fencelock").await.ok()?;
+            connection.execute("UNLISTEN *").await.ok()?;
             while self.subscribers.is_empty() {
                 self.demand_changed.notified().await;
             }
-            connection.execute("LISTEN fencelock").await.ok()?;
+            connection.execute(&self.listen).await.ok()?;
             // No subscriber has missed a release, because none has been active during the pause.
             self.with_waiters(|waiters| waiters.listening.send_replace(Some(Ok(()))))?;
         }
@@ -291,7 +304,7 @@ impl Receiver {
 
     fn on_message(&self) -> OnMessage {
         let subscribers = self.subscribers.clone();
-        // The sender and the key of the last message, if that named a place.
+        // The sender and the key of the last message, if that named the place 0.
         let mut aimed: Option<(i64, String)> = None;
         let (demand_changed, mut ignored) = (Arc::clone(&self.demand_changed), 0_u32);
         Box::new(move |sender, payload| {
@@ -306,7 +319,7 @@ impl Receiver {
             if let Some((key, last)) = payload.split_once(' ') {
                 let last = last.parse().unwrap_or(i64::MAX);
                 subscribers.wake_if(key, |it| it.place.is_some_and(|place| place <= last));
-                aimed = Some((sender, key.to_owned()));
+                aimed = (last == 0).then(|| (sender, key.to_owned()));
             } else {
                 let is_for_all = aimed
                     .take()

@@ -36,9 +36,9 @@ const LAST: i64 = i64::MAX;
 pub(crate) enum Queueing {
     /// It gets no wake-ups. So it has no places, and would starve if it let the others go first.
     Ignores,
-    /// It has not waited yet, and will probably get wake-ups.
-    Expects,
-    Uses,
+    /// It has not waited yet, and will probably get wake-ups on the channel with this number.
+    Expects(u32),
+    Uses(u32),
 }
 
 /// An attempt in a batch.
@@ -107,10 +107,15 @@ impl Store {
         request: &AcquireRequest<'_>,
         queueing: Queueing,
     ) -> Result<Attempt, BackendError> {
-        let (place, silence) = match (self.queueing(queueing), request.place.and_then(read_place)) {
-            (Queueing::Ignores, _) => (FIRST, Duration::ZERO),
-            (_, Some(place)) if request.from.is_none() => (place, request.max_silence),
-            _ => (LAST, Duration::ZERO),
+        let place = request.place.and_then(read_place);
+        let (place, silence, channel) = match (self.queueing(queueing), place) {
+            (Queueing::Ignores, _) => (FIRST, Duration::ZERO, 0),
+            (Queueing::Expects(channel) | Queueing::Uses(channel), Some(place))
+                if request.from.is_none() =>
+            {
+                (place, request.max_silence, channel)
+            }
+            _ => (LAST, Duration::ZERO, 0),
         };
         let arguments = vec![
             request.key.into(),
@@ -120,6 +125,7 @@ impl Store {
             Number(place),
             silence.into(),
             request.from.into(),
+            Number(channel.into()),
         ];
         // A lock with several holders can have room, so its locked row does not make it busy.
         let is_exclusive = request.at_most == 1 && request.from.is_none();
@@ -188,7 +194,8 @@ impl Store {
         // One token only: the check in a transaction cannot tell two holders apart that share a
         // grant.
         let grant = Grant::new(Some(FencingRange::new(token, token)));
-        Attempt::Granted(grant.with_unordered(self.queueing(queueing) != Queueing::Uses))
+        let is_ordered = matches!(self.queueing(queueing), Queueing::Uses(_));
+        Attempt::Granted(grant.with_unordered(!is_ordered))
     }
 
     /// Adds the waiter's place. A new one is the server's time `now` and three random digits. It

@@ -1,5 +1,6 @@
 -- Any attempt at one lock. $1: key, $2: owner, $3: ttl in microseconds, $4: limit of holders,
--- $5: place, $6: microseconds for which a refused waiter keeps it, $7: owner to replace, or empty.
+-- $5: place, $6: microseconds for which a refused waiter keeps it, $7: owner to replace, or empty,
+-- $8: number of the waiter's channel.
 -- Returns the holder, the outcome, the time, and the microseconds until the next attempt.
 WITH asked AS MATERIALIZED (
   SELECT $1 AS key WHERE :is_ready
@@ -42,7 +43,7 @@ WITH asked AS MATERIALIZED (
       WHEN at_most > 1 THEN (SELECT jsonb_agg(holding) FROM holding) END, -- if migrated
     (SELECT jsonb_agg(waiter) FROM ( -- if migrated
       SELECT * FROM waiting -- if migrated
-      UNION ALL SELECT $5, t + $6 * interval '1 us', $4 WHERE NOT wins -- if migrated
+      UNION ALL SELECT $5, t + $6 * interval '1 us', $4, $8 WHERE NOT wins -- if migrated
     ) AS waiter), -- if migrated
     $1,
     CASE WHEN NOT wins THEN owner WHEN at_most = 1 THEN $2 ELSE :shared END,

@@ -11,6 +11,9 @@ WITH asked AS MATERIALIZED (
   SELECT asked.*, l.token, held.ended, held.count, held.holders, queue.*,
     CASE WHEN held.count > 0 THEN l.owner END AS owner,
     coalesce(held.ends, least(l.ends, l.t)) AS ends,
+    -- Each message for all reaches each waiting process. So with a long queue, only the holds that
+    -- reach into another quarter of a second end with one.
+    queue.length <= 4 OR held.count = 0 AND l.token / 250000 <> :microseconds / 250000 AS tells_all,
     held.ended IS NOT NULL OR queue.waiters IS DISTINCT FROM l.waiters AS is_changed
   FROM asked LEFT JOIN LATERAL (:locked_row) AS l ON true, LATERAL (
     SELECT array_agg(id) FILTER (WHERE NOT stays) AS ended, count(*) FILTER (WHERE stays),
@@ -19,10 +22,12 @@ WITH asked AS MATERIALIZED (
     FROM (:entries) AS entry, LATERAL (SELECT id = '' OR id <> ALL (ids) AS stays) AS request
   ) AS held, LATERAL (
     -- A waiter is woken if the lock has room for it and for all waiters before it.
-    SELECT jsonb_agg(waiter) AS waiters,
-      max(place) FILTER (WHERE held.count + rank <= least(held.at_most, smallest)) AS last_woken
+    SELECT jsonb_agg(waiter) AS waiters, count(*) AS length,
+      max(place) FILTER (WHERE fits) AS last_woken,
+      array_agg(channel) FILTER (WHERE fits) AS channels
     FROM (
-      SELECT waiter, place, row_number() OVER turns AS rank, min(at_most) OVER turns AS smallest
+      SELECT waiter, place, channel,
+        held.count + row_number() OVER turns <= least(held.at_most, min(at_most) OVER turns) AS fits
       FROM (:queue) AS waiter WHERE place <> ALL (places) WINDOW turns AS (ORDER BY place)
     ) AS ranked
   ) AS queue
@@ -39,10 +44,12 @@ WITH asked AS MATERIALIZED (
     holders = excluded.holders, waiters = excluded.waiters, -- if migrated
     owner = excluded.owner, ends = excluded.ends
 ), woken AS MATERIALIZED (
+  -- listener.rs describes the messages.
   SELECT
-    CASE WHEN waiters IS NOT NULL
-      THEN pg_notify('fencelock', payload || ' ' || coalesce(last_woken, 0)) END,
-    pg_notify('fencelock', payload)
+    (SELECT count(pg_notify(concat('fencelock_', channel), payload || ' ' || last_woken))
+      FROM unnest(channels) AS channel),
+    CASE WHEN tells_all AND length > 0 THEN pg_notify('fencelock', payload || ' 0') END,
+    CASE WHEN tells_all THEN pg_notify('fencelock', payload) END
   FROM next WHERE is_changed AND payload <> ''
 )
 SELECT

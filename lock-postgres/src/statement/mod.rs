@@ -58,7 +58,7 @@ macro_rules! statement {
 pub(crate) static ACQUIRE: Statement = statement!("acquire", &ARRAYS);
 pub(crate) static ATTEMPT: Statement = statement!(
     "attempt",
-    &[BYTES, BYTES, NUMBER, NUMBER, NUMBER, NUMBER, BYTES]
+    &[BYTES, BYTES, NUMBER, NUMBER, NUMBER, NUMBER, BYTES, NUMBER]
 );
 pub(crate) static RENEW: Statement = statement!("renew", RENEWALS);
 pub(crate) static RENEW_UNLOCKED: Statement = statement!("renew", RENEWALS).skipping_locked_rows();

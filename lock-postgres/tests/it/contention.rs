@@ -43,7 +43,7 @@ async fn a_process_without_waiters_stops_listening_until_its_next_waiter() {
         turn().await;
         timeout(60 * SECOND, wakeup.notified()).await.unwrap();
     };
-    let paused = "SELECT count(*) FROM pg_stat_activity WHERE query = 'UNLISTEN fencelock'";
+    let paused = "SELECT count(*) FROM pg_stat_activity WHERE query = 'UNLISTEN *'";
     let start = Moment::now();
     // A busy machine may take so long that the idle connection is closed first.
     while server.sql(paused) == "0" {

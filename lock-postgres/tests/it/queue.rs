@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt as _;
 use lock_core::backend::UNLIMITED;
-use lock_core::{AcquireRequest, Attempt, LockBackend as _, LockKey, Place, Wakeup};
+use lock_core::{AcquireRequest, Attempt, LockBackend as _, LockKey, Moment, Place, Wakeup};
 use lock_postgres::PostgresBackend;
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::time::timeout;
@@ -45,6 +45,35 @@ async fn a_release_wakes_the_leading_waiters_that_fit_and_no_other() {
     assert_eq!(woken(&mut waiters).await, [true, true, false, false]);
     wakeups.leave(&k, &waiters[2].0).await.unwrap();
     assert!(woken(&mut waiters).await[3]);
+}
+
+#[tokio::test]
+async fn the_turns_of_a_long_queue_rarely_send_a_message_to_all() {
+    let (server, backend) = server_and_client().await;
+    let (k, mut holder, wakeups) = (key("k"), owner(), backend.wakeups().unwrap());
+    let start = Moment::now();
+    take(&backend, &k, &holder).await;
+    let processes = [backend.clone(), client_of(&server.url()).await];
+    let mut queue = Vec::new();
+    for process in processes.iter().cycle().take(45) {
+        queue.push((process, enter(process, &k, 1).await));
+    }
+    let mut watcher = wakeups.subscribe(&k, None).await.unwrap();
+    let mut heard_by_all = 0;
+    for (process, (place, mut wakeup)) in queue.drain(..40) {
+        backend.release(&k, &holder).await.unwrap();
+        timeout(60 * SECOND, wakeup.notified()).await.unwrap();
+        holder = owner();
+        let request = AcquireRequest::new(&k, &holder, TTL).with_place(Some(&place));
+        let answer = process.try_acquire(request).await.unwrap();
+        assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
+        heard_by_all += u128::from(watcher.notified().now_or_never().is_some());
+    }
+    let quarters = start.elapsed().as_millis() / 250 + 1;
+    assert!(heard_by_all <= quarters, "{heard_by_all} in {quarters}");
+    for (_, (_, mut wakeup)) in queue {
+        assert!(wakeup.notified().now_or_never().is_none());
+    }
 }
 
 #[tokio::test]

@@ -145,3 +145,22 @@ async fn a_released_process_wakes_the_waiters_in_the_queue() {
     assert!(stage.released.release().await);
     timeout(SOON, wakeup.notified()).await.unwrap();
 }
+
+/// A released process does not know the queue, and would wait for ever beside it.
+#[tokio::test]
+async fn a_released_waiter_is_woken_although_todays_queue_is_long() {
+    let mut stage = Stage::start().await;
+    stage.today.set_up().await.unwrap();
+    let guard = stage.lock().acquire().await.unwrap();
+    stage.server.sql(
+        "UPDATE fencelock SET waiters = (SELECT jsonb_agg(waiter) FROM (
+           SELECT place, now() + interval '1 h' AS ends, 1 AS at_most, 7 AS channel
+           FROM generate_series(1, 50) AS place
+         ) AS waiter)",
+    );
+    stage.released.listen().await;
+    tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+    guard.release().await.unwrap();
+    timeout(SOON, stage.released.woken()).await.unwrap();
+    stage.released.acquire().await.unwrap();
+}
