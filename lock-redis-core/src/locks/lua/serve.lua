@@ -5,17 +5,19 @@
 -- that was all.
 
 -- While there are waiters, older versions of the library, which do not know the queue, learn of a
--- free lock at most once per WINDOW. They get DELAY to take it. The member `window` of the queue
--- has the time until which they are not told again (ms).
-local WINDOW, DELAY = 100, '3' -- ms
+-- free lock only now and then. They get DELAY to take it. The member `window` of the queue has the
+-- time until which they are not told again (ms). That message reaches all waiting processes, so the
+-- time grows by STEP with each member of the queue.
+local SHORTEST, STEP, LONGEST, DELAY = 100, 15, 1000, '3' -- ms
 
 -- Wakes the next waiters of a lock with `count` holders. Returns whether there is one.
 local function serve(queue, wake, released, ms)
   local delay = '0'
   if released and count == 0 and ms - (redis.call('ZSCORE', queue, 'window') or 0) >= 0 then
     redis.pcall(publish, wake, 'window')
-    redis.call('ZADD', queue, ms + WINDOW, 'window')
-    keep_queue(queue, WINDOW)
+    local window = math.min(SHORTEST + STEP * redis.call('ZCARD', queue), LONGEST)
+    redis.call('ZADD', queue, ms + window, 'window')
+    keep_queue(queue, window)
     delay = DELAY
   end
   return (select(3, admit(queue, publish, wake, ms, delay)))

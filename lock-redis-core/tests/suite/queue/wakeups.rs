@@ -58,6 +58,26 @@ async fn a_waiter_without_a_place_hears_of_a_release_although_others_are_queued(
 }
 
 #[tokio::test]
+async fn waiters_without_a_place_are_told_again_after_a_time_that_grows_with_the_queue() {
+    let (server, holder, backend) = start().await;
+    let now = || {
+        let time = "local time = redis.call('TIME') return time[1] * 1000 + time[2] / 1000";
+        server.cli(&["EVAL", time, "0"]).integer()
+    };
+    for (waiters, expected) in [(1, 130), (10, 400), (40, 1000)] {
+        let (key, mine) = (key(&format!("k{waiters}")), owner());
+        take(&holder, &key, &mine).await;
+        let _queue = join_all((0..waiters).map(|_| Waiter::enter(&backend, &key))).await;
+        let before = now();
+        holder.release(&key, &mine).await.unwrap();
+        let queue = format!("{{k{waiters}}}:fencelock:queue");
+        let until = server.cli(&["ZSCORE", &queue, "window"]);
+        let released = until.text().parse::<i64>().unwrap() - expected;
+        assert!((before..=now()).contains(&released), "{waiters} waiters");
+    }
+}
+
+#[tokio::test]
 async fn a_lock_that_is_deleted_by_hand_goes_to_its_waiters() {
     let server = RedisServer::start();
     let holder = locks(&server).await;
