@@ -63,7 +63,8 @@ pub(crate) struct Grants {
     /// In the order in which they were given. The last one of each waiter came after `end`.
     pub(crate) all: Vec<Grant>,
     pub(crate) end: Duration,
-    /// The number of commands that the clients sent for all grants. Not known of a quorum.
+    /// The number of commands that the clients sent for all grants. Not known of a quorum, nor
+    /// after a warm-up.
     pub(crate) commands: Option<u64>,
 }
 
@@ -95,9 +96,16 @@ impl Crowd {
             output.read_line(&mut line).expect("text");
             assert_eq!(line.trim(), READY, "a process of waiters failed");
         }
-        let is_counted = environment.server.url() == url;
+        let is_counted = environment.server.url() == url && self.habit != Habit::Working;
         let before = environment.commands(C::SENDS);
-        let end = now() + self.duration;
+        // These waiters have few turns each. In their first ones, which do not count, they open the
+        // connections and prepare the statements that only waiting needs.
+        let warm_up = match self.habit {
+            Habit::Working => self.duration,
+            Habit::Greedy | Habit::Reading => Duration::ZERO,
+        };
+        let start = now() + warm_up;
+        let end = start + self.duration;
         for child in &mut children {
             let input = child.stdin.as_mut().expect("a pipe");
             writeln!(input, "{}", end.as_nanos()).expect("the process reads it");
@@ -110,6 +118,7 @@ impl Crowd {
             let status = child.wait().expect("a child of this process");
             assert!(status.success(), "a process of waiters failed: {status}");
         }
+        all.retain(|grant| grant.granted >= start);
         all.sort_by_key(|grant| grant.granted);
         Grants {
             all,

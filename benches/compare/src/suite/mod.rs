@@ -30,7 +30,8 @@ const GRANTS: &str = "acquisitions a second";
 const FAIRNESS: &str = "Jain index";
 const UNSERVED: &str = "never served";
 const WORK_NOTE: &str = "Each process holds the lock for 5 ms, and then pauses at random. Together \
-                         they want the lock nearly all of the time.";
+                         they want the lock nearly all of the time. The first half of each run \
+                         does not count.";
 
 pub(crate) fn entries() -> impl Iterator<Item = &'static Entry> {
     let stores = [
