@@ -35,7 +35,7 @@ pub(crate) fn url() -> Result<String, Failure> {
 /// Says where the locks of `--local` are, because another user sees other ones.
 pub(crate) fn name_directory(args: &StoreArgs) -> Result<(), Failure> {
     if args.local {
-        print_error(&format_args!("the locks in {}", directory()?.display()));
+        print_error(&format_args!("the locks are in {}", directory()?.display()));
     }
     Ok(())
 }

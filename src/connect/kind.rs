@@ -144,8 +144,11 @@ impl<'a> Target<'a> {
         let kind = kinds.iter().find(|kind| kind.beginnings.iter().any(begins));
         let is_settings = kind.is_some() && urls::is_settings(url);
         if urls::scheme(url).is_none() && !is_settings {
-            // The address of a Redis server is often written as `host:6379`.
-            return Err(settings.refuse(if cfg!(feature = "redis") {
+            let is_path = url.starts_with(['/', '.', '~']);
+            return Err(settings.refuse(if is_path && cfg!(feature = "files") {
+                "invalid URL: the scheme is missing: write file:///directory, or"
+            } else if cfg!(feature = "redis") {
+                // The address of a Redis server is often written as `host:6379`.
                 "invalid URL: the scheme is missing: write redis://host:6379, or"
             } else {
                 "invalid URL: the scheme is missing:"

@@ -84,6 +84,15 @@ fn an_unknown_scheme_lists_those_of_this_build() {
     assert!(said.contains("other processes") && !said.contains("memory://"));
 }
 
+#[cfg(feature = "files")]
+#[test]
+fn a_path_gets_the_advice_to_write_a_file_url() {
+    for path in ["/var/lock/shop", "./locks", "~/locks"] {
+        let said = refusal(Connector::new(path));
+        assert!(said.contains("write file:///directory"), "{said}");
+    }
+}
+
 #[test]
 fn no_error_shows_a_password() {
     for url in [

@@ -93,7 +93,7 @@ fn local_locks_are_in_the_home_of_the_password_database_whatever_the_variables_s
         "$FENCELOCK" list --local
         stat -c "mode %a" my*/.local/state/fencelock"#;
     if let Some(output) = Shell::new("local").run_with_home("my 100%? #1", script) {
-        let directory = "the locks in DIR/my 100%? #1/.local/state/fencelock";
+        let directory = "the locks are in DIR/my 100%? #1/.local/state/fencelock";
         let expected = [
             "first",
             "held by",

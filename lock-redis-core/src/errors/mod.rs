@@ -58,6 +58,14 @@ pub(crate) fn no_connection_within(server: impl fmt::Display, limit: Duration) -
     ))
 }
 
+/// The same with TLS. A server without TLS does not answer the handshake.
+pub(crate) fn no_tls_connection_within(server: impl fmt::Display, limit: Duration) -> BackendError {
+    let silence = no_connection_within(server, limit);
+    BackendError::transient(format!(
+        "{silence} (if this port has no TLS, write redis:// in place of rediss://)"
+    ))
+}
+
 /// A request to one server failed. That server is taken for the only one, so a redirection means
 /// that it is a node of a cluster.
 pub(crate) fn request_to_single_server_failed(failure: &Failure) -> BackendError {

@@ -12,7 +12,7 @@ use crate::connect::dial::{Connected, Subscription, connect, subscriber};
 use crate::connect::endpoint::Endpoint;
 use crate::driver::{ChannelKind, Client};
 use crate::errors::failure::Failure;
-use crate::errors::{cannot_connect, no_connection_within};
+use crate::errors::{cannot_connect, no_connection_within, no_tls_connection_within};
 
 /// One server, or the primary that sentinels know.
 pub(crate) enum Server<C: Client> {
@@ -87,6 +87,7 @@ impl<C: Client> Server<C> {
     ) -> Result<T, BackendError> {
         match tokio::time::timeout(timeout, connecting).await {
             Ok(result) => result.map_err(|failure| cannot_connect(&self.to_string(), &failure)),
+            Err(_) if self.endpoint().tls => Err(no_tls_connection_within(self, timeout)),
             Err(_) => Err(no_connection_within(self, timeout)),
         }
     }

@@ -90,6 +90,17 @@ async fn plain_text_to_a_tls_port_and_tls_to_a_plain_port_are_refused() {
     assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
 }
 
+/// Redis answers only if the random bytes of the handshake contain a line end.
+#[tokio::test]
+async fn a_port_that_ignores_the_handshake_gets_advice_about_tls() {
+    choose_provider();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("rediss://{}", silent.local_addr().unwrap());
+    let builder = Backend::builder(url).with_certificates(trusting(&AUTHORITY.certificate()));
+    let error = builder.with_connect_timeout(SECOND).connect().await;
+    assert_error(&error.unwrap_err(), BackendErrorKind::Transient, "no TLS");
+}
+
 #[tokio::test]
 async fn certificates_for_a_plain_url_are_invalid() {
     let builder = Backend::builder(format!("redis://{}", closed()));
