@@ -38,7 +38,7 @@ pub(crate) enum Task {
     Lead(Lead),
     /// Print the state of a lock: `free`, or `held` with label, remaining time and fencing token
     Status(Status),
-    /// Print the state of a lock now and after each change, until interrupted
+    /// Print the state of a lock now and when it changes, until interrupted
     Watch(Watch),
     /// Print the locks that are held, with label, remaining time and fencing token
     List(List),

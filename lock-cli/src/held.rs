@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fencelock::{
     DistributedLock, Holder, JobState, LocalHandoff, LockError, LockGuard, LockOptions,
-    LockSetGuard, LossReason, Period, PeriodGuard, RenewalPolicy,
+    LockSetGuard, LossReason, Period, PeriodGuard, Released, RenewalPolicy,
 };
 use tokio::time::timeout;
 
@@ -251,7 +251,10 @@ impl Held {
         let used_up = match (self, interval) {
             (Self::Locks(locks), None) => {
                 log::step(&"releasing the lock");
-                return locks.release().await.map(drop);
+                if locks.release().await? != Released::Released {
+                    print_error(&"the command has ended, but its lock was lost before that");
+                }
+                return Ok(());
             }
             (Self::Locks(locks), Some(interval)) => keep(store, run, locks, interval).await,
             (Self::Job(job), _) if has_succeeded => {

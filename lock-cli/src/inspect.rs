@@ -1,21 +1,16 @@
-//! The subcommands `status`, `watch` and `list`.
+//! The subcommands `status` and `list`.
 
 use std::io::{self, Write as _};
-use std::time::Duration;
 
-use fencelock::{BackendErrorKind, FencingToken, Holder, LockBackend as _, LockKey, Moment};
+use fencelock::{BackendErrorKind, FencingToken, Holder, LockKey};
 use serde_json::json;
-use tokio::time::{sleep, timeout};
 
-use crate::args::{List, Status, Watch};
+use crate::args::{List, Status};
 use crate::failure::Failure;
 use crate::job::Job;
 use crate::report::Report;
 use crate::store::{Connecting, Store, connect_to_one, open};
 use crate::{local, print_error, table};
-
-/// How often `watch` reads the lock if no wake-up comes.
-const RECHECK: Duration = Duration::from_secs(1);
 
 /// How many locks `list` prints at most.
 const MAX_LISTED: usize = 10_000;
@@ -64,72 +59,6 @@ async fn status_of_all(status: &Status) -> Result<u8, Failure> {
     } else {
         0
     })
-}
-
-/// The states that `watch` tells apart. A renewal does not change the state.
-#[derive(PartialEq, Eq)]
-enum State {
-    Free,
-    Held {
-        /// `None` if there are others: each renewal can change which of the holders is named.
-        label: Option<String>,
-        token: Option<FencingToken>,
-        others: u32,
-    },
-    Unknown(String),
-}
-
-/// Prints the state of the lock now and after each change, with the seconds since the start.
-/// Returns only if that fails.
-pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
-    let lock = &watch.lock;
-    let store = Store::connect(&lock.store).await?;
-    let key = LockKey::with_prefix(&lock.store.prefix, &lock.key)?;
-    let watched = store.locks.lock(&lock.key);
-    let (start, mut last, mut wakeup) = (Moment::now(), None, None);
-    loop {
-        if wakeup.is_none()
-            && let Some(wakeups) = store.backend.wakeups()
-        {
-            wakeup = wakeups.subscribe(&key, None).await.ok();
-        }
-        let (state, text, mut json) = match watched.status().await {
-            Ok(holder) => {
-                let (text, json) = (describe(holder.as_ref()), as_json(&key, holder.as_ref()));
-                let held = |holder: Holder| State::Held {
-                    label: holder.label.filter(|_| holder.others == 0),
-                    token: holder.fencing,
-                    others: holder.others,
-                };
-                (holder.map_or(State::Free, held), text, json)
-            }
-            Err(error) => {
-                let error = error.to_string();
-                let json = json!({ "key": key.as_str(), "error": error });
-                (
-                    State::Unknown(error.clone()),
-                    format!("unknown: {error}"),
-                    json,
-                )
-            }
-        };
-        if last.as_ref() != Some(&state) {
-            let seconds = start.elapsed().as_secs_f64();
-            print_line(&if watch.json {
-                if let Some(fields) = json.as_object_mut() {
-                    fields.insert("seconds".to_owned(), seconds.into());
-                }
-                json.to_string()
-            } else {
-                format!("{seconds:10.3}  {text}")
-            })?;
-            last = Some(state);
-        }
-        match &mut wakeup {
-            Some(wakeup) => drop(timeout(RECHECK, wakeup.notified()).await),
-            None => sleep(RECHECK).await,
-        }
-    }
 }
 
 /// Prints the locks that are held, one on each line.

@@ -11,7 +11,7 @@
 //! | `starter` | the child process that becomes the command |
 //! | `enforcer` | the child process that ends the command in time |
 //! | `orphan`, `exit_order`, `zombies` | the enforcer releases the locks if `run` is killed |
-//! | `inspect` | `fencelock status`, `watch` and `list` |
+//! | `inspect`, `watch` | `fencelock status`, `list` and `watch` |
 //! | `report`, `job`, `table` | `status --all` and `list --table` |
 //! | `check` | `fencelock check` |
 //! | `init` | `fencelock init` |
@@ -65,6 +65,7 @@ mod table;
 #[cfg(unix)]
 mod terminal;
 mod times;
+mod watch;
 #[cfg(unix)]
 mod zombies;
 
@@ -137,7 +138,7 @@ fn start(Arguments { task, verbose }: Arguments) -> Result<u8, Failure> {
                 "fencelock run and lead need process groups and signals, which only Unix has",
             )),
             Task::Status(status) => inspect::status(&status).await,
-            Task::Watch(watch) => inspect::watch(&watch).await,
+            Task::Watch(watch) => watch::watch(&watch).await,
             Task::List(list) => inspect::list(&list).await,
             Task::Check(check) => check::check(&check).await,
             Task::Init(store) => init::init(&store).await,

@@ -185,6 +185,20 @@ fn a_forced_release_fences_the_old_holder_and_frees_the_lock() {
 }
 
 #[test]
+fn a_loss_that_only_the_release_finds_is_reported_and_keeps_the_exit_code() {
+    let stage = Stage::new();
+    let script = "echo $$ > pid; while ! [ -e go ]; do sleep 0.02; done; exit 5";
+    let tool = Tool::start(stage.run("--ttl 1h", script));
+    stage.read("pid");
+    output(&stage, &["release", "--force", "--key", "k"]);
+    std::fs::write(stage.path("go"), "").unwrap();
+    let ended = tool.output();
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(said.contains("its lock was lost before that"), "{said}");
+    assert_eq!(ended.status.code(), Some(5));
+}
+
+#[test]
 fn a_forced_release_deletes_data_only_on_request() {
     let stage = Stage::new();
     let force = ["release", "--force", "--key", "k"];

@@ -1,0 +1,111 @@
+//! The subcommand `watch`.
+
+use std::time::Duration;
+
+use fencelock::{FencingToken, Holder, LockBackend as _, LockKey, Moment, Wakeup};
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use crate::args::Watch;
+use crate::failure::Failure;
+use crate::inspect::{as_json, describe, print_line};
+use crate::store::Store;
+
+/// The pauses between two readings of the lock, unless a wake-up comes.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// The states that `watch` tells apart. A renewal does not change the state.
+#[derive(PartialEq, Eq)]
+enum State {
+    Free,
+    Held {
+        /// `None` if there are others: each renewal can change which of the holders is named.
+        label: Option<String>,
+        token: Option<FencingToken>,
+        others: u32,
+    },
+    Unknown(String),
+}
+
+/// Prints the state of the lock now and when it changes, with the seconds since the start.
+/// Returns only if that fails.
+pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
+    let lock = &watch.lock;
+    let store = Store::connect(&lock.store).await?;
+    let key = LockKey::with_prefix(&lock.store.prefix, &lock.key)?;
+    let watched = store.locks.lock(&lock.key);
+    let (start, mut last, mut wakeup) = (Moment::now(), None, None);
+    let mut pause = LONGEST_PAUSE;
+    loop {
+        if wakeup.is_none()
+            && let Some(wakeups) = store.backend.wakeups()
+        {
+            wakeup = wakeups.subscribe(&key, None).await.ok();
+        }
+        let (state, text, mut json) = match watched.status().await {
+            Ok(holder) => {
+                let (text, json) = (describe(holder.as_ref()), as_json(&key, holder.as_ref()));
+                let held = |holder: Holder| State::Held {
+                    label: holder.label.filter(|_| holder.others == 0),
+                    token: holder.fencing,
+                    others: holder.others,
+                };
+                (holder.map_or(State::Free, held), text, json)
+            }
+            Err(error) => {
+                let error = error.to_string();
+                let json = json!({ "key": key.as_str(), "error": error });
+                (
+                    State::Unknown(error.clone()),
+                    format!("unknown: {error}"),
+                    json,
+                )
+            }
+        };
+        if last.as_ref() != Some(&state) {
+            let seconds = start.elapsed().as_secs_f64();
+            print_line(&if watch.json {
+                if let Some(fields) = json.as_object_mut() {
+                    fields.insert("seconds".to_owned(), seconds.into());
+                }
+                json.to_string()
+            } else {
+                format!("{seconds:10.3}  {text}")
+            })?;
+            last = Some(state);
+        }
+        match &mut wakeup {
+            Some(wakeup) => pause = wait(wakeup.as_mut(), pause).await,
+            None => sleep(LONGEST_PAUSE).await,
+        }
+    }
+}
+
+/// Waits for a wake-up or for `pause`, and returns the next pause. The reading after a wake-up
+/// often comes before the next grant, which sends no wake-up. So further ones follow soon.
+async fn wait(wakeup: &mut dyn Wakeup, pause: Duration) -> Duration {
+    match timeout(pause, wakeup.notified()).await {
+        Ok(()) => SHORTEST_PAUSE,
+        Err(_) => pause.saturating_mul(2).min(LONGEST_PAUSE),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fencelock::backend::kit::Subscribers;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn readings_follow_soon_after_a_wakeup_and_then_once_a_second() {
+        let subscribers = Subscribers::default();
+        let mut wakeup = subscribers.subscribe(["k"], ());
+        subscribers.wake("k");
+        let mut pause = LONGEST_PAUSE;
+        for expected in [50, 100, 200, 400, 800, 1000, 1000] {
+            pause = wait(&mut wakeup, pause).await;
+            assert_eq!(pause.as_millis(), expected);
+        }
+    }
+}
