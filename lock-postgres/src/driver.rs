@@ -39,6 +39,11 @@ pub(crate) trait Connection: Send + Sync {
     /// Runs statements without secrets, in one transaction.
     async fn execute(&self, text: &str) -> Result<(), Failure>;
 
+    /// Whether [`query`](Self::query) also takes several statements, and sends them as one request.
+    fn joins_statements(&self) -> bool {
+        false
+    }
+
     fn is_closed(&self) -> bool;
 
     /// Waits until the connection is closed.

@@ -6,6 +6,7 @@ use lock_core::{BackendError, BackendErrorKind};
 pub(crate) mod code {
     pub(crate) const READ_ONLY: &str = "25006";
     pub(crate) const UNKNOWN_STATEMENT: &str = "26000";
+    pub(crate) const DUPLICATE_STATEMENT: &str = "42P05";
     pub(crate) const INVALID_AUTHORIZATION: &str = "28000";
     pub(crate) const INVALID_PASSWORD: &str = "28P01";
     pub(crate) const INVALID_SCHEMA: &str = "3F000";

@@ -4,8 +4,9 @@
 //! session does not have it, the whole text is sent, and the session gets it for later calls.
 //! Planning the text takes several times as long as running it.
 
+use std::collections::HashSet;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use lock_core::BackendError;
 use lock_core::backend::force::Finding;
@@ -35,6 +36,8 @@ struct Shared {
 pub(crate) struct Session {
     pub(crate) connection: Box<dyn Connection>,
     epoch: Epoch,
+    /// The hashes of the statements that were sent together with their `PREPARE`.
+    used: Mutex<HashSet<u64>>,
     server: Server,
 }
 
@@ -56,6 +59,7 @@ impl Server {
         let epoch = *self.0.epoch.borrow();
         Ok(Session {
             epoch,
+            used: Mutex::default(),
             connection: self.0.driver.open(on_message).await?,
             server: self.clone(),
         })
@@ -134,7 +138,18 @@ impl Session {
         if self.server.0.accepts_prepare.get() != Some(&true) || arguments.is_empty() {
             return connection.query(&whole()).await;
         }
-        match connection.query(&text.execute(preamble, arguments)).await {
+        let call = text.execute(preamble, arguments);
+        // Finding out that the statement is missing would take such a connection three more round
+        // trips. A caller that gives up meanwhile loses the connection, and has to begin again.
+        if connection.joins_statements() && self.is_first_use(text) {
+            let both = format!("{}; {call}", text.prepare(preamble));
+            match connection.query(&both).await {
+                // The session of a pooler has it already. Nothing has run.
+                Err(failure) if failure.has_code(code::DUPLICATE_STATEMENT) => {}
+                answer => return answer,
+            }
+        }
+        match connection.query(&call).await {
             // Nothing has run.
             Err(failure) if failure.has_code(code::UNKNOWN_STATEMENT) => {}
             answer => return answer,
@@ -142,6 +157,11 @@ impl Session {
         // Behind a pooler, another session may get the statement, or have it already.
         let (whole, prepare) = (whole(), text.prepare(preamble));
         tokio::join!(biased; connection.query(&whole), connection.execute(&prepare)).0
+    }
+
+    fn is_first_use(&self, text: &Text) -> bool {
+        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        used.insert(text.hash)
     }
 
     /// Notes that the server refuses writes. All connections of this epoch are replaced.

@@ -199,6 +199,10 @@ impl Connection for Remote {
         self.query(text).await.map(drop)
     }
 
+    fn joins_statements(&self) -> bool {
+        true
+    }
+
     fn is_closed(&self) -> bool {
         self.requests.is_closed()
     }

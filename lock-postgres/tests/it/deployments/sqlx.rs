@@ -4,6 +4,7 @@ use lock_core::{BackendError, BackendErrorKind, ForceRelease as _, LockBackend a
 use lock_postgres::PostgresBackend;
 use lock_testkit::deployment::Deployment;
 use lock_testkit::server::{PgBouncer, PostgresServer};
+use lock_testkit::tcp_proxy::TcpProxy;
 
 use super::sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use super::sqlx::{Executor as _, PgPool};
@@ -92,6 +93,30 @@ async fn new_connections_have_the_present_options_of_the_pool() {
         "0",
     )
     .await;
+}
+
+/// Otherwise a client with a short timeout never gets past the first use of a statement.
+#[tokio::test]
+async fn the_first_attempt_and_release_of_a_connection_take_one_round_trip_each() {
+    let (server, _) = server_and_client().await;
+    let proxy = TcpProxy::start(server.port());
+    let url = format!("postgres://postgres@{}/postgres", proxy.address());
+    let backend = PostgresBackend::from_sqlx(&pool(&url)).unwrap();
+    let (k, me) = (key("k"), owner());
+    backend.inspect(&k).await.unwrap();
+    let before = proxy.round_trips();
+    take(&backend, &k, &me).await;
+    backend.release(&k, &me).await.unwrap();
+    assert_eq!(proxy.round_trips() - before, 2);
+}
+
+#[tokio::test]
+async fn locks_work_on_a_session_of_a_pooler_that_an_earlier_client_has_used() {
+    let (server, _) = server_and_client().await;
+    let pooler = PgBouncer::start(&server);
+    for _ in 0..3 {
+        round_trip(&PostgresBackend::from_sqlx(&pool(&pooler.url())).unwrap()).await;
+    }
 }
 
 #[tokio::test]
