@@ -10,6 +10,19 @@ use lock_testkit::{Ability, Case, Fixture, Gap};
 
 use crate::support::connect;
 
+/// A pooler hides the end of an idle session from its clients. So this first waits a little for a
+/// request.
+const CUT_DURING_A_REQUEST: &str = "DO $$ BEGIN
+  FOR round IN 1..200 LOOP
+    PERFORM pg_stat_clear_snapshot();
+    EXIT WHEN EXISTS (SELECT FROM pg_stat_activity WHERE state = 'active'
+      AND backend_type = 'client backend' AND pid <> pg_backend_pid());
+    PERFORM pg_sleep(0.001);
+  END LOOP;
+  PERFORM pg_terminate_backend(pid) FROM pg_stat_activity
+  WHERE backend_type = 'client backend' AND pid <> pg_backend_pid();
+END $$";
+
 /// How clients connect.
 pub(crate) trait Kind: Send + Sync + 'static {
     const HAS_POOLER: bool = false;
@@ -155,7 +168,11 @@ impl<K: Kind> Fixture for Postgres<K> {
     }
 
     async fn cut_connections(&self) -> bool {
-        self.server().cut_connections();
+        if K::HAS_POOLER {
+            self.server().sql(CUT_DURING_A_REQUEST);
+        } else {
+            self.server().cut_connections();
+        }
         true
     }
 
