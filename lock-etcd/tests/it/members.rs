@@ -11,18 +11,23 @@ use crate::support::*;
 async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused() {
     need_etcd!();
     let cluster = EtcdCluster::start();
-    let leader = cluster.leader();
-    let url = cluster.members[(leader + 1) % 3].url();
-    let (client, key, period) = (connect(&url).await, key("nightly"), 12 * LASTING);
-    let guard = locks(&url).await.lock("nightly").acquire().await.unwrap();
-    guard.keep_for(period).await.unwrap();
-    let earlier = remaining(&client, &key).await - 4 * SECOND;
+    let mut clients = Vec::new();
+    for member in &cluster.members {
+        clients.push(connect(&member.url()).await);
+    }
+    let (locks, key) = (locks(&cluster.members[0].url()).await, key("nightly"));
+    let guard = locks.lock("nightly").acquire().await.unwrap();
+    guard.keep_for(12 * LASTING).await.unwrap();
+    let earlier = remaining(&clients[0], &key).await - 4 * SECOND;
     eventually("time passes", async || {
-        remaining(&client, &key).await <= earlier
+        remaining(&clients[0], &key).await <= earlier
     })
     .await;
 
+    // Only now, because the members of a busy machine may have elected another one.
+    let leader = cluster.leader();
     cluster.cut_off(Some(leader));
+    let client = &clients[(leader + 1) % 3];
     eventually("the period begins again", async || {
         let holder = timeout(SECOND, client.inspect(&key)).await;
         matches!(holder, Ok(Ok(Some(holder))) if holder.remaining > Some(earlier + SECOND))
