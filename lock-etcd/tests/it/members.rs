@@ -71,6 +71,7 @@ async fn a_lock_and_its_watch_outlive_compaction_and_a_restart() {
         server.cli(&["put", "other", "data"]);
     }
     server.cli(&["compact", "--physical", "5"]);
+    await_saving(&server);
     server.restart();
     let watches = || server.metric("etcd_debugging_mvcc_watcher_total ");
     eventually("the watch is back", async || watches() == Some(1.0)).await;
@@ -98,6 +99,7 @@ async fn no_lock_relies_on_a_lease_that_a_former_leader_knew() {
     assert_eq!(known.len(), 3);
     client.release(&released, &owners[2]).await.unwrap();
 
+    await_saving(&server);
     server.restart();
     eventually("etcd answers", async || {
         client.inspect(&usual).await.is_ok()
