@@ -10,7 +10,7 @@ use lock_testkit::tcp_proxy::TcpProxy;
 use lock_testkit::{Ability, Case, Fixture, Gap};
 use tokio::task::block_in_place;
 
-use crate::support::{SHARED, await_saving, connect, leases_in, need_etcd};
+use crate::support::{SHARED, connect, leases_in, need_etcd, wait_until_saved};
 
 lock_testkit::conformance!(Etcd);
 
@@ -111,14 +111,14 @@ impl Fixture for Etcd {
 
     async fn restart(&self) -> bool {
         block_in_place(|| {
-            await_saving(&self.own());
+            wait_until_saved(&self.own());
             self.own().restart();
         });
         true
     }
 
     async fn stop(&self) -> bool {
-        block_in_place(|| await_saving(&self.own()));
+        block_in_place(|| wait_until_saved(&self.own()));
         self.own().stop();
         true
     }

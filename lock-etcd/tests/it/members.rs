@@ -1,6 +1,6 @@
 //! What a new leader of etcd, a restart and compaction do to a lock.
 
-use lock_core::{BackendErrorKind, LockBackend as _};
+use lock_core::{BackendErrorKind, LockBackend as _, Moment};
 use lock_etcd::EtcdBackend;
 use lock_testkit::server::{EtcdCluster, EtcdServer, Port};
 use tokio::time::timeout;
@@ -23,14 +23,17 @@ async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused(
         remaining(&clients[0], &key).await <= earlier
     })
     .await;
+    let start = Moment::now();
 
-    // Only now, because the members of a busy machine may have elected another one.
+    // On a busy machine, the leader may have changed since the start.
     let leader = cluster.leader();
     cluster.cut_off(Some(leader));
     let client = &clients[(leader + 1) % 3];
     eventually("the period begins again", async || {
+        // The end of the period must move. etcd may answer no read for seconds after an election.
+        let beyond_old_end = earlier + 2 * SECOND - start.elapsed();
         let holder = timeout(SECOND, client.inspect(&key)).await;
-        matches!(holder, Ok(Ok(Some(holder))) if holder.remaining > Some(earlier + SECOND))
+        matches!(holder, Ok(Ok(Some(holder))) if holder.remaining > Some(beyond_old_end))
     })
     .await;
     eventually("the old leader is refused", async || {
@@ -71,7 +74,7 @@ async fn a_lock_and_its_watch_outlive_compaction_and_a_restart() {
         server.cli(&["put", "other", "data"]);
     }
     server.cli(&["compact", "--physical", "5"]);
-    await_saving(&server);
+    wait_until_saved(&server);
     server.restart();
     let watches = || server.metric("etcd_debugging_mvcc_watcher_total ");
     eventually("the watch is back", async || watches() == Some(1.0)).await;
@@ -99,7 +102,7 @@ async fn no_lock_relies_on_a_lease_that_a_former_leader_knew() {
     assert_eq!(known.len(), 3);
     client.release(&released, &owners[2]).await.unwrap();
 
-    await_saving(&server);
+    wait_until_saved(&server);
     server.restart();
     eventually("etcd answers", async || {
         client.inspect(&usual).await.is_ok()
