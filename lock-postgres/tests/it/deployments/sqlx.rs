@@ -1,10 +1,13 @@
 //! A backend from a pool of sqlx. This file is compiled once for each version.
 
-use lock_core::{BackendError, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError};
+use lock_core::{
+    BackendError, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError, Locks,
+};
 use lock_postgres::PostgresBackend;
 use lock_testkit::deployment::Deployment;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 use lock_testkit::tcp_proxy::TcpProxy;
+use tokio::task::JoinSet;
 
 use super::sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use super::sqlx::{Executor as _, PgPool};
@@ -108,6 +111,45 @@ async fn the_first_attempt_and_release_of_a_connection_take_one_round_trip_each(
     take(&backend, &k, &me).await;
     backend.release(&k, &me).await.unwrap();
     assert_eq!(proxy.round_trips() - before, 2);
+}
+
+/// The connection counts the statement as prepared, and the server has never seen it.
+#[tokio::test]
+async fn locks_work_after_the_first_attempt_of_a_connection_was_dropped() {
+    let (server, _) = server_and_client().await;
+    let backend = PostgresBackend::from_sqlx(&pool(&server.url())).unwrap();
+    let (dropped, me) = (key("dropped"), owner());
+    backend.inspect(&dropped).await.unwrap();
+    // The attempt waits behind this request, and so is not sent.
+    server.pause();
+    let mut earlier = backend.inspect(&dropped);
+    tokio::select! {
+        biased;
+        _ = &mut earlier => panic!("a paused server has answered"),
+        _ = attempt(&backend, &dropped, &me) => panic!("a paused server has answered"),
+        () = std::future::ready(()) => {}
+    }
+    server.resume();
+    earlier.await.unwrap();
+    round_trip(&backend).await;
+    assert!(backend.inspect(&dropped).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn ten_first_callers_get_their_locks_with_the_default_timeout_at_400_ms() {
+    let (server, _) = server_and_client().await;
+    let proxy = TcpProxy::start(server.port());
+    proxy.set_delay(200 * MS);
+    let url = format!("postgres://postgres@{}/postgres", proxy.address());
+    let locks = Locks::new(PostgresBackend::from_sqlx(&pool(&url)).unwrap()).with_wait(TTL);
+    let mut callers = JoinSet::new();
+    for name in 0..10 {
+        let lock = locks.lock(format!("k{name}"));
+        callers.spawn(async move { lock.acquire().await });
+    }
+    for guard in callers.join_all().await {
+        guard.unwrap().check().unwrap();
+    }
 }
 
 #[tokio::test]
