@@ -36,7 +36,8 @@ struct Shared {
 pub(crate) struct Session {
     pub(crate) connection: Box<dyn Connection>,
     epoch: Epoch,
-    /// The hashes of the statements that were sent together with their `PREPARE`.
+    /// The hashes of the statements that had their first use. The server may still lack them: the
+    /// request may have been dropped, or a pooler may have changed the session.
     used: Mutex<HashSet<u64>>,
     server: Server,
 }
@@ -139,12 +140,12 @@ impl Session {
             return connection.query(&whole()).await;
         }
         let call = text.execute(preamble, arguments);
-        // Finding out that the statement is missing would take such a connection three more round
-        // trips. A caller that gives up meanwhile loses the connection, and has to begin again.
+        // sqlx sends one request at a time, so the steps below would take three round trips. With a
+        // short timeout, each caller would give up before the statement is prepared.
         if connection.joins_statements() && self.is_first_use(text) {
             let both = format!("{}; {call}", text.prepare(preamble));
             match connection.query(&both).await {
-                // The session of a pooler has it already. Nothing has run.
+                // Another client of a pooler has prepared the statement. Nothing has run.
                 Err(failure) if failure.has_code(code::DUPLICATE_STATEMENT) => {}
                 answer => return answer,
             }
