@@ -1,5 +1,6 @@
 //! gRPC over one connection to one member.
 
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -42,19 +43,28 @@ impl Connection {
         scheme: &str,
         member: Member,
     ) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
-        let (sender, driver) = Builder::new(TokioExecutor::new())
+        let (requests, mut driver) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .handshake(TokioIo::new(stream))
             .await?;
-        Handle::current().spawn(driver);
+        let queueing = Arc::<Mutex<()>>::default();
+        let sender = Sender {
+            requests,
+            queueing: Arc::clone(&queueing),
+        };
+        Handle::current().spawn(async move {
+            let _ = (&mut driver).await;
+            let _alone = queueing.lock();
+            drop(driver);
+        });
         // A member that has no leader then refuses requests and ends watches, and does not wait.
         let mut metadata = MetadataMap::new();
         metadata.insert("hasleader", AsciiMetadataValue::from_static("true"));
         Ok(Self {
             origin: format!("{scheme}://{member}").parse()?,
-            sender: Sender(sender),
+            sender,
             member,
             metadata,
         })
@@ -69,7 +79,7 @@ impl Connection {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.sender.0.is_closed()
+        self.sender.requests.is_closed()
     }
 
     pub(super) async fn stream<C: Call>(
@@ -99,7 +109,12 @@ impl Connection {
 }
 
 #[derive(Clone)]
-struct Sender(SendRequest<Body>);
+struct Sender {
+    requests: SendRequest<Body>,
+    /// Held while a request is queued, and while the queue is dropped. hyper never answers a
+    /// request that one thread queues while another one drops the queue.
+    queueing: Arc<Mutex<()>>,
+}
 
 impl tower_service::Service<hyper::Request<Body>> for Sender {
     type Response = hyper::Response<Incoming>;
@@ -107,10 +122,57 @@ impl tower_service::Service<hyper::Request<Body>> for Sender {
     type Future = BoxFuture<'static, hyper::Result<Self::Response>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<hyper::Result<()>> {
-        self.0.poll_ready(context)
+        self.requests.poll_ready(context)
     }
 
     fn call(&mut self, request: hyper::Request<Body>) -> Self::Future {
-        Box::pin(self.0.send_request(request))
+        let _alone = self.queueing.lock();
+        Box::pin(self.requests.send_request(request))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use futures_util::FutureExt as _;
+    use lock_core::Moment;
+    use tokio::io::duplex;
+    use tokio::task::yield_now;
+    use tower_service::Service as _;
+
+    use super::*;
+
+    /// Sends requests from this thread while their connection ends on another one.
+    fn send_while_a_connection_ends() {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().build().unwrap();
+        let ((stream, server), host) = (duplex(1024), "a".to_owned());
+        let opening = Connection::over(stream, "http", Member { host, port: 1 });
+        let connection = runtime.block_on(opening).unwrap();
+        drop(server);
+        let mut sender = connection.sender.clone();
+        let responses: Vec<_> = thread::scope(|scope| {
+            scope.spawn(|| {
+                while runtime.metrics().num_alive_tasks() > 0 {
+                    runtime.block_on(yield_now());
+                }
+            });
+            let open = (0..1000).take_while(|_| !connection.is_closed());
+            open.map(|_| sender.call(hyper::Request::default()))
+                .collect()
+        });
+        for response in responses {
+            let has_failed = matches!(response.now_or_never(), Some(Err(_)));
+            assert!(has_failed, "a request still waits");
+        }
+    }
+
+    #[test]
+    fn a_request_fails_if_its_connection_ends_while_it_is_queued() {
+        let start = Moment::now();
+        while start.elapsed() < Duration::from_secs(2) {
+            send_while_a_connection_ends();
+        }
     }
 }
