@@ -90,13 +90,16 @@ impl Driver for Sibling {
                 (_, Error::PoolTimedOut) => transient(&"no connection in time"),
                 (_, error) => transient(&error),
             })?;
-        let (requests, queue) = mpsc::unbounded_channel();
+        let (requests, mut queue) = mpsc::unbounded_channel();
         let (_alive, dropped) = oneshot::channel();
         Handle::current().spawn(async move {
             tokio::select! {
-                _ = owned.serve(queue, on_message) => {}
+                _ = owned.serve(&mut queue, on_message) => {}
                 _ = dropped => {}
             }
+            // Dropping the queue would leave a request unanswered that another thread just adds.
+            queue.close();
+            while queue.recv().await.is_some() {}
         });
         let connection = Remote { requests, _alive };
         let read_only = timeout(
@@ -131,7 +134,7 @@ impl Owned {
     /// Returns when the connection has ended. sqlx must not open another one in silence.
     async fn serve(
         mut self,
-        mut queue: mpsc::UnboundedReceiver<Request>,
+        queue: &mut mpsc::UnboundedReceiver<Request>,
         mut on_message: OnMessage,
     ) -> Option<()> {
         let listener = self.0.as_mut()?;
