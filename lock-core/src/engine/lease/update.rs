@@ -297,7 +297,10 @@ impl UpdatePermit {
                 error.kind(),
                 BackendErrorKind::Transient | BackendErrorKind::Unknown
             );
-            last_error = LockError::from_backend(&lease.key, error);
+            // An earlier request may have been applied, whatever happened to this one.
+            if error.may_have_been_applied() || !matches!(last_error, LockError::Unknown { .. }) {
+                last_error = LockError::from_backend(&lease.key, error);
+            }
             let pause = RETRY_PAUSE.max(divide(limit, 16));
             if !may_retry || start.elapsed().saturating_add(pause) >= limit {
                 return Err(last_error);

@@ -423,6 +423,23 @@ async fn an_extension_that_failed_leaves_the_lock_held_as_before() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_error_says_that_an_earlier_request_may_have_been_applied() {
+    for shorter in [false, true] {
+        for later in [refused(), BackendError::permanent("wrong password")] {
+            let backend = Scripted::honest();
+            let guard = hold(&backend, "k", by_hand(TTL).with_op_timeout(OP)).await;
+            let renewals = backend.on(Op::Renew);
+            renewals.next(Effect::LoseReply(cut()));
+            renewals.always(Effect::FailBefore(later));
+            let error = update(&guard, shorter).await.unwrap_err();
+            assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+            assert!(requests(&backend).len() > 1);
+            assert_eq!(entry_left(&backend, "k") < TTL - OP, shorter);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shortening_ends_in_time_whatever_the_store_does() {
     for failure in failures() {
         let backend = Scripted::honest();
