@@ -97,9 +97,7 @@ impl Driver for Sibling {
                 _ = owned.serve(&mut queue, on_message) => {}
                 _ = dropped => {}
             }
-            // Dropping the queue would leave a request unanswered that another thread just adds.
-            queue.close();
-            while queue.recv().await.is_some() {}
+            fail_remaining(queue).await;
         });
         let connection = Remote { requests, _alive };
         let read_only = timeout(
@@ -126,6 +124,13 @@ impl fmt::Display for Sibling {
 }
 
 type Request = (String, oneshot::Sender<Result<Vec<Row>, Failure>>);
+
+/// Closes the queue, and fails its requests. Dropping the queue is not enough: a request that
+/// another thread adds at that moment would never get an answer.
+async fn fail_remaining(mut queue: mpsc::UnboundedReceiver<Request>) {
+    queue.close();
+    while queue.recv().await.is_some() {}
+}
 
 /// A connection in its task.
 struct Owned(Option<PgListener>);
@@ -259,5 +264,44 @@ fn failure(error: Error) -> Failure {
         None => BackendError::unknown(error.to_string())
             .with_source(error)
             .into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+    use std::time::Duration;
+
+    use lock_core::Moment;
+    use tokio::sync::oneshot::error::TryRecvError;
+
+    use super::*;
+
+    /// Adds requests on this thread while another one closes their queue.
+    fn send_while_the_queue_closes() {
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let (requests, queue) = mpsc::unbounded_channel();
+        let answers: Vec<_> = thread::scope(|scope| {
+            scope.spawn(|| runtime.block_on(fail_remaining(queue)));
+            let send = |_| {
+                let (caller, answer) = oneshot::channel();
+                let sent = requests.send((String::new(), caller));
+                sent.ok().map(|()| answer)
+            };
+            (0..1000).map_while(send).collect()
+        });
+        for mut answer in answers {
+            let has_failed = matches!(answer.try_recv(), Err(TryRecvError::Closed));
+            assert!(has_failed, "a request still waits");
+        }
+    }
+
+    #[test]
+    fn a_request_fails_if_the_queue_closes_while_it_is_added() {
+        // Few rounds meet the race.
+        let start = Moment::now();
+        while start.elapsed() < Duration::from_secs(2) {
+            send_while_the_queue_closes();
+        }
     }
 }
