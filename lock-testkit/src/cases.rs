@@ -48,6 +48,7 @@ use crate::case::Case;
 use crate::erased::Erased;
 #[cfg(doc)]
 use crate::fixture::Fixture;
+use hooks::*;
 use steps::*;
 pub(crate) use steps::{case_timeout, scaled};
 
@@ -63,6 +64,7 @@ pub mod fencing;
 pub mod force;
 pub mod guards;
 pub mod hand_over;
+mod hooks;
 pub mod lifecycle;
 pub mod loss;
 pub mod mending;
