@@ -207,7 +207,7 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// As for [`extend`](Self::extend), but a shorter time applies although the store failed.
+    /// As for [`extend`](Self::extend), but a shorter time applies even if the store failed.
     ///
     /// # Cancel safety
     ///

@@ -56,7 +56,8 @@ impl Connection {
         };
         Handle::current().spawn(async move {
             let _ = (&mut driver).await;
-            let _alone = queueing.lock();
+            // The driver owns the queue of requests.
+            let _guard = queueing.lock();
             drop(driver);
         });
         // A member that has no leader then refuses requests and ends watches, and does not wait.
@@ -126,7 +127,7 @@ impl tower_service::Service<hyper::Request<Body>> for Sender {
     }
 
     fn call(&mut self, request: hyper::Request<Body>) -> Self::Future {
-        let _alone = self.queueing.lock();
+        let _guard = self.queueing.lock();
         Box::pin(self.requests.send_request(request))
     }
 }
@@ -170,6 +171,7 @@ mod tests {
 
     #[test]
     fn a_request_fails_if_its_connection_ends_while_it_is_queued() {
+        // Few rounds meet the race.
         let start = Moment::now();
         while start.elapsed() < Duration::from_secs(2) {
             send_while_a_connection_ends();
