@@ -23,13 +23,13 @@ same! {
     Grant, GuardPolicy, Holder, KeyHasher, LockError, LockGuard, LockKey, LockOptions, Locks,
     LossHandle, LossReason, Moment, NameWriter<'_>, Owner, Ownership, PassingOn, Place, Released,
     Renew, RenewRequest<'_>, RenewalPolicy, RetryPolicy, StaleToken, Ticket,
-    Election, Leader, LeaderWatch, LocalHandoff, LockSet, LockSetGuard, Quorum, Term,
+    Election, Leader, LeaderWatch, LocalHandoff, LockSet, LockSetGuard, Quorum, Term, Candidate,
 }
 
 /// The module `backend`.
 mod for_authors {
     use fencelock::backend;
-    use lock_core::backend as of_core;
+    use lock_core::backend::{self as of_core, force};
 
     use crate::implemented::Outside;
 
@@ -39,7 +39,12 @@ mod for_authors {
         Capabilities, Deadline, Delays, FencingRange, Forced, Grant, KeyHasher, LockKey, Moment,
         NameWriter<'_>, Owner, Ownership, Place, Renew, RenewRequest<'_>, StaleToken,
     }
-    same! { backend, of_core: SharedRuntime }
+    same! { backend, of_core: Role, SharedRuntime }
+    same! {
+        backend, force:
+        Age, Finding, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails,
+        Verdict, WaiterDetails,
+    }
 
     types! {
         Outside: backend::BlockingBackend, backend::ForceRelease, backend::LockBackend;
@@ -52,6 +57,11 @@ mod for_authors {
     const _: [usize; 2] = [backend::MAX_KEY_BYTES, backend::MAX_LABEL_BYTES];
     const _: [std::time::Duration; 2] = [backend::MIN_TTL, backend::MAX_TTL];
 }
+
+const _: [fn() -> String; 2] = [fencelock::process_label, lock_core::process_label];
+
+#[cfg(feature = "calendar")]
+same! { fencelock, lock_core: JobRun, JobState, OncePer, Per, Period, PeriodGuard }
 
 fn with_lock() {
     returns::<Result<(), fencelock::LockError>>(fencelock::with_lock("name", async |_| Ok(())));
@@ -97,7 +107,7 @@ mod postgres {
     use fencelock::tokio_postgres as ours;
     use lock_postgres::tokio_postgres as theirs;
 
-    same! { fencelock, lock_postgres: PostgresBackend }
+    same! { fencelock, lock_postgres: LockCheck, PostgresBackend }
     same! { ours, theirs: Client }
 
     #[cfg(feature = "postgres-deadpool")]

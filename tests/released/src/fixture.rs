@@ -20,9 +20,13 @@ impl Fixture for Store {
 }
 
 /// Cases are public functions, and `conformance!` names the tests of other crates after them.
+/// The list has both names of a case that was renamed.
 #[test]
 fn every_released_conformance_case_is_there() {
-    let cases: Vec<_> = CASES.iter().map(ToString::to_string).collect();
+    let names = CASES
+        .iter()
+        .flat_map(|case| [case.to_string(), case.path()]);
+    let cases: Vec<_> = names.collect();
     for released in include_str!("cases.txt").lines() {
         assert!(cases.iter().any(|case| case == released), "{released}");
     }

@@ -1,17 +1,22 @@
-//! The public API of the released commits 2dd6463 and c76189f. The package uses every type,
-//! function, method, trait, constant, macro and enum variant with its types, so it fails to compile
-//! if a change breaks programs.
+//! The public API of the released commits 2dd6463, c76189f and df5f7b8. The package uses every
+//! type, function, method, trait, constant, macro and enum variant with its types, so it fails to
+//! compile if a change breaks programs.
 //!
-//! Nothing here runs. Additions to the API need no change here. After a release, add what is new.
+//! Additions to the API need no change here. After a release, add what is new.
 //!
 //! | Module | What it pins |
 //! |---|---|
-//! | `locks` | lock-core, with its features `blocking`, `mock` and `test-util` |
+//! | `locks` | lock-core, with its features `blocking`, `calendar`, `mock` and `test-util` |
 //! | `implemented` | the traits that other crates implement: which methods have no default |
 //! | `facade` | what fencelock exports, and under which feature |
-//! | `memory`, `redis`, `fred`, `postgres` | the stores |
-//! | `fixture`, `testkit` | lock-testkit |
+//! | `memory`, `redis`, `fred`, `postgres`, `stores` | the stores |
+//! | `connect` | `connect`, `Connector` and `Store` |
+//! | `record` | lock-record |
+//! | `features` | the Cargo features of all crates |
+//! | `fixture`, `testkit`, `deployment` | lock-testkit |
 //! | `macros` | `#[locked]` |
+//!
+//! `tests/wire` pins the stored formats. `command.txt` pins the command, in a test of lock-cli.
 //!
 //! To check one feature: `cargo check -p released --no-default-features --features redis`.
 #![allow(dead_code, reason = "compiling it is the test")]
@@ -20,6 +25,47 @@
 macro_rules! functions {
     ($($type:ty { $($name:ident: $signature:ty,)* })*) => {
         $($(const _: $signature = <$type>::$name;)*)*
+    };
+}
+
+/// `constant! { Type { name(argument: Type) -> Type; } }`: the same for each `const fn`.
+macro_rules! constant {
+    ($($type:ty { $($name:ident($($argument:ident: $input:ty),*) -> $output:ty;)* })*) => {
+        $($(const _: () = {
+            const fn check($($argument: $input),*) -> $output {
+                <$type>::$name($($argument),*)
+            }
+        };)*)*
+    };
+}
+
+/// `credentials!(Type)`: the type has the method `with_credentials`.
+macro_rules! credentials {
+    ($type:ty) => {
+        fn credentials<F, R, E>(builder: $type, ask: F) -> $type
+        where
+            F: Fn() -> R + Send + Sync + 'static,
+            R: Future<Output = Result<(String, String), E>> + Send + 'static,
+            E: Into<Box<dyn std::error::Error + Send + Sync>>,
+        {
+            builder.with_credentials(ask)
+        }
+    };
+}
+
+/// `builder!(a_crate: Backend, Builder)`: the builder that connects a store to a URL.
+#[allow(unused_macros, reason = "each store is optional")]
+macro_rules! builder {
+    ($store:ident: $backend:ident, $builder:ident) => {
+        same! { fencelock, $store: $builder }
+        types! { $store::$builder: Clone; }
+
+        fn builder<U: AsRef<str>>(url: U) {
+            type Connected = Result<$backend, $store::lock_core::BackendError>;
+            let builder: $store::$builder = $backend::builder(url);
+            $crate::spawns::<Connected>(builder.clone().connect());
+            $crate::is::<Connected>(builder.connect_lazy());
+        }
     };
 }
 
@@ -71,14 +117,7 @@ macro_rules! redis_store {
         const _: fn($builder) -> Result<$backend, $store::lock_core::BackendError> =
             $builder::connect_lazy;
 
-        fn credentials<F, R, E>(builder: $builder, ask: F) -> $builder
-        where
-            F: Fn() -> R + Send + Sync + 'static,
-            R: Future<Output = Result<(String, String), E>> + Send + 'static,
-            E: Into<Box<dyn std::error::Error + Send + Sync>>,
-        {
-            builder.with_credentials(ask)
-        }
+        credentials!($builder);
 
         fn builder<U: AsRef<str>>(url: U) -> $builder {
             $backend::builder(url)
@@ -138,7 +177,12 @@ macro_rules! redis_store {
     };
 }
 
+mod connect;
+#[cfg(test)]
+mod deployment;
 mod facade;
+#[cfg(test)]
+mod features;
 #[cfg(test)]
 mod fixture;
 #[cfg(feature = "fred")]
@@ -151,8 +195,11 @@ mod macros;
 mod memory;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(test)]
+mod record;
 #[cfg(feature = "redis")]
 mod redis;
+mod stores;
 #[cfg(test)]
 mod testkit;
 

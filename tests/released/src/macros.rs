@@ -63,3 +63,33 @@ fn futures(locks: &Locks, shop: &Shop) {
     sends::<Result<bool, LockError>>(several(1, 2));
     sends::<Result<usize, LockError>>(shop.count());
 }
+
+#[locked("report", ttl = "90", wait = "forever")]
+async fn without_a_time_limit() -> Result<(), LockError> {
+    Ok(())
+}
+
+#[cfg(feature = "calendar")]
+mod jobs {
+    use fencelock::{LockError, PeriodGuard, locked};
+
+    #[locked("report", once_per = "day", any_result, guard)]
+    async fn daily() -> Result<Option<bool>, LockError> {
+        let guard: &PeriodGuard = guard;
+        Ok(Some(guard.is_held()))
+    }
+
+    macro_rules! jobs {
+        ($($name:ident: $per:tt),*) => {$(
+            #[locked("report", once_per = $per)]
+            async fn $name() -> Result<Option<()>, LockError> {
+                Ok(Some(()))
+            }
+        )*};
+    }
+    jobs!(each_minute: "minute", hourly: "hour", weekly: "week", monthly: "month");
+
+    fn future() {
+        crate::sends::<Result<Option<bool>, LockError>>(daily());
+    }
+}

@@ -1,4 +1,4 @@
-//! The tools of lock-testkit that the second release added.
+//! The tools of lock-testkit that the second release added. `deployment` has the later ones.
 
 use std::io;
 
@@ -13,7 +13,12 @@ types! {
     Ability: Copy, Eq, std::hash::Hash;
 }
 
-const _: [Ability; 2] = [Ability::Shared, Ability::Counted];
+const _: [Ability; 4] = [
+    Ability::Shared,
+    Ability::Counted,
+    Ability::Mending,
+    Ability::EachHolder,
+];
 
 functions! {
     Attempted {

@@ -7,6 +7,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::backend::Role;
 use lock_core::{
     AcquireRequest, Attempt, BackendCall, BackendError, Busy, Capabilities, Deadline, FencingRange,
     FencingToken, ForceRelease, Forced, Grant, Holder, LockBackend, LockKey, MAX_TOKENS, Moment,
@@ -239,4 +240,29 @@ fn observers(observer: &dyn Observer, call: &BackendCall<'_>) {
     observer.call(call);
     fn check<T: Observer>(_: T) {}
     check(|_: &BackendCall<'_>| {});
+}
+
+types! { Role: Clone, Default, Eq; }
+
+fields! {
+    AcquireRequest<'_> { max_silence: Duration, }
+    Capabilities { role: bool, background: bool, one_machine: bool, pause: Option<Duration>, }
+    Grant { is_unordered: bool, }
+    Role { is_replica: bool, server_id: Option<String>, }
+}
+
+constant! {
+    Capabilities {
+        with_role(it: Capabilities, value: bool) -> Capabilities;
+        with_background(it: Capabilities, value: bool) -> Capabilities;
+        with_one_machine(it: Capabilities, value: bool) -> Capabilities;
+        with_pause(it: Capabilities, pause: Option<Duration>) -> Capabilities;
+    }
+    Grant { with_unordered(it: Grant, value: bool) -> Grant; }
+    Role { new(is_replica: bool, server_id: Option<String>) -> Role; }
+}
+
+fn role_and_idle(backend: &dyn lock_core::LockBackend, key: &LockKey) {
+    crate::sends::<Result<Role, lock_core::BackendError>>(backend.role(key));
+    crate::sends::<()>(backend.idle());
 }

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use lock_core::{
-    Election, FencingToken, Leader, LeaderWatch, LockError, LockName, Locks, LossReason,
-    RenewalPolicy, Term,
+    Candidate, Election, FencingToken, Leader, LeaderWatch, LockError, LockKey, LockName, Locks,
+    LossHandle, LossReason, RenewalPolicy, Term,
 };
 
 use crate::{returns, sends};
 
 types! {
+    Candidate: Clone;
     Election: Clone;
     Leader: Clone, Eq;
     LeaderWatch: Clone;
@@ -17,12 +18,19 @@ types! {
 }
 
 functions! {
+    Candidate {
+        is_leader: fn(&Candidate) -> bool,
+        term: fn(&Candidate) -> Option<Term>,
+    }
     Election {
+        spawn: fn(&Election) -> Candidate,
         with_ttl: fn(Election, Duration) -> Election,
         with_renewal: fn(Election, RenewalPolicy) -> Election,
         watch: fn(&Election) -> LeaderWatch,
     }
     Term {
+        key: fn(&Term) -> &LockKey,
+        loss: fn(&Term) -> LossHandle,
         token: fn(&Term) -> FencingToken,
         is_held: fn(&Term) -> bool,
         checkpoint: fn(&Term),
@@ -48,4 +56,12 @@ fn futures(election: &Election, term: &Term, watch: &mut LeaderWatch) {
     sends::<Result<u8, LockError>>(election.run(async |_: Term| 1));
     sends::<LossReason>(term.lost());
     sends::<Result<Option<Leader>, LockError>>(watch.changed());
+}
+
+fn candidate<F: Future>(candidate: &mut Candidate, term: &Term, work: F) {
+    sends::<Option<Term>>(candidate.next_term());
+    sends::<()>(candidate.resign());
+    sends::<Result<(), LockError>>(candidate.stop());
+    returns::<Result<F::Output, LockError>>(term.run(work));
+    sends::<Result<u8, LockError>>(term.run(async { 1 }));
 }

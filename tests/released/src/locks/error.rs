@@ -124,3 +124,18 @@ fn lock_errors(error: LockError) {
         _ => {}
     }
 }
+
+functions! {
+    LockError {
+        busy: fn(&LockKey, Holder) -> LockError,
+        timed_out: fn(&LockKey, Duration, Holder) -> LockError,
+        late: fn(&LockKey, Duration) -> LockError,
+        lost: fn(&LockKey, LossReason) -> LockError,
+        from_backend: fn(&LockKey, BackendError) -> LockError,
+        is_lost: fn(&LockError) -> bool,
+    }
+}
+
+fn invalid<W: Into<String>, A: Into<String>>(what: W, advice: A) -> LockError {
+    LockError::invalid(what, advice)
+}

@@ -171,3 +171,15 @@ fn any_lock(lock: &dyn Lock) {
     sends::<Result<LockGuard, LockError>>(lock.acquire());
     sends::<Result<Option<Holder>, LockError>>(lock.status());
 }
+
+functions! {
+    Locks {
+        with_process_label: fn(Locks) -> Locks,
+    }
+    LossHandle {
+        check: fn(&LossHandle) -> Result<(), LockError>,
+        key: fn(&LossHandle) -> &LockKey,
+        fencing_token: fn(&LossHandle) -> Option<FencingToken>,
+        ttl: fn(&LossHandle) -> Duration,
+    }
+}

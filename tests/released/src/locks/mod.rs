@@ -5,11 +5,15 @@ mod backend;
 mod blocking;
 mod election;
 mod error;
+#[cfg(feature = "calendar")]
+mod jobs;
+mod kit;
 mod lock;
 #[cfg(feature = "mock")]
 mod mock;
 mod modules;
 mod name;
+mod operator;
 mod policy;
 mod set;
 mod wrappers;

@@ -1,0 +1,220 @@
+//! The deployment cases of lock-testkit, and the other tools that the third release added. The
+//! `Deployment` has each item that has no default, and no other.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lock_core::force::{ForceCondition, ForceOutcome, LockDetails};
+use lock_core::{BackendError, LockBackend};
+use lock_testkit::deployment::{Case, Deployment, Password, Servers};
+use lock_testkit::tcp_proxy::{LateCopy, TcpProxy};
+use lock_testkit::wrong_clocks::{WallClock, clients_with_wrong_clocks_never_overlap};
+use lock_testkit::{Fixture, Gap, Honest};
+
+use crate::implemented::Outside;
+use crate::{is, returns, sends};
+
+struct Network;
+
+impl Deployment for Network {
+    type Backend = Outside;
+
+    async fn start() -> Self {
+        Self
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        Vec::new()
+    }
+
+    async fn client(&self, _: &[u16]) -> Result<Outside, BackendError> {
+        Err(BackendError::permanent("no server"))
+    }
+}
+
+types! {
+    Case: Copy;
+    LateCopy: ;
+    Password: Clone;
+    Servers: ;
+    TcpProxy: ;
+}
+
+const _: Gap = Gap::Clock;
+const _: WallClock = || Duration::ZERO;
+const _: fn(Case) = Case::run::<Network>;
+
+fields! { lock_testkit::Case { test: &'static str, } }
+
+functions! {
+    Case { named: fn(&str) -> Case, }
+    Honest {
+        details: fn(&Honest, &str) -> LockDetails,
+        force_release_if: fn(&mut Honest, &str, &ForceCondition) -> ForceOutcome,
+    }
+    LateCopy { is_kept: fn(&LateCopy) -> bool, }
+    Network { is_here: fn() -> bool, }
+    Password { get: fn(&Password) -> String, }
+    TcpProxy {
+        start: fn(u16) -> TcpProxy,
+        start_to: fn(SocketAddr) -> TcpProxy,
+        set_delay: fn(&TcpProxy, Duration),
+        silence: fn(&TcpProxy),
+        cut: fn(&TcpProxy),
+        redirect: fn(&TcpProxy, SocketAddr),
+        round_trips: fn(&TcpProxy) -> usize,
+    }
+}
+
+constant! {
+    TcpProxy {
+        address(it: &TcpProxy) -> SocketAddr;
+        port(it: &TcpProxy) -> u16;
+    }
+}
+
+fn hooks<D: Deployment>(deployment: &D, ports: &[u16], password: Password) {
+    sends::<()>(deployment.demote());
+    sends::<()>(deployment.set_password(&password.get()));
+    sends::<Result<D::Backend, BackendError>>(deployment.client_with_password(ports, password));
+}
+
+fn late_copy(proxy: &TcpProxy, needle: impl AsRef<[u8]>) {
+    let mut copy: LateCopy = proxy.keep_next(needle);
+    sends::<()>(copy.kept());
+    sends::<()>(copy.deliver());
+}
+
+fn tools<F: Fixture, B: LockBackend>(
+    why: impl std::fmt::Display,
+    client: impl AsyncFn(WallClock) -> B,
+) {
+    is::<(bool, Option<Case>)>((F::SLOW, Case::all().next()));
+    lock_testkit::skip(why);
+    returns::<()>(clients_with_wrong_clocks_never_overlap(client));
+}
+
+#[cfg(target_os = "linux")]
+mod nemesis {
+    use lock_testkit::nemesis::{Done, Processes, Schedule, now, unleash_on_processes};
+
+    fn unleash(schedule: &Schedule, processes: &mut Processes) -> (u64, bool) {
+        crate::returns::<std::io::Result<Vec<Done>>>(unleash_on_processes(schedule, processes));
+        (now(), processes.are_running())
+    }
+}
+
+#[cfg(unix)]
+mod servers {
+    use std::path::Path;
+    use std::process::Command;
+
+    use lock_testkit::server::{
+        Authority, Directory, EtcdCluster, EtcdServer, Identity, PgBouncer, Port, PostgresServer,
+        Process, RedisServer, is_installed,
+    };
+
+    types! { Directory: ; EtcdCluster: ; EtcdServer: ; Port: ; Process: ; }
+
+    const _: fn(&str) -> bool = is_installed;
+    const _: fn(&EtcdCluster) -> &[EtcdServer; 3] = |cluster| &cluster.members;
+
+    functions! {
+        Authority { self_signed: fn(&[&str]) -> Identity, }
+        Directory {
+            new: fn() -> Directory,
+            path: fn(&Directory) -> &Path,
+        }
+        EtcdCluster {
+            start: fn() -> EtcdCluster,
+            url: fn(&EtcdCluster, usize) -> String,
+            leader: fn(&EtcdCluster) -> usize,
+            cut_off: fn(&EtcdCluster, Option<usize>),
+        }
+        EtcdServer {
+            is_here: fn() -> bool,
+            start: fn() -> EtcdServer,
+            start_with: fn(&[&str]) -> EtcdServer,
+            url: fn(&EtcdServer) -> String,
+            etcdctl: fn(&EtcdServer) -> Command,
+            cli: fn(&EtcdServer, &[&str]) -> String,
+            metric: fn(&EtcdServer, &str) -> Option<f64>,
+            stop: fn(&mut EtcdServer),
+            restart: fn(&mut EtcdServer),
+            pause: fn(&EtcdServer),
+            resume: fn(&EtcdServer),
+        }
+        PgBouncer { start_with_password: fn(&PostgresServer, &str) -> PgBouncer, }
+        Port { free: fn() -> Port, }
+        PostgresServer {
+            start_standby: fn(&PostgresServer) -> PostgresServer,
+            switch_over_to: fn(&PostgresServer, &PostgresServer),
+            set_password: fn(&PostgresServer, &str, &str),
+            add_login_rule: fn(&PostgresServer, &str),
+        }
+        Process {
+            start: fn(&Command, &Path, &str) -> std::io::Result<Process>,
+            id: fn(&Process) -> u32,
+            is_running: fn(&mut Process) -> bool,
+            output: fn(&Process) -> String,
+        }
+        RedisServer { is_before_redis_7: fn(&RedisServer) -> bool, }
+    }
+
+    constant! {
+        EtcdServer { port(it: &EtcdServer) -> u16; }
+        Port { number(it: &Port) -> u16; }
+    }
+
+    fn wait(process: &mut Process, is_ready: impl FnMut() -> bool) -> bool {
+        process.wait_until(is_ready)
+    }
+}
+
+/// Each case is a public function, and `deployment_cases!` accepts each topic.
+macro_rules! cases {
+    ($($topic:ident { $($case:ident)* })*) => {
+        #[allow(unnameable_test_items, reason = "tests in a function compile, and do not run")]
+        fn cases(servers: fn() -> Servers) {
+            mod generated {
+                lock_testkit::deployment_cases!(crate::deployment::Network: $($topic),*);
+            }
+            $($(returns::<()>(lock_testkit::deployment::$topic::$case(servers()));)*)*
+        }
+    };
+}
+
+cases! {
+    addresses {
+        a_first_address_that_refuses_is_skipped
+        a_first_address_that_stays_silent_is_skipped
+    }
+    connections {
+        a_held_lock_outlives_a_silent_connection
+        wakeups_arrive_again_after_a_silent_connection
+        calls_work_after_an_idle_connection_was_closed
+        a_request_that_was_never_sent_is_not_unknown
+    }
+    distance {
+        near_and_distant_waiters_are_all_served
+        a_distant_waiter_is_served_in_its_turn
+    }
+    failover {
+        all_connections_leave_a_demoted_server
+    }
+    late_copies {
+        a_late_attempt_does_not_shorten_an_extended_entry
+        a_late_attempt_leaves_the_next_holder_alone
+        a_late_attempt_for_a_free_lock_ends_with_its_ttl
+        a_late_hand_over_takes_the_lock_from_no_holder
+        a_late_request_to_leave_the_queue_changes_no_held_lock
+        a_late_release_leaves_the_next_holder_alone
+        a_late_renewal_neither_shortens_nor_creates_an_entry
+        a_late_renew_for_ends_no_entry_before_its_guard
+        a_late_extension_does_not_undo_a_later_one
+        a_late_keep_for_keeps_the_entry_for_its_period
+    }
+    passwords {
+        new_connections_use_the_rotated_password
+    }
+}

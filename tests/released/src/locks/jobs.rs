@@ -1,0 +1,66 @@
+//! Jobs that run once for each period of the calendar.
+
+use std::fmt::Display;
+use std::hash::Hash;
+use std::time::SystemTime;
+
+use lock_core::{
+    DistributedLock, JobRun, JobState, LockError, LockGuard, OncePer, Per, Period, PeriodGuard,
+};
+
+use crate::{returns, sends, spawns};
+
+types! {
+    JobRun: Clone, Eq;
+    JobState: Copy, Display, Eq, Hash;
+    OncePer: Clone;
+    Per: Copy, Display, Eq, Hash, std::str::FromStr<Err = LockError>;
+    Period: Clone, Display;
+    PeriodGuard: std::ops::Deref<Target = LockGuard>;
+}
+
+const _: [Per; 5] = [Per::Minute, Per::Hour, Per::Day, Per::Week, Per::Month];
+const _: [JobState; 4] = [
+    JobState::Running,
+    JobState::Done,
+    JobState::Started,
+    JobState::Failed,
+];
+
+fields! { JobRun { state: JobState, period: String, since: String, label: Option<String>, } }
+
+functions! {
+    DistributedLock {
+        once_per: fn(DistributedLock, Per) -> OncePer,
+        once_in: fn(DistributedLock, Period) -> OncePer,
+    }
+    JobRun { is_of: fn(&JobRun, &Period) -> bool, }
+    OncePer { any_result: fn(OncePer) -> OncePer, }
+    Period {
+        now: fn(Per) -> Result<Period, LockError>,
+        now_in: fn(Per, &str) -> Result<Period, LockError>,
+        at: fn(Per, SystemTime, &str) -> Result<Period, LockError>,
+        name: fn(&Period) -> &str,
+    }
+    PeriodGuard { period: fn(&PeriodGuard) -> &Period, }
+}
+
+fn with<T, E: From<LockError>, F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>>(
+    job: &OncePer,
+    [one, other]: [F; 2],
+) {
+    returns::<Result<Option<T>, E>>(job.with::<T, E, F>(one));
+    returns::<Result<Option<T>, E>>(job.try_with::<T, E, F>(other));
+}
+
+fn futures(lock: &DistributedLock, job: &OncePer, [one, other]: [PeriodGuard; 2]) {
+    sends::<Result<Vec<JobRun>, LockError>>(lock.job_runs());
+    sends::<Result<(), LockError>>(lock.note_as_kept());
+    sends::<Result<bool, LockError>>(lock.is_only_kept());
+    sends::<Result<Option<PeriodGuard>, LockError>>(job.acquire());
+    sends::<Result<Option<PeriodGuard>, LockError>>(job.try_acquire());
+    sends::<Result<Option<u8>, LockError>>(job.with(async |_| Ok(1)));
+    sends::<Result<Option<u8>, LockError>>(job.try_with(async |_| Ok(1)));
+    spawns::<Result<(), LockError>>(one.done());
+    spawns::<()>(other.failed());
+}

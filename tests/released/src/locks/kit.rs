@@ -1,0 +1,156 @@
+//! `backend::kit`.
+
+use std::fmt::{self, Display};
+use std::net::SocketAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
+use std::time::Duration;
+
+use fencelock::backend::kit::{
+    Backoff, Batches, Connect, CredentialsSource, Open, PendingReply, PendingRequest, PerRuntime,
+    Quoted, Reconnecting, Resolver, Silence, Subscribers, Subscription,
+};
+use lock_core::backend::{BackendError, Moment, SharedRuntime, Wakeup, kit};
+
+use crate::{is, returns, sends};
+
+struct Server;
+
+impl Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Quoted("server").fmt(f)
+    }
+}
+
+impl Connect for Server {
+    type Connection = u8;
+
+    async fn connect(&self) -> Result<u8, BackendError> {
+        Ok(0)
+    }
+
+    fn is_usable(&self, _: &u8) -> bool {
+        true
+    }
+}
+
+type Client = Reconnecting<Server>;
+type Connection = Arc<Open<u8>>;
+
+types! {
+    Backoff: Clone, Default;
+    Batches<u8, u8, u8>: ;
+    Client: Clone;
+    CredentialsSource: Clone, RefUnwindSafe, UnwindSafe;
+    Open<u8>: std::ops::Deref<Target = u8>;
+    PendingReply<'_, Server>: ;
+    PendingRequest<'_>: ;
+    PerRuntime<Server>: Default;
+    Quoted<'_>: Copy, Display;
+    Resolver: Clone, Default;
+    Silence: Default;
+    Subscribers<Server>: Clone, Default;
+    Subscription<Server>: Wakeup;
+}
+
+const _: Duration = CredentialsSource::TIMEOUT;
+const _: fn(&str) = kit::warn;
+const _: fn() -> Result<tokio::runtime::Handle, BackendError> = kit::current_runtime;
+
+functions! {
+    Backoff {
+        next_pause: fn(&mut Backoff) -> Duration,
+        reset: fn(&mut Backoff),
+    }
+    Client {
+        new: fn(Server) -> Client,
+        on: fn(SharedRuntime, Server) -> Client,
+        connector: fn(&Client) -> &Server,
+        current: fn(&Client) -> Option<Connection>,
+        discard: fn(&Client, &Connection),
+    }
+    PendingReply<'static, Server> { finish: fn(PendingReply<'static, Server>), }
+    Silence {
+        end: fn(&Silence),
+        continues: fn(&Silence, &Moment) -> bool,
+    }
+    Subscribers {
+        wake: fn(&Subscribers, &str),
+        wake_all: fn(&Subscribers),
+        keys: fn(&Subscribers) -> Vec<String>,
+        contains: fn(&Subscribers, &str) -> bool,
+        len: fn(&Subscribers) -> usize,
+        is_empty: fn(&Subscribers) -> bool,
+    }
+    Subscription { data: fn(&Subscription) -> &(), }
+}
+
+const fn pending(
+    client: &Client,
+    open: &Connection,
+    sent: Moment,
+    request: &PendingRequest<'_>,
+) -> bool {
+    let reply: PendingReply<'_, Server> = client.pending_reply(open, sent);
+    reply.ignore();
+    request.is_alone()
+}
+
+fn futures(client: &Client, subscription: &Subscription, time: Duration) {
+    sends::<Result<Connection, BackendError>>(client.get());
+    sends::<Result<Option<Connection>, BackendError>>(client.get_within(time));
+    sends::<()>(subscription.woken());
+}
+
+fn first<A: Clone, T, E, F: Future<Output = Result<T, E>>>(
+    all: &[A],
+    connect: impl Fn(A) -> F,
+    is_final: impl Fn(&E) -> bool,
+) {
+    returns::<Result<T, Option<E>>>(kit::first_to_answer(all, Duration::ZERO, connect, is_final));
+}
+
+fn credentials<R, E>(ask: impl Fn() -> R + Send + Sync + 'static)
+where
+    R: Future<Output = Result<(String, String), E>> + Send + 'static,
+    E: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    sends::<Result<(String, String), BackendError>>(CredentialsSource::new(ask).ask());
+}
+
+fn resolve<L>(lookup: L, host: &str, port: u16, time: Duration)
+where
+    L: Fn(&str, u16) -> std::io::Result<Vec<SocketAddr>>,
+    L: Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
+{
+    sends::<Result<Vec<SocketAddr>, BackendError>>(Resolver::new(lookup).resolve(host, port, time));
+}
+
+fn per_runtime<T: Send + Sync + 'static>(values: &PerRuntime<T>, make: impl FnOnce() -> T) {
+    is::<Result<Arc<T>, BackendError>>(values.get(make));
+}
+
+fn subscribe<T>(
+    all: &Subscribers<T>,
+    keys: impl IntoIterator<Item = impl Into<String>>,
+    data: T,
+    is_meant: impl Fn(&T) -> bool,
+) {
+    is::<Subscription<T>>(all.subscribe(keys, data));
+    is::<bool>(all.wake_if("key", is_meant));
+}
+
+fn batches<G, R, A, S, F>(group: G, request: R, store: &S, send: fn(S, G, Vec<R>) -> F)
+where
+    G: Copy + Ord + Send + Sync + 'static,
+    R: Send + 'static,
+    A: Send + 'static,
+    S: Clone + Send + 'static,
+    F: Future<Output = Vec<Result<A, BackendError>>> + Send + 'static,
+{
+    let batches: Batches<G, R, A> = Batches::new(1_usize).with_max_in_flight(1_usize);
+    is::<PendingRequest<'_>>(batches.begin());
+    if let Some(answer) = batches.join(group, request, store, send) {
+        crate::spawns::<Result<A, BackendError>>(answer);
+    }
+}

@@ -1,0 +1,166 @@
+//! lock-record. The `RecordStore` has each method that has no default, and no other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
+use lock_record::lock_core::{
+    AcquireRequest, Attempt, BackendError, Capabilities, FencingRange, ForceRelease, Forced,
+    Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeups,
+};
+use lock_record::rules::{Entry, LockState, Now, Remaining, Step, Waiter, stranger};
+use lock_record::{CheckError, Draft, ForeignWrite, RecordBackend, RecordStore, Stamp, Stored};
+
+use crate::{is, returns, sends};
+
+#[derive(Debug)]
+struct Table;
+
+/// It implements only the traits that a version needs.
+struct Version;
+
+type Answer<T> = Result<T, BackendError>;
+type Backend = RecordBackend<Table>;
+type State = LockState<u8>;
+
+#[async_trait::async_trait]
+impl RecordStore for Table {
+    type Version = Version;
+
+    async fn read(&self, _: &LockKey) -> Answer<Option<Stored<Version>>> {
+        Ok(None)
+    }
+
+    async fn write(
+        &self,
+        _: &LockKey,
+        _: Option<&Version>,
+        _: Draft<'_>,
+    ) -> Answer<Option<Version>> {
+        Ok(None)
+    }
+}
+
+types! {
+    Backend: ForceRelease, LockBackend;
+    CheckError: Clone, std::error::Error, From<BackendError>;
+    Draft<'_>: Copy;
+    Entry<u8>: Clone, Eq;
+    ForeignWrite: Clone, Eq;
+    Now: Copy;
+    Remaining: Copy, Eq;
+    Stamp: Copy, Eq;
+    State: Clone, Default, Eq;
+    Step<u8>: Clone, Eq;
+    Stored<u8>: Clone;
+    Waiter: Clone, Eq;
+}
+
+fields! {
+    Draft<'_> { text: &str, holder: Option<&Holder>, }
+    Entry<u8> {
+        owner: Owner, at_most: u32, remaining: Remaining, granted: Duration, is_set: bool,
+        notes: u8,
+    }
+    State { tokens: Option<FencingRange>, entries: Vec<Entry<u8>>, waiters: Vec<Waiter>, }
+    Step<u8> { answer: u8, is_changed: bool, is_release: bool, wake: Vec<Place>, }
+    Stored<u8> {
+        text: Option<String>, version: u8, written: Option<Stamp>, foreign: Option<ForeignWrite>,
+    }
+}
+
+const _: fn(&str) -> Owner = stranger;
+
+functions! {
+    Backend { new: fn(Table) -> Backend, }
+    State {
+        new: fn(Option<FencingRange>, Vec<Entry<u8>>, Vec<Waiter>) -> State,
+        holder: fn(&State) -> Option<Holder>,
+        details: fn(&State, Duration) -> LockDetails,
+        renew: fn(&mut State, &RenewRequest<'_>) -> Step<Ownership>,
+        release: fn(&mut State, &Owner) -> Step<Ownership>,
+        force: fn(&mut State, Now) -> Answer<Step<Option<Forced>>>,
+        force_if: fn(&mut State, &ForceCondition, Now) -> Answer<Step<ForceOutcome>>,
+        leave: fn(&mut State, &[Place]) -> Step<()>,
+    }
+    Step<u8> { changed: fn(u8) -> Step<u8>, }
+    Stored<u8> { with_foreign: fn(Stored<u8>, Option<ForeignWrite>) -> Stored<u8>, }
+    Table {
+        wakeups: fn(&Table) -> Option<Arc<dyn Wakeups>>,
+        capabilities: fn(&Table) -> Capabilities,
+        address: fn(&Table) -> Option<String>,
+    }
+}
+
+constant! {
+    Backend {
+        with_margin(it: Backend, margin: Duration) -> Backend;
+        without_stamps(it: Backend) -> Backend;
+        store(it: &Backend) -> &Table;
+        store_mut(it: &mut Backend) -> &mut Table;
+    }
+    Entry<u8> {
+        new(owner: Owner, at_most: u32, left: Remaining, granted: Duration, notes: u8) -> Entry<u8>;
+    }
+    Now { at(wall: Duration) -> Now; }
+    Remaining { exactly(time: Duration) -> Remaining; }
+    Step<u8> { unchanged(answer: u8) -> Step<u8>; }
+    Stored<u8> { new(text: Option<String>, version: u8, written: Option<Stamp>) -> Stored<u8>; }
+}
+
+const fn draft<'a>(text: &'a str, holder: Option<&'a Holder>) -> Draft<'a> {
+    Draft::new(text, holder)
+}
+
+/// These structs are exhaustive.
+fn literals(ttl: Duration, holder: Option<String>, id: String, place: Place, at_most: u32) {
+    is(ForeignWrite { holder, ttl, id });
+    is(Now {
+        wall: ttl,
+        token_floor: ttl,
+    });
+    is(Remaining {
+        least: ttl,
+        most: ttl,
+    });
+    is(Stamp {
+        since_epoch: ttl,
+        resolution: ttl,
+    });
+    is(Waiter {
+        place,
+        at_most,
+        remaining: ttl,
+    });
+}
+
+fn errors(error: BackendError) {
+    use CheckError::*;
+    is([Store(error), LosesWrite, CreatesTwice, IgnoresVersion]);
+    is([SwapsMissing, NotAtomic, WrongStamp, FastClock]);
+}
+
+fn futures(backend: Backend, key: &LockKey, now: impl Fn() -> Duration + Send + Sync + 'static) {
+    sends::<Answer<Option<Stamp>>>(Table.now());
+    sends::<Answer<Vec<Stored<Version>>>>(Table.list(key.prefix()));
+    sends::<Vec<Finding>>(Table.diagnose(key));
+    sends::<Answer<()>>(backend.sample_clock());
+    sends::<Result<(), CheckError>>(backend.check(key.prefix()));
+    is::<Backend>(backend.with_wall_clock(now));
+}
+
+fn attempt<N: Default>(
+    state: &mut LockState<N>,
+    request: &AcquireRequest<'_>,
+    now: Now,
+    place: impl FnOnce() -> Option<Place>,
+) -> Answer<Step<Attempt>> {
+    state.attempt(request, now, place)
+}
+
+fn renew<'a, F: Future<Output = Answer<Ownership>>>(
+    all: &'a [RenewRequest<'a>],
+    one: impl Fn(&'a RenewRequest<'a>) -> F,
+) {
+    returns::<Vec<Answer<Ownership>>>(lock_record::renew_each(all, one));
+}
