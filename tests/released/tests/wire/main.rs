@@ -1,6 +1,6 @@
 //! Redis formats 1 and 2: processes of the released versions and of today's exclude each other,
 //! wake each other, and issue growing fencing tokens, on one server and on a cluster. The module
-//! `postgres` tests the same on PostgreSQL.
+//! `postgres` tests the same on PostgreSQL, and `stored` tests the other formats.
 #![cfg(unix)]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -15,6 +15,7 @@ mod cases;
 mod postgres;
 mod queued;
 mod released;
+mod stored;
 
 use std::sync::Arc;
 use std::time::Duration;

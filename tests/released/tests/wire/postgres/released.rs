@@ -10,9 +10,9 @@ use crate::TTL;
 pub(crate) const TABLE: &str = include_str!("format1/table.sql");
 
 /// The payload of the wake-ups for the key `k`: its FNV-1a hash.
-const PAYLOAD: &str = "af63e64c8601fd8a";
+pub(crate) const PAYLOAD: &str = "af63e64c8601fd8a";
 
-const KEY: &[u8] = b"k";
+pub(crate) const KEY: &[u8] = b"k";
 
 pub(crate) const OWNER: &str = "0123456789abcdef0123456789abcdef:released-1";
 
@@ -38,7 +38,11 @@ impl Released {
         Self { client, payloads }
     }
 
-    async fn run(&self, text: &str, arguments: &[(&(dyn ToSql + Sync), Type)]) -> Option<Row> {
+    pub(crate) async fn run(
+        &self,
+        text: &str,
+        arguments: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Option<Row> {
         loop {
             match self.client.query_typed(text, arguments).await {
                 // Another transaction keeps the row locked. A released process waits for it too.
@@ -129,13 +133,17 @@ impl Released {
         self.client.batch_execute("LISTEN fencelock").await.unwrap();
     }
 
+    pub(crate) async fn next_payload(&mut self) -> String {
+        self.payloads.recv().await.unwrap()
+    }
+
     /// Waits for a wake-up of its lock.
     pub(crate) async fn woken(&mut self) {
-        while self.payloads.recv().await.unwrap() != PAYLOAD {}
+        while self.next_payload().await != PAYLOAD {}
     }
 }
 
-fn ttl() -> i64 {
+pub(crate) fn ttl() -> i64 {
     TTL.as_micros().try_into().unwrap()
 }
 

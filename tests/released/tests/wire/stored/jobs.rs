@@ -1,0 +1,135 @@
+//! The notes of jobs: their keys, their labels, and the names of periods.
+//!
+//! A note is an ordinary lock. The module of each store checks one note in that store's format.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use fencelock::{JobState, Locks, Per, Period};
+use lock_testkit::server::RedisServer;
+
+use super::RELEASED;
+use super::record::{Table, held};
+use crate::TTL;
+
+pub(crate) const DONE_KEY: &str = "{job}:fencelock:done1";
+pub(crate) const DONE_OWNER: &str =
+    "0123456789abcdef0123456789abcdef:done day 2027-01-01 2027-01-01T12:34:56Z web 1";
+
+/// The period of 2027-01-01T12:34:56Z.
+fn period(per: Per, zone: &str) -> Period {
+    Period::at(per, UNIX_EPOCH + Duration::from_secs(1_798_806_896), zone).unwrap()
+}
+
+fn day() -> Period {
+    period(Per::Day, "UTC")
+}
+
+/// Asserts that the store's entry of [`DONE_OWNER`] keeps the job from running again.
+pub(crate) async fn assert_done(locks: &Locks) {
+    let job = locks.lock("job").once_in(day());
+    assert!(
+        job.try_acquire().await.unwrap().is_none(),
+        "the job runs again"
+    );
+}
+
+fn label(table: &Table, key: &str) -> String {
+    let record = table.get(key).expect(key);
+    record["holders"][0]["owner"].as_str().expect(key)[33..].to_owned()
+}
+
+#[test]
+fn periods_have_their_released_names() {
+    for (per, zone, name) in [
+        (Per::Minute, "CET-1", "minute 2027-01-01T12:34Z"),
+        (Per::Hour, "IST-5:30", "hour 2027-01-01T12:30Z"),
+        (Per::Day, "NZDT-13", "day 2027-01-02"),
+        (Per::Week, "UTC", "week 2026-W53"),
+        (Per::Month, "UTC", "month 2027-01"),
+    ] {
+        assert_eq!(period(per, zone).to_string(), name);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_released_note_is_understood() {
+    let used_up = "done1 done2 done3 done4 done5 done6";
+    for (kinds, word, state) in [
+        (used_up, "done", JobState::Done),
+        (used_up, "started", JobState::Started),
+        ("failed1 failed2", "failed", JobState::Failed),
+        ("running", "running", JobState::Running),
+    ] {
+        for kind in kinds.split(' ') {
+            let (table, key) = (Table::default(), format!("{{job}}:fencelock:{kind}"));
+            table.put(held(&key, &DONE_OWNER.replace("done", word)));
+            if kinds == used_up {
+                assert_done(&table.locks()).await;
+            }
+            table.put(held("job", RELEASED));
+            let runs = table.locks().lock("job").job_runs().await.unwrap();
+            let run = runs.first().expect(kind);
+            assert!(run.is_of(&day()));
+            assert_eq!((run.state, run.label.as_deref()), (state, Some("web 1")));
+            assert_eq!(run.since, "2027-01-01T12:34:56Z");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn todays_job_writes_the_released_notes() {
+    for (prefix, name, helpers) in [
+        ("", "job", "{job}:fencelock:"),
+        ("app:", "job", "app:{app:job}:fencelock:"),
+        ("app:", "{a}job", "app:{a}job:fencelock:tag:"),
+    ] {
+        let table = Table::default();
+        let assert_note = |kind: &str, beginning: &str| {
+            let label = label(&table, &format!("{helpers}{kind}"));
+            // The library's clock also counts real time, so the minutes and seconds can differ.
+            let rest = label.strip_prefix(&format!("{beginning} 2027-01-01T12:"));
+            assert_eq!(rest.map(|rest| &rest[5..]), Some("Z web 1"), "{label}");
+        };
+        let lock = table
+            .locks()
+            .with_prefix(prefix)
+            .lock(name)
+            .with_label("web 1");
+        let daily = lock.clone().once_in(day());
+        let guard = daily.acquire().await.unwrap().unwrap();
+        assert_note("running", "running day 2027-01-01");
+        guard.failed().await;
+        assert_note("failed1", "failed day 2027-01-01");
+        let guard = daily.acquire().await.unwrap().unwrap();
+        guard.done().await.unwrap();
+        assert_note("done1", "done day 2027-01-01");
+        let monthly = lock.once_in(period(Per::Month, "UTC")).any_result();
+        let _guard = monthly.acquire().await.unwrap();
+        assert_note("done2", "started month 2027-01");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn both_versions_note_a_kept_lock_in_the_same_way() {
+    let table = Table::default();
+    table.put(held("old", RELEASED));
+    table.put(held(
+        "{old}:fencelock:kept",
+        &RELEASED.replace(':', ":kept "),
+    ));
+    assert!(table.locks().lock("old").is_only_kept().await.unwrap());
+
+    let lock = table.locks().lock("new").with_label("web 1");
+    lock.acquire().await.unwrap().keep_for(TTL).await.unwrap();
+    lock.note_as_kept().await.unwrap();
+    assert_eq!(label(&table, "{new}:fencelock:kept"), "kept web 1");
+}
+
+#[tokio::test]
+async fn a_job_that_is_done_stays_done_on_redis() {
+    let server = RedisServer::start();
+    server.cli(&["SET", DONE_KEY, DONE_OWNER, "EX", "600"]);
+    for url in [server.url(), format!("fred+{}", server.url())] {
+        assert_done(&fencelock::connect(url).await.unwrap()).await;
+    }
+}
