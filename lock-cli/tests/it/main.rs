@@ -29,6 +29,7 @@ mod postgres;
 mod quorum;
 #[cfg(all(feature = "azure", feature = "kubernetes", feature = "s3"))]
 mod records;
+mod released;
 mod run;
 mod shared;
 #[cfg(target_os = "linux")]
