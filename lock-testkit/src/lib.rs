@@ -195,6 +195,7 @@ mod load;
 #[cfg(target_os = "linux")]
 pub mod nemesis;
 pub mod proxy;
+mod relay;
 mod report;
 mod run;
 mod scripted;

@@ -2,16 +2,11 @@
 //! requests and replies that the test selects, and forwards everything else.
 
 use std::fmt;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::runtime::Handle;
-use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
+use crate::relay::{NewConnections, Relay};
 
 mod link;
 mod resp;
@@ -20,9 +15,6 @@ mod slots;
 
 use rule::Rule;
 pub use rule::{Action, Gate, Match, Matched, On};
-
-/// The maximum number of new connections that wait to be accepted.
-const BACKLOG: u32 = 1024;
 
 /// A proxy in front of a Redis server, on its own port of 127.0.0.1.
 ///
@@ -60,19 +52,13 @@ const BACKLOG: u32 = 1024;
 /// ```
 pub struct Proxy {
     shared: Arc<Shared>,
-    address: SocketAddr,
-    new_connections: watch::Sender<NewConnections>,
-    listening: watch::Receiver<bool>,
-    accepting: JoinHandle<()>,
+    relay: Relay,
 }
 
 #[derive(Default)]
 struct Shared {
     rules: Mutex<Vec<Rule>>,
     settings: Mutex<Settings>,
-    epoch: watch::Sender<Epoch>,
-    open: AtomicUsize,
-    total: AtomicUsize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -80,21 +66,6 @@ struct Settings {
     latency: Duration,
     slice: Option<usize>,
     loses_messages: bool,
-}
-
-/// How many times all connections were frozen and reset.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Epoch {
-    freezes: u64,
-    resets: u64,
-}
-
-/// What happens to new connections.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum NewConnections {
-    Served,
-    Refused,
-    Ignored,
 }
 
 impl Shared {
@@ -138,45 +109,31 @@ impl Proxy {
         reason = "it needs a tokio runtime, like the other async methods"
     )]
     pub async fn start_to(address: SocketAddr) -> Self {
-        let any = (Ipv4Addr::LOCALHOST, 0).into();
-        let listener = bind_shared(any).and_then(|socket| socket.listen(BACKLOG));
-        let listener = listener.expect("a free port on 127.0.0.1");
-        let own = listener.local_addr().expect("a bound socket");
         let shared = Arc::new(Shared::default());
-        let new_connections = watch::Sender::new(NewConnections::Served);
-        let (listening_sender, listening) = watch::channel(true);
-        let acceptor = Acceptor {
-            shared: Arc::clone(&shared),
-            own,
-            server: address,
-            new_connections: new_connections.subscribe(),
-            listening: listening_sender,
-        };
         Self {
-            shared,
-            address: own,
-            new_connections,
-            listening,
-            accepting: Handle::current().spawn(acceptor.accept(listener)),
+            shared: Arc::clone(&shared),
+            relay: Relay::start(address, move |client, server, link| {
+                link::serve(shared, client, server, link)
+            }),
         }
     }
 
     /// The address that clients connect to.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
-        self.address
+        self.relay.address
     }
 
     /// The port on 127.0.0.1 that clients connect to.
     #[must_use]
     pub const fn port(&self) -> u16 {
-        self.address.port()
+        self.relay.address.port()
     }
 
     /// The URL for clients without a password.
     #[must_use]
     pub fn url(&self) -> String {
-        format!("redis://{}", self.address)
+        format!("redis://{}", self.relay.address)
     }
 
     /// Starts a rule for these requests. It applies to requests from now on.
@@ -214,12 +171,12 @@ impl Proxy {
     /// Freezes all current connections. They stay open, but nothing passes any more, not even their
     /// end.
     pub fn blackhole(&self) {
-        self.shared.epoch.send_modify(|epoch| epoch.freezes += 1);
+        self.relay.silence();
     }
 
     /// Resets all current connections, also frozen ones.
     pub fn reset_all(&self) {
-        self.shared.epoch.send_modify(|epoch| epoch.resets += 1);
+        self.relay.cut();
     }
 
     /// Refuses new connections from now on, like a closed port.
@@ -228,7 +185,7 @@ impl Proxy {
     ///
     /// If the proxy's runtime has ended.
     pub async fn refuse_new(&self) {
-        self.admit(NewConnections::Refused).await;
+        self.relay.admit(NewConnections::Refused).await;
     }
 
     /// Accepts new connections from now on, but never answers on them.
@@ -237,7 +194,7 @@ impl Proxy {
     ///
     /// As [`serve_new`](Self::serve_new).
     pub async fn ignore_new(&self) {
-        self.admit(NewConnections::Ignored).await;
+        self.relay.admit(NewConnections::Ignored).await;
     }
 
     /// Serves new connections from now on. This is the initial state.
@@ -246,132 +203,27 @@ impl Proxy {
     ///
     /// If the proxy's runtime has ended, or if it cannot listen on its port again.
     pub async fn serve_new(&self) {
-        self.admit(NewConnections::Served).await;
-    }
-
-    async fn admit(&self, new_connections: NewConnections) {
-        self.new_connections.send_replace(new_connections);
-        let listening = new_connections != NewConnections::Refused;
-        let done = self
-            .listening
-            .clone()
-            .wait_for(|now| *now == listening)
-            .await
-            .is_ok();
-        assert!(
-            done,
-            "the proxy cannot listen on its port, or its runtime has ended"
-        );
+        self.relay.admit(NewConnections::Served).await;
     }
 
     /// The number of open client connections.
     #[must_use]
     pub fn open_connections(&self) -> usize {
-        self.shared.open.load(Ordering::SeqCst)
+        self.relay.open_connections()
     }
 
     /// The number of client connections since the start.
     #[must_use]
     pub fn connections(&self) -> usize {
-        self.shared.total.load(Ordering::SeqCst)
+        self.relay.connections()
     }
 }
 
 impl fmt::Debug for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Proxy")
-            .field("address", &self.address)
+            .field("address", &self.relay.address)
             .field("open_connections", &self.open_connections())
             .finish_non_exhaustive()
     }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.accepting.abort();
-    }
-}
-
-/// Accepts the connections of clients.
-struct Acceptor {
-    shared: Arc<Shared>,
-    own: SocketAddr,
-    server: SocketAddr,
-    new_connections: watch::Receiver<NewConnections>,
-    listening: watch::Sender<bool>,
-}
-
-impl Acceptor {
-    /// Accepts connections until the task is aborted. That aborts all connections too.
-    async fn accept(mut self, listener: TcpListener) {
-        let mut proxy_port = ProxyPort::Open(listener);
-        let mut links = JoinSet::new();
-        loop {
-            let new_connections = *self.new_connections.borrow_and_update();
-            let open = new_connections != NewConnections::Refused;
-            let Ok(now) = proxy_port.set_open(open, self.own) else {
-                return;
-            };
-            proxy_port = now;
-            self.listening.send_replace(open);
-            tokio::select! {
-                biased;
-                changed = self.new_connections.changed() => if changed.is_err() { return },
-                Some(_) = links.join_next() => {}
-                client = proxy_port.accept_client() => {
-                    let silent = new_connections == NewConnections::Ignored;
-                    let shared = Arc::clone(&self.shared);
-                    links.spawn(link::serve(shared, client, self.server, silent));
-                }
-            }
-        }
-    }
-}
-
-/// The proxy's port.
-enum ProxyPort {
-    Open(TcpListener),
-    /// Bound but not listening, so that the system does not give the port to another process.
-    Closed(TcpSocket),
-}
-
-impl ProxyPort {
-    /// Opens or closes the port.
-    fn set_open(self, open: bool, port: SocketAddr) -> io::Result<Self> {
-        match self {
-            Self::Open(listener) if !open => {
-                let socket = bind_shared(port)?;
-                // A child process that is being started has a copy of the listener, which would
-                // still accept.
-                #[cfg(unix)]
-                let _ = rustix::net::shutdown(&listener, rustix::net::Shutdown::Both);
-                drop(listener);
-                Ok(Self::Closed(socket))
-            }
-            Self::Closed(socket) if open => Ok(Self::Open(socket.listen(BACKLOG)?)),
-            same => Ok(same),
-        }
-    }
-
-    async fn accept_client(&self) -> TcpStream {
-        match self {
-            Self::Open(listener) => loop {
-                if let Ok((client, _)) = listener.accept().await {
-                    return client;
-                }
-            },
-            Self::Closed(_) => std::future::pending().await,
-        }
-    }
-}
-
-/// Creates a socket that can share its port with other sockets of this process. So there is always
-/// one socket that keeps the port.
-fn bind_shared(address: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = TcpSocket::new_v4()?;
-    socket.set_reuseaddr(true)?;
-    #[cfg(all(unix, not(any(target_os = "solaris", target_os = "illumos"))))]
-    socket.set_reuseport(true)?;
-    socket.bind(address)?;
-    Ok(socket)
 }

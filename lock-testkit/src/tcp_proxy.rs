@@ -8,9 +8,10 @@ use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Builder;
 use tokio::sync::oneshot;
+
+use crate::relay::Relay;
 
 mod connection;
 mod late_copy;
@@ -53,7 +54,7 @@ pub use late_copy::LateCopy;
 /// ```
 pub struct TcpProxy {
     network: Arc<Network>,
-    address: SocketAddr,
+    relay: Relay,
     /// The proxy's thread ends when the sender is dropped.
     thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -77,22 +78,22 @@ impl TcpProxy {
     /// If no port is free, or no thread can be started.
     #[must_use]
     pub fn start_to(server: SocketAddr) -> Self {
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-        let listener = listener.expect("a free port on 127.0.0.1");
-        listener.set_nonblocking(true).expect("a socket");
-        let address = listener.local_addr().expect("a bound socket");
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.expect("a runtime for the proxy");
         let network = Arc::new(Network::default());
+        let relay = {
+            let (_entered, network) = (runtime.enter(), Arc::clone(&network));
+            Relay::start(server, move |client, server, link| {
+                connection::serve(network, client, server, link)
+            })
+        };
         let (stop, stopped) = oneshot::channel();
-        let accepting = accept(listener, server, Arc::clone(&network));
         let thread = thread::spawn(move || {
-            let runtime = Builder::new_current_thread().enable_all().build();
-            let runtime = runtime.expect("a runtime for the proxy");
-            runtime.spawn(accepting);
             let _ = runtime.block_on(stopped);
         });
         Self {
             network,
-            address,
+            relay,
             thread: Some((stop, thread)),
         }
     }
@@ -100,13 +101,13 @@ impl TcpProxy {
     /// The address that the client connects to.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
-        self.address
+        self.relay.address
     }
 
     /// The port on 127.0.0.1 that the client connects to.
     #[must_use]
     pub const fn port(&self) -> u16 {
-        self.address.port()
+        self.relay.address.port()
     }
 
     /// Delays all data by `each_way` in each direction, from now on. The proxy's timer rounds up to
@@ -118,18 +119,18 @@ impl TcpProxy {
     /// Makes all current connections silent, as a firewall does that has forgotten them. They stay
     /// open, but nothing passes any more, not even their end. New connections work.
     pub fn silence(&self) {
-        self.network.faults.send_modify(|all| all.silences += 1);
+        self.relay.silence();
     }
 
     /// Closes all current connections, also silent ones. Data on its way is lost, except for late
     /// copies. New connections work.
     pub fn cut(&self) {
-        self.network.faults.send_modify(|all| all.cuts += 1);
+        self.relay.cut();
     }
 
     /// Leads new connections to the server at `server`. Current connections stay.
     pub fn redirect(&self, server: SocketAddr) {
-        *self.network.redirection() = Some(server);
+        self.relay.redirect(server);
     }
 
     /// Keeps the next data of the client that contains `needle`, and closes that connection for the
@@ -145,6 +146,12 @@ impl TcpProxy {
         copy
     }
 
+    /// The number of client connections since the start.
+    #[must_use]
+    pub fn connections(&self) -> usize {
+        self.relay.connections()
+    }
+
     /// How often the client has begun to send: first on a connection, or after data of the server.
     /// Requests that it sends without waiting for a reply count as one round trip.
     #[must_use]
@@ -155,7 +162,7 @@ impl TcpProxy {
 
 impl fmt::Debug for TcpProxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TcpProxy({})", self.address)
+        write!(f, "TcpProxy({})", self.relay.address)
     }
 }
 
@@ -164,16 +171,6 @@ impl Drop for TcpProxy {
         if let Some((stop, thread)) = self.thread.take() {
             drop(stop);
             let _ = thread.join();
-        }
-    }
-}
-
-/// Serves the connections of the client until the runtime ends.
-async fn accept(listener: std::net::TcpListener, server: SocketAddr, network: Arc<Network>) {
-    let listener = TcpListener::from_std(listener).expect("a listening socket");
-    loop {
-        if let Ok((client, _)) = listener.accept().await {
-            Handle::current().spawn(connection::serve(Arc::clone(&network), client, server));
         }
     }
 }

@@ -1,15 +1,10 @@
 //! What locks cost etcd.
 
-use std::net::Ipv4Addr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use futures_util::future::join_all;
 use lock_core::backend::UNLIMITED;
 use lock_core::{AcquireRequest, LockBackend as _, Ownership, Renew, RenewRequest};
 use lock_testkit::server::EtcdServer;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
+use lock_testkit::tcp_proxy::TcpProxy;
 
 use crate::support::*;
 
@@ -41,21 +36,10 @@ async fn a_pair_writes_twice_and_renewals_and_busy_attempts_do_not_write() {
 #[tokio::test]
 async fn a_thousand_held_locks_and_their_watches_need_one_connection() {
     need_etcd!();
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let url = format!("etcd://{}/thousand/", listener.local_addr().unwrap());
-    let (connections, port) = (Arc::new(AtomicUsize::new(0)), SHARED.port());
-    let counter = Arc::clone(&connections);
-    Handle::current().spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            counter.fetch_add(1, Ordering::SeqCst);
-            Handle::current().spawn(async move {
-                let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-                tokio::io::copy_bidirectional(&mut client, &mut server).await
-            });
-        }
-    });
+    let proxy = TcpProxy::start(SHARED.port());
+    let url = format!("etcd://{}/thousand/", proxy.address());
     let client = connect(&url).await;
-    let before = connections.load(Ordering::SeqCst);
+    let before = proxy.connections();
     let keys: Vec<_> = (0..1000).map(|it| key(&it.to_string())).collect();
     let owners = join_all(keys.iter().map(|key| take(&client, key, LASTING))).await;
     let wakeups = client.wakeups().unwrap();
@@ -72,7 +56,7 @@ async fn a_thousand_held_locks_and_their_watches_need_one_connection() {
             .count(),
         1000
     );
-    assert_eq!(connections.load(Ordering::SeqCst), before);
+    assert_eq!(proxy.connections(), before);
 }
 
 #[tokio::test]

@@ -1,9 +1,7 @@
 //! One client's connection, and the connection to the server behind it.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,6 +13,7 @@ use tokio::time::Sleep;
 use super::rule::{ReplyAction, RequestAction};
 use super::slots::{Received, Slots};
 use super::{Shared, resp};
+use crate::relay::Link;
 
 /// The maximum number of bytes that wait in each direction of a connection. The proxy stops reading
 /// until some of them have been forwarded.
@@ -62,70 +61,24 @@ impl Frame {
     }
 }
 
-/// Counts as an open connection while it lives.
-struct OpenConnection(Arc<Shared>);
-
-impl OpenConnection {
-    fn new(shared: &Arc<Shared>) -> Self {
-        shared.total.fetch_add(1, Ordering::SeqCst);
-        shared.open.fetch_add(1, Ordering::SeqCst);
-        Self(Arc::clone(shared))
-    }
-}
-
-impl Drop for OpenConnection {
-    fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
 /// Serves `client` until one side closes or the proxy resets the connection.
-pub(super) async fn serve(
-    shared: Arc<Shared>,
-    client: TcpStream,
-    server: SocketAddr,
-    silent: bool,
-) {
-    let _open = OpenConnection::new(&shared);
-    let mut epoch = shared.epoch.subscribe();
-    let born = *epoch.borrow();
-    if silent {
-        let _ = epoch.wait_for(|now| now.resets > born.resets).await;
-        let _ = client.set_zero_linger();
-        return;
-    }
-    let Ok(server) = TcpStream::connect(server).await else {
-        return;
-    };
-    let _ = (client.set_nodelay(true), server.set_nodelay(true));
+pub(super) async fn serve(shared: Arc<Shared>, client: TcpStream, server: TcpStream, link: Link) {
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
     let mut to_client = Some(to_client);
     let connection = ProxiedConnection {
-        shared: Arc::clone(&shared),
+        shared,
         slots: Mutex::new(Slots::default()),
         more: Notify::new(),
         gone: watch::Sender::new(false),
     };
-    let was_reset = {
-        let traffic = async {
-            tokio::select! {
-                () = connection.replies(from_server, &mut to_client) => {}
-                () = async { connection.requests(from_client, to_server).await; std::future::pending().await } => {}
-            }
-        };
-        let disturbed = async { epoch.wait_for(|now| *now != born).await.is_ok() };
-        tokio::pin!(traffic);
-        let disturbed = tokio::select! {
-            () = &mut traffic => false,
-            disturbed = disturbed => disturbed,
-        };
-        if disturbed {
-            // Nothing reads a frozen connection any more, and both sides stay open.
-            let _ = epoch.wait_for(|now| now.resets > born.resets).await;
+    let traffic = async {
+        tokio::select! {
+            () = connection.replies(from_server, &mut to_client) => {}
+            () = async { connection.requests(from_client, to_server).await; std::future::pending().await } => {}
         }
-        disturbed
     };
+    let was_reset = link.carry(traffic).await.is_none();
     if was_reset && let Some(client) = to_client.take() {
         let _ = client.as_ref().set_zero_linger();
         // Dropping it would shut the connection down properly before the reset.

@@ -1,6 +1,5 @@
 //! One connection of the client, and the connection to the server behind it.
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,10 +7,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::late_copy::Trap;
+use crate::relay::Link;
 
 /// The maximum number of bytes in one read from a socket.
 const READ_BYTES: usize = 1 << 16;
@@ -23,28 +23,13 @@ const READS_IN_TRANSIT: usize = 4096;
 #[derive(Default)]
 pub(super) struct Network {
     delay: Mutex<Duration>,
-    redirection: Mutex<Option<SocketAddr>>,
     traps: Mutex<Vec<Trap>>,
-    pub(super) faults: watch::Sender<Faults>,
     pub(super) round_trips: AtomicUsize,
-}
-
-/// How often all connections were made silent and were cut.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Faults {
-    pub(super) silences: u64,
-    pub(super) cuts: u64,
 }
 
 impl Network {
     pub(super) fn delay(&self) -> MutexGuard<'_, Duration> {
         self.delay.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn redirection(&self) -> MutexGuard<'_, Option<SocketAddr>> {
-        self.redirection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn traps(&self) -> MutexGuard<'_, Vec<Trap>> {
@@ -122,25 +107,14 @@ impl Network {
 }
 
 /// Serves `client` until the server closes the connection or the proxy cuts it.
-pub(super) async fn serve(network: Arc<Network>, mut client: TcpStream, server: SocketAddr) {
-    let mut faults = network.faults.subscribe();
-    let before = *faults.borrow();
-    let server = network.redirection().unwrap_or(server);
-    let Ok(mut server) = TcpStream::connect(server).await else {
-        return;
-    };
-    let _ = (client.set_nodelay(true), server.set_nodelay(true));
-    let fault = async { drop(faults.wait_for(|now| *now != before).await) };
-    tokio::select! {
-        biased;
-        () = fault => {
-            // Both sockets stay open while the connection is silent.
-            let _ = faults.wait_for(|now| now.cuts > before.cuts).await;
-        }
-        trapped = network.exchange(&mut client, &mut server) => {
-            if let Some((trap, data)) = trapped {
-                trap.keep(&data, client, server).await;
-            }
-        }
+pub(super) async fn serve(
+    network: Arc<Network>,
+    mut client: TcpStream,
+    mut server: TcpStream,
+    link: Link,
+) {
+    let trapped = link.carry(network.exchange(&mut client, &mut server)).await;
+    if let Some((trap, data)) = trapped.flatten() {
+        trap.keep(&data, client, server).await;
     }
 }

@@ -49,6 +49,7 @@ async fn any_bytes_pass_in_order_and_so_does_the_end() {
     let (mut client, mut server) = connect(&listener, &proxy).await;
     let data: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
     pass(&mut client, &mut server, &data).await;
+    assert_eq!(proxy.connections(), 1);
     client.shutdown().await.unwrap();
     assert!(is_closed(&mut server).await);
     pass(&mut server, &mut client, &data).await;
