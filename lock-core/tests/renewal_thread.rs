@@ -13,9 +13,8 @@ use std::thread;
 use std::time::Duration;
 
 use fork::Fork;
-use lock_core::{
-    BackendCall, LockBackend, LockError, LockGuard, Locks, Moment, Observed, RenewalPolicy,
-};
+use lock_core::{BackendCall, LockBackend, LockError, LockGuard, Locks, Observed, RenewalPolicy};
+use lock_testkit::eventually_blocking as eventually;
 use lock_testkit::{Op, Scripted};
 use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -33,14 +32,6 @@ fn backend() -> Scripted {
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_time().build().unwrap()
-}
-
-fn eventually(what: &str, mut happened: impl FnMut() -> bool) {
-    let start = Moment::now();
-    while !happened() {
-        assert!(start.elapsed() < 60 * SECOND, "not within a minute: {what}");
-        thread::sleep(Duration::from_millis(1));
-    }
 }
 
 /// Waits until several renewals have moved the deadline of `guard`.

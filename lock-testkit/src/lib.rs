@@ -74,6 +74,7 @@
 //! | [`cancel_sweep`] | drops a future at each of its await points in turn |
 //! | [`LeakCheck`] | checks that no task was left behind |
 //! | [`skip()`] | marks a test that does not run, so that it is not counted as passed |
+//! | [`eventually()`], [`eventually_blocking`] | poll a condition until it holds |
 //! | [`seed()`] | makes random tests repeatable |
 //! | [`Honest`], [`HonestStore`] | a reference model of a store, as plain data and as a backend |
 //!
@@ -183,6 +184,7 @@ pub mod cases;
 mod child_processes;
 pub mod deployment;
 mod erased;
+mod eventually;
 mod faulty;
 mod fixture;
 mod former_names;
@@ -210,6 +212,7 @@ pub mod wrong_clocks;
 pub use ability::Ability;
 pub use case::Case;
 pub use cases::CASES;
+pub use eventually::{eventually, eventually_blocking};
 pub use faulty::{Call, Effect, Faulty, Op, Record, Renewal, Request, Script};
 pub use fixture::Fixture;
 pub use gap::Gap;

@@ -12,6 +12,9 @@ use fencelock::{FredBackend, LockBackend, LockError, Locks, MemoryBackend, Redis
 use server::RedisServer;
 use tokio::runtime::{Builder, Runtime};
 
+#[path = "../../../lock-testkit/src/eventually.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the servers use it")]
+mod eventually;
 #[path = "../../../lock-testkit/src/server/mod.rs"]
 #[allow(
     dead_code,

@@ -29,6 +29,9 @@ mod contestants {
     pub(crate) mod raw;
 }
 
+#[path = "../../../lock-testkit/src/eventually.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the servers use it")]
+mod eventually;
 #[path = "../../../lock-testkit/src/server/mod.rs"]
 #[allow(
     dead_code,

@@ -15,6 +15,9 @@ mod plot;
 mod report;
 mod rotation;
 // The crate lock-testkit would turn on the clock for tests, which takes longer to read.
+#[path = "../../../lock-testkit/src/eventually.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the servers use it")]
+mod eventually;
 #[path = "../../../lock-testkit/src/server/mod.rs"]
 #[allow(
     dead_code,

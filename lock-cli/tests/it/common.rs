@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fencelock::Moment;
+pub(crate) use lock_testkit::eventually_blocking as eventually;
 use lock_testkit::server::RedisServer;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
@@ -255,16 +255,6 @@ pub(crate) fn is_alive(pid: Pid) -> bool {
             .is_some_and(|rest| rest.starts_with(" Z")),
         Err(_) => !Path::new("/proc/self").exists() && test_kill_process(pid).is_ok(),
     }
-}
-
-pub(crate) fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    for _ in 0..3000 {
-        if done() {
-            return;
-        }
-        sleep(Duration::from_millis(10));
-    }
-    panic!("not within 30 seconds: {what}");
 }
 
 /// Milliseconds since 1970, as `date +%s%3N` prints them.

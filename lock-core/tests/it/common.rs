@@ -13,6 +13,7 @@ use lock_core::{
     LockError, LockGuard, LockKey, LockOptions, Locks, Moment, Owner, Ownership, Place,
     RenewRequest, RetryPolicy, Wakeup, Wakeups,
 };
+pub(crate) use lock_testkit::eventually_blocking as eventually;
 use lock_testkit::{LeakCheck, Op, Record, Scripted};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinHandle, yield_now};
@@ -144,16 +145,6 @@ pub(crate) async fn soon<F: Future>(what: &str, future: F) -> F::Output {
     match timeout(10 * MS, future).await {
         Ok(output) => output,
         Err(_) => panic!("not soon: {what}"),
-    }
-}
-
-/// Waits in real time for something that happens on another thread.
-#[track_caller]
-pub(crate) fn eventually(what: &str, mut happened: impl FnMut() -> bool) {
-    let start = Moment::now();
-    while !happened() {
-        assert!(start.elapsed() < 60 * SECOND, "not within a minute: {what}");
-        std::thread::sleep(MS);
     }
 }
 

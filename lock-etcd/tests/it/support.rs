@@ -8,6 +8,7 @@ use lock_core::{
     Ownership, Renew, RenewRequest,
 };
 use lock_etcd::EtcdBackend;
+pub(crate) use lock_testkit::eventually;
 use lock_testkit::server::EtcdServer;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -91,14 +92,6 @@ pub(crate) async fn renew(client: &EtcdBackend, key: &LockKey, owner: &Owner, tt
 pub(crate) async fn remaining(client: &EtcdBackend, key: &LockKey) -> Duration {
     let holder = client.inspect(key).await.unwrap();
     holder.expect("the lock is held").remaining.unwrap()
-}
-
-pub(crate) async fn eventually(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let start = Moment::now();
-    while !is_so().await {
-        assert!(start.elapsed() < BOUND, "did not happen: {what}");
-        tokio::time::sleep(SECOND / 10).await;
-    }
 }
 
 /// The keys on the shared server that begin with `prefix`.

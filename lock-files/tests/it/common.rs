@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, Grant, LockBackend as _, LockKey, Moment, Owner,
-};
+use lock_core::{AcquireRequest, Attempt, BackendError, Grant, LockBackend as _, LockKey, Owner};
 use lock_files::FileBackend;
+pub(crate) use lock_testkit::eventually;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
@@ -102,12 +101,4 @@ pub(crate) fn change_header(path: &Path, change: impl FnOnce(&mut [u64])) {
     let checksum = line.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
     fs::write(path, format!("{line}{checksum:016x}\n{body}")).unwrap();
     file.unlock().unwrap();
-}
-
-pub(crate) async fn eventually(what: &str, mut is_done: impl FnMut() -> bool) {
-    let start = Moment::now();
-    while !is_done() {
-        assert!(start.elapsed() < MINUTE, "not within a minute: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }

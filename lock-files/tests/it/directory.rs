@@ -132,6 +132,9 @@ async fn root_leaves_only_files_of_the_owner_of_the_directory() {
     take(&folder.client().await, "k", MINUTE).await;
     for file in [folder.file("k"), folder.path.join("fencelock.swept")] {
         let owners = || fs::metadata(&file).ok().map(|it| (it.uid(), it.gid()));
-        eventually("the file is the user's", || owners() == Some((4321, 4322))).await;
+        eventually("the file is the user's", async || {
+            owners() == Some((4321, 4322))
+        })
+        .await;
     }
 }

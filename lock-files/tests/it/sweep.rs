@@ -92,5 +92,8 @@ async fn a_client_that_creates_a_file_sweeps_in_the_background() {
     let url = format!("file://{}", folder.path.display());
     let client = FileBackend::builder(url).connect_lazy().unwrap();
     take(&client, "k", MINUTE).await;
-    eventually("the file is deleted", || !folder.file("nightly").exists()).await;
+    eventually("the file is deleted", async || {
+        !folder.file("nightly").exists()
+    })
+    .await;
 }

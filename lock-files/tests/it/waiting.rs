@@ -83,7 +83,10 @@ async fn a_client_leaves_no_pipe_and_no_watcher_behind() {
     assert!(is_watched() && folder.names(".wake").len() == 1);
     drop(watcher);
     assert!(!is_watched());
-    eventually("the pipe is gone", || folder.names(".wake").is_empty()).await;
+    eventually("the pipe is gone", async || {
+        folder.names(".wake").is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kube::config::Kubeconfig;
 use lock_core::{LockBackend, Locks};
 use lock_kubernetes::KubernetesBackend;
+pub(crate) use lock_testkit::eventually;
 use serde_json::Value;
 
 use crate::server::{self, ApiServer, leases};
@@ -52,14 +53,4 @@ impl Namespace {
 /// Locks whose requests may be slow.
 pub(crate) fn patient(backend: impl LockBackend) -> Locks {
     Locks::new(backend).with_op_timeout(20 * SECOND)
-}
-
-pub(crate) async fn eventually(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
-    for _ in 0..600 {
-        if is_done().await {
-            return;
-        }
-        tokio::time::sleep(SECOND / 10).await;
-    }
-    panic!("not within a minute: {what}");
 }

@@ -13,7 +13,7 @@ use lock_core::{
 };
 use lock_memory::MemoryBackend;
 use lock_memory::lock_core;
-use lock_testkit::{Op, Scripted};
+use lock_testkit::{Op, Scripted, eventually_blocking};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -31,14 +31,6 @@ fn on(backend: &MemoryBackend) -> blocking::Locks {
     blocking::Locks::new(lock_core::Locks::new(backend.client())).unwrap()
 }
 
-fn wait_until(what: &str, condition: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < PATIENCE, "never {what}");
-        thread::sleep(Duration::from_millis(5));
-    }
-}
-
 /// `lock` with a long ttl, renewed every 600 ms.
 fn renewed_often(lock: blocking::DistributedLock) -> blocking::DistributedLock {
     lock.with_ttl(PATIENCE)
@@ -48,7 +40,7 @@ fn renewed_often(lock: blocking::DistributedLock) -> blocking::DistributedLock {
 /// Waits until renewals have moved `deadline`, without calling the store.
 fn wait_until_renewed(deadline: impl Fn() -> Instant) {
     let before = deadline();
-    wait_until("renewed", || deadline() > before + SECOND);
+    eventually_blocking("it is renewed", || deadline() > before + SECOND);
 }
 
 fn is_free(locks: &blocking::Locks, name: &str) -> bool {
@@ -165,7 +157,7 @@ fn with_releases_after_success_error_and_panic() {
         locks.with("a", |_| -> Result<(), LockError> { panic!("on purpose") })
     }));
     assert!(panicked.is_err());
-    wait_until("released", || backend.is_empty());
+    eventually_blocking("it is released", || backend.is_empty());
 
     let expires = LockOptions::default().with_guard(GuardPolicy::LeaveToExpire);
     locks
@@ -181,7 +173,7 @@ fn a_guard_is_renewed_after_its_locks_are_dropped() {
     let (backend, locks) = memory();
     let guard = locks.lock("a").acquire().unwrap();
     drop(guard);
-    wait_until("released", || is_free(&locks, "a"));
+    eventually_blocking("it is released", || is_free(&locks, "a"));
 
     let guard = renewed_often(locks.lock("a")).acquire().unwrap();
     drop(locks);
@@ -381,7 +373,7 @@ fn hand_a_lock_off(pause: Duration) -> Scripted {
     for task in tasks {
         runtime.block_on(task).unwrap();
     }
-    wait_until("free", || is_free(&locks, "a"));
+    eventually_blocking("it is free", || is_free(&locks, "a"));
     let tokens = tokens.lock().unwrap();
     assert_eq!(tokens.len(), 11);
     assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");

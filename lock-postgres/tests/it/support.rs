@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Busy, DistributedLock, FencingToken, LockBackend,
-    LockKey, Locks, Moment, Owner, Ownership, Renew, RenewRequest,
+    LockKey, Locks, Owner, Ownership, Renew, RenewRequest,
 };
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::{self, Client, NoTls};
@@ -111,15 +111,8 @@ pub(crate) async fn busy(backend: &PostgresBackend, request: AcquireRequest<'_>)
 
 /// Waits until a statement prints `expected`.
 pub(crate) async fn until(server: &PostgresServer, statement: &str, expected: &str) {
-    let start = Moment::now();
-    while server.sql(statement) != expected {
-        assert!(
-            start.elapsed() < 60 * SECOND,
-            "{statement}: {}",
-            server.sql(statement)
-        );
-        tokio::time::sleep(50 * MS).await;
-    }
+    let what = format!("`{statement}` prints {expected:?}");
+    lock_testkit::eventually(&what, async || server.sql(statement) == expected).await;
 }
 
 #[track_caller]

@@ -12,6 +12,7 @@ use lock_core::{
 };
 use tokio::time::{sleep, timeout};
 
+pub(crate) use crate::eventually::eventually_within;
 use crate::faulty::Faulty;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
@@ -479,22 +480,4 @@ pub(crate) async fn comes_free(backend: &impl LockBackend, key: &LockKey) {
 /// Calls `ask` until it returns true, for at most [`BOUND`].
 pub(crate) async fn eventually(what: &str, ask: impl AsyncFnMut() -> bool) {
     eventually_within(BOUND, what, ask).await;
-}
-
-/// Calls `ask` until it returns true, for at most `bound`. The last call begins after that, so that
-/// a process that stood still asks once more.
-pub(crate) async fn eventually_within(
-    bound: Duration,
-    what: &str,
-    mut ask: impl AsyncFnMut() -> bool,
-) {
-    let start = Moment::now();
-    loop {
-        let waited = start.elapsed();
-        if ask().await {
-            return;
-        }
-        assert!(waited < bound, "did not happen within {bound:?}: {what}");
-        sleep(5 * MILLISECOND).await;
-    }
 }

@@ -42,7 +42,7 @@ pub use sentinel::RedisSentinel;
 #[cfg(feature = "tls")]
 pub use tls::{Authority, Identity};
 
-use std::time::Duration;
+use crate::eventually::eventually_blocking as eventually;
 
 /// Names of the keys that belong to a lock on Redis, as test vectors.
 ///
@@ -51,20 +51,3 @@ use std::time::Duration;
 /// would be in different slots. Columns are separated by tabs. Rows that start with `#` are
 /// comments.
 pub const REDIS_KEY_VECTORS: &str = include_str!("../../vectors/redis-keys.tsv");
-
-/// How long to wait for several servers to agree.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Polls `done` until it returns true.
-fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    let pause = Duration::from_millis(20);
-    let mut waited = Duration::ZERO;
-    while !done() {
-        assert!(
-            waited < PATIENCE,
-            "did not happen within {PATIENCE:?}: {what}"
-        );
-        std::thread::sleep(pause);
-        waited += pause;
-    }
-}

@@ -2,19 +2,10 @@
 
 use std::time::Duration;
 
+use lock_testkit::eventually_blocking as eventually;
 use lock_testkit::server::{
     Program, RedisCluster, RedisOptions, RedisReplicas, RedisSentinel, RedisServer, Reply,
 };
-
-fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    for _ in 0..6000 {
-        if done() {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("did not happen within a minute: {what}");
-}
 
 fn text(server: &RedisServer, key: &str) -> Option<String> {
     match server.cli(&["GET", key]) {

@@ -25,6 +25,7 @@ pub use lock_core::{
     LockBackend, LockError, LockGuard, LockKey, LockOptions, Locks, LossReason, Moment, Owner,
     Ownership, Released, Renew, RenewRequest, RenewalPolicy, Wakeup, Wakeups,
 };
+pub use lock_testkit::eventually;
 pub use lock_testkit::proxy::{Action, Gate, Match, Proxy};
 pub use lock_testkit::server::{RedisCluster, RedisOptions, RedisSentinel, RedisServer, Reply};
 pub use tokio::runtime::Handle;
@@ -430,18 +431,6 @@ pub async fn jump_ahead(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
     tokio::time::resume();
-}
-
-/// Waits until `done`, which must happen.
-pub async fn eventually(what: &str, mut done: impl AsyncFnMut() -> bool) {
-    let start = Moment::now();
-    while !done().await {
-        assert!(
-            start.elapsed() < PATIENCE,
-            "not within {PATIENCE:?}: {what}"
-        );
-        tokio::time::sleep(10 * MS).await;
-    }
 }
 
 /// The output of `future`, which must come.

@@ -17,7 +17,7 @@ async fn a_half_closed_client_still_gets_its_replies() {
     client.0.shutdown().await.unwrap();
     client.sees("+PONG\r\n:1\r\n").await;
     client.sees_the_end().await;
-    eventually("the end of the connection", || {
+    eventually("the end of the connection", async || {
         proxy.open_connections() == 0
     })
     .await;
@@ -30,7 +30,10 @@ async fn a_half_closed_client_still_gets_its_replies() {
     for key in ["a", "b"] {
         let mut client = Client::connect(&proxy).await;
         client.send(&format!("INCR {key}\r\n")).await;
-        eventually("the request is applied", || number(&server, key) == "1").await;
+        eventually("the request is applied", async || {
+            number(&server, key) == "1"
+        })
+        .await;
         client.0.shutdown().await.unwrap();
         client.sees_the_end().await;
     }
@@ -60,7 +63,7 @@ async fn requests_behind_a_held_one_do_not_fill_the_proxy() {
     assert!(sent < 64, "{sent} MiB are in the proxy");
     gate.open();
     client.sees(":1\r\n").await;
-    eventually("what was sent has arrived", || {
+    eventually("what was sent has arrived", async || {
         server.cli(&["STRLEN", "t"]).integer() >= sent << 20
     })
     .await;
@@ -76,7 +79,7 @@ async fn a_frame_that_is_too_long_ends_the_connection() {
         sent += 1;
     }
     assert!((64..100).contains(&sent), "{sent} MiB");
-    eventually("the end of the connection", || {
+    eventually("the end of the connection", async || {
         proxy.open_connections() == 0
     })
     .await;
@@ -117,7 +120,10 @@ async fn a_black_hole_is_open_and_silent_in_both_directions() {
             .unwrap_err();
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
     }
-    eventually("no connection is left", || proxy.open_connections() == 0).await;
+    eventually("no connection is left", async || {
+        proxy.open_connections() == 0
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -217,7 +223,7 @@ async fn a_dropped_proxy_leaves_no_task_and_no_connection() {
     for mut client in clients {
         client.sees_the_end().await;
     }
-    eventually("the server's connections", || {
+    eventually("the server's connections", async || {
         server.cli(&["CLIENT", "LIST"]).text().lines().count() == 1
     })
     .await;

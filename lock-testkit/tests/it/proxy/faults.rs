@@ -11,12 +11,15 @@ async fn replies_stall_from_the_selected_request_on() {
     client.send("INCR n\r\nINCR n\r\nINCR n\r\nPING\r\n").await;
     client.sees(":1\r\n").await;
     client.sees_nothing().await;
-    eventually("the server got them", || number(&server, "n") == "3").await;
+    eventually("the server got them", async || number(&server, "n") == "3").await;
     let mut other = Client::connect(&proxy).await;
     other.send("INCR n\r\n").await;
     other.sees(":4\r\n").await;
     drop(client);
-    eventually("one connection is left", || proxy.open_connections() == 1).await;
+    eventually("one connection is left", async || {
+        proxy.open_connections() == 1
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -37,7 +40,7 @@ async fn a_cut_is_before_or_after_the_server_got_the_request() {
     client.send("PING\r\nINCR before\r\nINCR later\r\n").await;
     client.sees("+PONG\r\n").await;
     client.sees_the_end().await;
-    eventually("the end of the connections", || {
+    eventually("the end of the connections", async || {
         proxy.open_connections() == 0
     })
     .await;
@@ -79,11 +82,11 @@ async fn a_zombie_reaches_the_server_after_its_client_has_gone() {
     assert_eq!(number(&server, "left"), "nothing");
     cut.open();
     left.open();
-    eventually("the requests arrive", || {
+    eventually("the requests arrive", async || {
         number(&server, "cut") == "1" && number(&server, "left") == "1"
     })
     .await;
-    eventually("the end of the connections", || {
+    eventually("the end of the connections", async || {
         proxy.open_connections() == 0
     })
     .await;
@@ -97,7 +100,7 @@ async fn held_replies_come_together_when_the_gate_opens() {
     client.send("PING\r\nINCR n\r\nINCR n\r\n").await;
     client.sees("+PONG\r\n").await;
     client.sees_nothing().await;
-    eventually("the server got them", || number(&server, "n") == "2").await;
+    eventually("the server got them", async || number(&server, "n") == "2").await;
     gate.open();
     client.sees(":1\r\n:2\r\n").await;
 }
@@ -124,7 +127,7 @@ async fn an_injected_reply_takes_the_place_of_the_servers() {
         .sees("+PONG\r\n-BUSY later\r\n+PONG\r\n_\r\n*2\r\n:1")
         .await;
     client.sees_nothing().await;
-    eventually("the server got two", || number(&server, "n") == "2").await;
+    eventually("the server got two", async || number(&server, "n") == "2").await;
     let _ = proxy
         .on(incr("m"))
         .action(Action::inject("$9\r\n").and_cut());

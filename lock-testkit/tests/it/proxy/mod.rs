@@ -6,6 +6,7 @@ mod faults;
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_testkit::eventually;
 use lock_testkit::proxy::{Action, Match, Proxy};
 use lock_testkit::server::RedisServer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,17 +47,6 @@ impl Client {
     }
 }
 
-async fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    let start = Moment::now();
-    while !done() {
-        assert!(
-            start.elapsed() < LONG,
-            "did not happen within {LONG:?}: {what}"
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 async fn start() -> (RedisServer, Proxy, Client) {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.port()).await;
@@ -89,7 +79,7 @@ async fn requests_without_a_rule_pass_and_are_counted() {
     assert_eq!((all.count(), ours.count()), (5, 1));
     assert_eq!((proxy.connections(), proxy.open_connections()), (1, 1));
     drop(client);
-    eventually("the end of the connection", || {
+    eventually("the end of the connection", async || {
         proxy.open_connections() == 0
     })
     .await;
@@ -126,7 +116,7 @@ async fn scripts_are_matched_by_their_keys_and_kind() {
     client
         .send("EVALSHA s 99 k\r\nEVALSHA s x k\r\nPING\r\n")
         .await;
-    eventually("all requests have arrived", || looks.count() == 1).await;
+    eventually("all requests have arrived", async || looks.count() == 1).await;
     assert_eq!(acquires.count(), 2);
     assert_eq!((renewals.count(), releases.count()), (1, 2));
 }
