@@ -130,15 +130,13 @@ impl Drop for LockedFile<'_> {
 mod tests {
     use super::*;
 
-    fn new_file(name: &str) -> std::path::PathBuf {
-        let path = std::env::temp_dir().join(format!("fencelock-{}-{name}", std::process::id()));
-        fs::write(&path, "").unwrap();
-        path
+    fn new_file() -> tempfile::TempPath {
+        tempfile::NamedTempFile::new().unwrap().into_temp_path()
     }
 
     #[test]
     fn a_file_that_is_deleted_between_opening_and_locking_is_not_used() {
-        let path = new_file("deleted");
+        let path = new_file();
         let file = open(&path).unwrap().unwrap();
         fs::remove_file(&path).unwrap();
         assert!(LockedFile::lock(file, &path).unwrap().is_none());
@@ -146,13 +144,12 @@ mod tests {
 
     #[test]
     fn a_copy_of_the_descriptor_does_not_keep_the_file_locked() {
-        let path = new_file("forked");
+        let path = new_file();
         let lock = || LockedFile::lock(open(&path).unwrap().unwrap(), &path).unwrap();
         let locked = lock().unwrap();
         let _copy = locked.file.try_clone().unwrap();
         assert!(lock().is_none());
         drop(locked);
         assert!(lock().is_some());
-        fs::remove_file(&path).unwrap();
     }
 }

@@ -2,15 +2,14 @@
 //! test then finds out that it runs in a child process, and does the child's part.
 
 use std::cell::Cell;
-use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
-use std::{env, fs, process};
+use std::{env, fs};
 
 use lock_core::Moment;
+use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -105,7 +104,7 @@ impl ChildContext {
 /// kills the processes that still run.
 pub(crate) struct ChildProcesses {
     children: Vec<Child>,
-    directory: Directory,
+    directory: TempDir,
 }
 
 impl ChildProcesses {
@@ -117,14 +116,14 @@ impl ChildProcesses {
         let test = CURRENT_TEST
             .get()
             .expect("cases with several processes run only through `conformance!`");
-        let directory = Directory::new();
-        fs::write(address_file(&directory.0), address).expect("a file can be written");
+        let directory = TempDir::with_prefix("fencelock-case-").expect("a directory can be made");
+        fs::write(address_file(directory.path()), address).expect("a file can be written");
         let start = |number: usize| {
             let stderr =
-                File::create(stderr_file(&directory.0, number)).expect("a file can be written");
+                File::create(stderr_file(directory.path(), number)).expect("a file can be written");
             let mut command = test_command(test);
             command
-                .env(DIRECTORY, &directory.0)
+                .env(DIRECTORY, directory.path())
                 .env(NUMBER, number.to_string())
                 .stdout(Stdio::null())
                 .stderr(stderr);
@@ -137,7 +136,7 @@ impl ChildProcesses {
     }
 
     pub(crate) fn directory(&self) -> &Path {
-        &self.directory.0
+        self.directory.path()
     }
 
     /// Kills the first process, and waits until all have exited. The others exit by themselves,
@@ -180,7 +179,7 @@ impl ChildProcesses {
             match child.try_wait().expect("it is a child of this process") {
                 Some(status) => {
                     self.children.pop();
-                    let stderr = stderr_file(&self.directory.0, self.children.len());
+                    let stderr = stderr_file(self.directory.path(), self.children.len());
                     assert!(
                         status.success(),
                         "a child process of the case failed: {status}\n{}",
@@ -234,24 +233,4 @@ fn signal(child: &Child, stop: bool) -> bool {
 #[cfg(not(unix))]
 fn signal(_: &Child, _: bool) -> bool {
     false
-}
-
-/// A temporary directory that is removed on drop.
-struct Directory(PathBuf);
-
-impl Directory {
-    fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("fencelock-case-{}-{number}", process::id());
-        let path = env::temp_dir().join(OsString::from(name));
-        fs::create_dir_all(&path).expect("a directory can be made");
-        Self(path)
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
 }

@@ -77,7 +77,7 @@ async fn every_route_is_served_free_and_busy_on_postgresql_by_two_processes() {
 #[tokio::test]
 async fn every_route_is_served_free_and_busy_on_files_by_two_processes() {
     let shop = Shop::new();
-    let url = format!("file://{}/locks", shop.directory.display());
+    let url = format!("file://{}/locks", shop.directory.path().display());
     let [one, other] = [(); 2].map(|()| shop.start(Some(url.clone()), LONG, WITH_LOCK));
     every_route(&one, &other).await;
     shop.assert_payments(&["7"]);

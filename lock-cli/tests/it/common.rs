@@ -9,6 +9,7 @@ use fencelock::Moment;
 pub(crate) use lock_testkit::eventually_blocking as eventually;
 use lock_testkit::server::RedisServer;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use tempfile::TempDir;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
@@ -18,7 +19,7 @@ pub(crate) const TABLE: &str = include_str!("../../../lock-postgres/src/sql/tabl
 /// A server, and a directory that commands write to.
 pub(crate) struct Stage {
     pub(crate) server: RedisServer,
-    directory: PathBuf,
+    directory: TempDir,
     /// The store of the commands.
     url: String,
 }
@@ -27,9 +28,7 @@ impl Stage {
     pub(crate) fn new() -> Self {
         handle_interrupts();
         let server = RedisServer::start();
-        let name = format!("fencelock-cli-{}-{}", std::process::id(), server.port());
-        let directory = std::env::temp_dir().join(name);
-        fs::create_dir_all(&directory).unwrap();
+        let directory = TempDir::with_prefix("fencelock-cli-").unwrap();
         let url = server.url();
         Self {
             server,
@@ -79,7 +78,7 @@ impl Stage {
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.directory.join(name)
+        self.directory.path().join(name)
     }
 
     /// Waits until a command has written a line to the file `name`, and returns the text.
@@ -104,12 +103,6 @@ impl Stage {
 
     pub(crate) fn is_held(&self) -> bool {
         self.server.cli(&["EXISTS", "k"]).integer() == 1
-    }
-}
-
-impl Drop for Stage {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 

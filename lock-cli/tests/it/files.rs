@@ -4,18 +4,16 @@
 //! disk or another clock. So no test touches the home directory of its user.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use tempfile::TempDir;
+
 /// A directory in which a shell script runs.
-struct Shell(PathBuf);
+struct Shell(TempDir);
 
 impl Shell {
-    fn new(name: &str) -> Self {
-        let name = format!("fencelock-cli-{}-{name}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
-        fs::create_dir_all(&directory).unwrap();
-        Self(directory)
+    fn new() -> Self {
+        Self(TempDir::with_prefix("fencelock-cli-").unwrap())
     }
 
     /// Runs `script` through the words of `before`. Returns its output, errors included.
@@ -24,13 +22,16 @@ impl Shell {
             .args(before)
             .args(["sh", "-c", &format!("exec 2>&1\n{script}")])
             .env("FENCELOCK", env!("CARGO_BIN_EXE_fencelock"))
-            .env("LOCK_URL", format!("file://{}/locks", self.0.display()))
+            .env(
+                "LOCK_URL",
+                format!("file://{}/locks", self.0.path().display()),
+            )
             .env("LC_ALL", "C")
             .current_dir(&self.0)
             .stdin(Stdio::null())
             .output();
         let output = String::from_utf8(output.unwrap().stdout).unwrap();
-        output.replace(self.0.to_str().unwrap(), "DIR")
+        output.replace(self.0.path().to_str().unwrap(), "DIR")
     }
 
     /// Runs `script` with mounts of its own. Returns `None` if the system does not allow `probe`.
@@ -45,16 +46,10 @@ impl Shell {
 
     /// Runs `script` for a user with this home directory.
     fn run_with_home(&self, home: &str, script: &str) -> Option<String> {
-        let line = format!("root:x:0:0::{}/{home}:/bin/sh\n", self.0.display());
-        fs::write(self.0.join("passwd"), line).unwrap();
+        let line = format!("root:x:0:0::{}/{home}:/bin/sh\n", self.0.path().display());
+        fs::write(self.0.path().join("passwd"), line).unwrap();
         let mount = "mount --bind passwd /etc/passwd";
         self.run_isolated(mount, &format!("{mount} || exit\n{script}"))
-    }
-}
-
-impl Drop for Shell {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -75,7 +70,7 @@ fn commands_on_one_directory_exclude_each_other_and_keep_a_period() {
             "$FENCELOCK" run --key k --try --every 22h --busy-code 0 -- echo "start $start"
         done
         "$FENCELOCK" list"#;
-    let output = Shell::new("exclusion").run(&[], script);
+    let output = Shell::new().run(&[], script);
     assert_lines(
         &output,
         &["\"outer\"", "exit 75", "start 1", "\"k\"  held by"],
@@ -92,7 +87,7 @@ fn local_locks_are_in_the_home_of_the_password_database_whatever_the_variables_s
         "$FENCELOCK" status --local --key k 2>/dev/null
         "$FENCELOCK" list --local
         stat -c "mode %a" my*/.local/state/fencelock"#;
-    if let Some(output) = Shell::new("local").run_with_home("my 100%? #1", script) {
+    if let Some(output) = Shell::new().run_with_home("my 100%? #1", script) {
         let directory = "the locks are in DIR/my 100%? #1/.local/state/fencelock";
         let expected = [
             "first",
@@ -110,7 +105,7 @@ fn local_locks_are_in_the_home_of_the_password_database_whatever_the_variables_s
 fn a_user_without_a_usable_home_is_told_to_name_a_directory() {
     let script = r#"mkdir home; touch home/.local; "$FENCELOCK" run --local --key k -- echo ran"#;
     for home in ["missing", "home"] {
-        if let Some(output) = Shell::new(home).run_with_home(home, script) {
+        if let Some(output) = Shell::new().run_with_home(home, script) {
             assert_lines(&output, &["--url file:///directory"]);
         }
     }
@@ -124,7 +119,7 @@ fn no_url_and_no_quorum_gives_local_locks_by_accident() {
         "$FENCELOCK" run --local --url "$LOCK_URL" --key k -- echo ran; echo "exit $?"
         LOCK_URL="$LOCK_URL/a $LOCK_URL/b $LOCK_URL/c" "$FENCELOCK" run --key k -- echo ran
         echo "exit $?"; ls"#;
-    let output = Shell::new("accident").run(&[], script);
+    let output = Shell::new().run(&[], script);
     let reasons = ["use --local", "use --local", "'--url", "each machine"];
     assert_lines(&output, &reasons.map(|why| [why, "exit 64"]).concat());
 }
@@ -142,7 +137,7 @@ fn a_full_disk_refuses_new_locks_and_keeps_the_others() {
         rm locks/filler
         "$FENCELOCK" run --try --key new -- echo "room again""#;
     let script = format!("{mount} || exit\n{script}");
-    if let Some(output) = Shell::new("disk").run_isolated(mount, &script) {
+    if let Some(output) = Shell::new().run_isolated(mount, &script) {
         let expected = ["No space left", "exit 69", "held by", "works", "room again"];
         assert_lines(&output, &expected);
     }
@@ -159,7 +154,7 @@ fn a_container_with_another_boot_clock_shares_the_clock_of_the_locks() {
         head -c 28 locks/*.lock | cmp - before && echo "the same clock id""#
     );
     let probe = format!("{container} true");
-    if let Some(output) = Shell::new("container").run_isolated(&probe, &script) {
+    if let Some(output) = Shell::new().run_isolated(&probe, &script) {
         assert_lines(&output, &["held by", "the same clock id"]);
     }
 }
@@ -174,7 +169,7 @@ fn a_process_that_cannot_read_its_clock_offset_goes_by_the_wall_clock_and_warns(
         r#""$FENCELOCK" run --key k --every 1h -- true
         {container} "$FENCELOCK" status --key k"#
     );
-    if let Some(output) = Shell::new("proc").run_isolated(&format!("{container} true"), &script) {
+    if let Some(output) = Shell::new().run_isolated(&format!("{container} true"), &script) {
         assert_lines(&output, &["wall clock", "held by"]);
     }
 }
@@ -189,7 +184,7 @@ fn a_list_warns_of_a_file_that_it_leaves_out_and_has_no_copy() {
         "$FENCELOCK" list
         rm link && for file in locks/*.lock; do echo damaged >"$file"; done
         "$FENCELOCK" list"#;
-    let output = Shell::new("list").run(&[], script);
+    let output = Shell::new().run(&[], script);
     assert_lines(
         &output,
         &[
@@ -212,8 +207,7 @@ fn a_killed_run_is_released_in_a_container_that_reaps_no_orphans() {
             echo > end
         ) & exec cat end'"#
     );
-    if let Some(output) = Shell::new("orphans").run_isolated(&format!("{container} true"), &script)
-    {
+    if let Some(output) = Shell::new().run_isolated(&format!("{container} true"), &script) {
         assert!(output.lines().any(|line| line == "next"), "{output}");
     }
 }

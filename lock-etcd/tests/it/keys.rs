@@ -57,7 +57,7 @@ async fn a_list_counts_readers_across_its_pages_and_leaves_data_out() {
     };
     assert_eq!(others("list:", 9).await, [99; 3]);
     assert_eq!(others("list:", 2).await, [99; 2]);
-    assert_eq!(others("list:", 0).await, []);
+    assert_eq!(others("list:", 0).await, [0_u32; 0]);
     assert_eq!(others("", 1).await.len(), 1);
 }
 

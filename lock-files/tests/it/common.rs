@@ -2,12 +2,12 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lock_core::{AcquireRequest, Attempt, BackendError, Grant, LockBackend as _, LockKey, Owner};
 use lock_files::FileBackend;
 pub(crate) use lock_testkit::eventually;
+use tempfile::TempDir;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
@@ -17,17 +17,19 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 pub(crate) struct Folder {
     pub(crate) parent: PathBuf,
     pub(crate) path: PathBuf,
+    _temporary: TempDir,
 }
 
 impl Folder {
     pub(crate) fn new() -> Self {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("fencelock-files-{}-{number}", std::process::id());
-        let parent = std::env::temp_dir().join(name);
-        fs::create_dir_all(&parent).unwrap();
+        let temporary = TempDir::with_prefix("fencelock-files-").unwrap();
+        let parent = temporary.path().to_owned();
         let path = parent.join("locks");
-        Self { parent, path }
+        Self {
+            parent,
+            path,
+            _temporary: temporary,
+        }
     }
 
     pub(crate) async fn client(&self) -> FileBackend {
@@ -43,12 +45,6 @@ impl Folder {
         let entries = fs::read_dir(&self.path).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         names.filter(|name| name.ends_with(ending)).collect()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.parent);
     }
 }
 

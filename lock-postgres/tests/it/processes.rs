@@ -1,6 +1,6 @@
 //! Twelve processes that take one lock in turn, for five minutes with `FENCELOCK_LONG`.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -28,6 +28,8 @@ async fn holds_of_twelve_processes_do_not_overlap() {
     }
     let server = PostgresServer::start();
     client_of(&server.url()).await;
+    let folder = tempfile::tempdir().unwrap();
+    let log_file = |number: usize| folder.path().join(number.to_string());
     let logs: Vec<_> = (0..PROCESSES).map(log_file).collect();
     let start = |log: &PathBuf| {
         let test = "processes::holds_of_twelve_processes_do_not_overlap";
@@ -51,7 +53,6 @@ async fn holds_of_twelve_processes_do_not_overlap() {
         history
             .read(BufReader::new(File::open(log).unwrap()))
             .unwrap();
-        fs::remove_file(log).unwrap();
     }
     // Also that fencing tokens rise.
     history.assert_sound();
@@ -59,11 +60,6 @@ async fn holds_of_twelve_processes_do_not_overlap() {
         history.holds().len() >= PROCESSES,
         "each process had its turn"
     );
-}
-
-fn log_file(number: usize) -> PathBuf {
-    let name = format!("twelve-processes-{}-{number}", process::id());
-    Path::new(env!("CARGO_TARGET_TMPDIR")).join(name)
 }
 
 /// What one of the processes does.

@@ -200,13 +200,12 @@ fn timestamps_rise_and_are_unique() {
 
 #[test]
 fn histories_of_several_processes_are_merged_from_their_logs() {
-    let folder = std::env::temp_dir().join(format!("history-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let odd = "a\"b\\c\n\u{1}\u{e9}\"who\":\"x\",}";
     let second = Duration::from_secs(1);
     let merged = History::new();
     for process in ["one", "two"] {
-        let path = folder.join(process);
+        let path = folder.path().join(process);
         let file = std::fs::File::create(&path).unwrap();
         let history = History::new().with_log(file);
         let token = FencingToken::new(7);
@@ -227,7 +226,6 @@ fn histories_of_several_processes_are_merged_from_their_logs() {
         assert_eq!(merged.holds()[before..], history.holds());
         assert_eq!(merged.limits()[before..], [1, 3, 1]);
     }
-    std::fs::remove_dir_all(&folder).unwrap();
     let found = merged.check();
     assert!(
         found.iter().any(

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 
+use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 /// A shell script that ends the server and removes its directory when the test process is gone.
@@ -179,7 +179,7 @@ pub(super) fn data_folder() -> PathBuf {
 /// A directory for a server, which is removed on drop. It is in the folder that
 /// `FENCELOCK_SERVER_DATA` names, or else in the system's temporary directory.
 #[derive(Debug)]
-pub struct Directory(PathBuf);
+pub struct Directory(TempDir);
 
 impl Directory {
     /// Creates an empty directory.
@@ -190,30 +190,15 @@ impl Directory {
     #[must_use]
     #[allow(clippy::new_without_default, reason = "it changes the file system")]
     pub fn new() -> Self {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        loop {
-            let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-            let name = format!("fencelock-{}-{number}", std::process::id());
-            let path = data_folder().join(name);
-            match std::fs::create_dir(&path) {
-                Ok(()) => return Self(path),
-                // Left behind by a killed process with the same id.
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => panic!("cannot create {}: {error}", path.display()),
-            }
-        }
+        let prefix = format!("fencelock-{}-", std::process::id());
+        let directory = TempDir::with_prefix_in(prefix, data_folder());
+        Self(directory.unwrap_or_else(|error| panic!("cannot create a directory: {error}")))
     }
 
     /// The path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        self.0.path()
     }
 }
 

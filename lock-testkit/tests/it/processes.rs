@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use std::{env, fs, process, thread};
+use std::{env, thread};
 
 use async_trait::async_trait;
 use lock_core::{
@@ -16,6 +16,7 @@ use lock_core::{
 };
 use lock_files::FileBackend;
 use lock_testkit::{__run_test, CASES, Case, Fixture, Gap};
+use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -33,19 +34,18 @@ const TICK: Duration = Duration::from_millis(5);
 /// Files in a directory, with a flaw.
 struct Files<const FLAW: u8> {
     directory: PathBuf,
-    removes_directory: bool,
+    /// Set in the process that has created the directory.
+    _temporary: Option<TempDir>,
 }
 
 impl<const FLAW: u8> Fixture for Files<FLAW> {
     type Backend = Broken<FLAW>;
 
     async fn start() -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("broken-files-{}-{number}", process::id());
+        let temporary = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         Self {
-            directory: Path::new(env!("CARGO_TARGET_TMPDIR")).join(name),
-            removes_directory: true,
+            directory: temporary.path().join("locks"),
+            _temporary: Some(temporary),
         }
     }
 
@@ -63,16 +63,8 @@ impl<const FLAW: u8> Fixture for Files<FLAW> {
         }
         Some(Self {
             directory: directory.into(),
-            removes_directory: false,
+            _temporary: None,
         })
-    }
-}
-
-impl<const FLAW: u8> Drop for Files<FLAW> {
-    fn drop(&mut self) {
-        if self.removes_directory {
-            let _ = fs::remove_dir_all(&self.directory);
-        }
     }
 }
 

@@ -2,12 +2,11 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -16,16 +15,12 @@ use super::PATIENCE;
 
 /// The directory that the processes of one shop share.
 pub(super) struct Shop {
-    pub(super) directory: PathBuf,
+    pub(super) directory: TempDir,
 }
 
 impl Shop {
     pub(super) fn new() -> Self {
-        static SHOPS: AtomicU32 = AtomicU32::new(0);
-        let number = SHOPS.fetch_add(1, Ordering::Relaxed);
-        let name = format!("fencelock-test-shop-{}-{number}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
-        fs::create_dir(&directory).unwrap();
+        let directory = TempDir::with_prefix("fencelock-test-shop-").unwrap();
         Self { directory }
     }
 
@@ -35,7 +30,7 @@ impl Shop {
         command
             .args(["--exact", "shop::a_server", "--nocapture"])
             .env("LOCK_SHOP_SERVER", locks)
-            .env("LOCK_SHOP_DIR", &self.directory)
+            .env("LOCK_SHOP_DIR", self.directory.path())
             .env("LOCK_SHOP_WORK", work.to_string())
             .env("PORT", "0")
             .env_remove("LOCK_URL")
@@ -61,12 +56,12 @@ impl Shop {
     }
 
     pub(super) fn lines(&self, log: &str) -> Vec<String> {
-        let text = fs::read_to_string(self.directory.join(log)).unwrap_or_default();
+        let text = fs::read_to_string(self.directory.path().join(log)).unwrap_or_default();
         text.lines().map(str::to_owned).collect()
     }
 
     pub(super) fn stock(&self, product: &str) -> u64 {
-        let text = fs::read_to_string(self.directory.join(format!("stock-{product}")));
+        let text = fs::read_to_string(self.directory.path().join(format!("stock-{product}")));
         text.unwrap().trim().parse().unwrap()
     }
 
@@ -84,12 +79,6 @@ impl Shop {
         paid.sort();
         orders.sort_unstable();
         assert_eq!(paid, orders);
-    }
-}
-
-impl Drop for Shop {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 

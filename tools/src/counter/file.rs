@@ -1,8 +1,9 @@
 //! The file that all processes of a run count in.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Seek, Write};
-use std::path::PathBuf;
+
+use tempfile::{Builder, TempPath};
 
 /// The count, and the fencing token of the last writer or 0.
 #[derive(Debug, Default, Clone, Copy)]
@@ -15,16 +16,18 @@ pub(super) struct Counter {
 pub(super) struct CounterFile {
     file: File,
     /// Set in the process that has created the file, and removes it on drop.
-    created: Option<PathBuf>,
+    _created: Option<TempPath>,
 }
 
 impl CounterFile {
     /// Creates the file, with a count of zero.
     pub(super) fn create(name: &str) -> io::Result<Self> {
-        let path = std::env::temp_dir().join(name);
+        // The other processes find the file by its name.
+        let file = Builder::new().prefix(name).rand_bytes(0).tempfile()?;
+        let (file, path) = file.into_parts();
         let mut file = Self {
-            file: File::create_new(&path)?,
-            created: Some(path),
+            file,
+            _created: Some(path),
         };
         file.write(Counter::default())?;
         Ok(file)
@@ -34,7 +37,7 @@ impl CounterFile {
         let path = std::env::temp_dir().join(name);
         Ok(Self {
             file: File::options().read(true).write(true).open(path)?,
-            created: None,
+            _created: None,
         })
     }
 
@@ -50,13 +53,5 @@ impl CounterFile {
         let numbers = [counter.count, counter.token].map(u64::to_le_bytes);
         self.file.rewind()?;
         self.file.write_all(numbers.as_flattened())
-    }
-}
-
-impl Drop for CounterFile {
-    fn drop(&mut self) {
-        if let Some(path) = &self.created {
-            let _ = fs::remove_file(path);
-        }
     }
 }

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
 use std::iter::repeat_n;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use lock_testkit::nemesis::{Audit, Processes, Register};
 use lock_testkit::{End, History};
+use tempfile::TempDir;
 
 use super::broken::Broken;
 use super::late_copies::LateCopies;
@@ -49,13 +50,14 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
     let locks = locks.with_wait(PATIENCE).with_op_timeout(ANSWER);
     first_lock::take(&store, &locks, &prefix).await?;
 
-    let folder = Folder::create(&name)?;
+    let folder = TempDir::with_prefix("fencelock-nemesis-")
+        .map_err(|error| format!("cannot create a temporary folder: {error}"))?;
     let repertoire = Repertoire::new(capabilities, &prefix);
-    let mut progress = Progress::create(&folder.path, options.processes, repertoire.kinds())?;
+    let mut progress = Progress::create(folder.path(), options.processes, repertoire.kinds())?;
     let register = Register::start().await;
     let networks = (0..options.processes).map(|place| Links::start(&servers.urls(place)));
     let networks = networks.collect::<Result<Vec<_>>>()?;
-    let mut processes = start_workers(options, &prefix, &networks, &register, &folder.path)?;
+    let mut processes = start_workers(options, &prefix, &networks, &register, folder.path())?;
     let count_events = |injected: &Injected, progress: &Progress| Events {
         seconds: options.seconds,
         grants: progress.served.values().sum(),
@@ -82,10 +84,10 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
     let counts = counts.map_err(|all| flaws.extend(all)).unwrap_or_default();
     drop(networks);
     flaws.extend(servers.lasting_keys());
-    let holds = merge(&folder.path, None)?.holds();
+    let holds = merge(folder.path(), None)?.holds();
     flaws.extend(last_locks::take_all(&locks, &repertoire.all_keys(), &holds).await);
 
-    let history = History::new().with_log(File::create_new(folder.path.join("nemesis.jsonl"))?);
+    let history = History::new().with_log(File::create_new(folder.path().join("nemesis.jsonl"))?);
     let has_proxies = servers.urls(0).iter().any(|url| has_address(url));
     let late_copies = LateCopies {
         servers: &servers,
@@ -105,7 +107,7 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
         flaws.push(format!("in the failover: {error}"));
     }
 
-    let (history, writes) = (merge(&folder.path, options.broken)?, register.writes());
+    let (history, writes) = (merge(folder.path(), options.broken)?, register.writes());
     let late_copies = injected.kinds.iter().filter(|kind| **kind == LATE_COPY);
     let mut outcome = Outcome {
         events: Events {
@@ -192,32 +194,4 @@ fn merge(folder: &Path, broken: Option<Broken>) -> Result<History> {
         finite.add_with_limit(hold, at_most);
     }
     Ok(finite)
-}
-
-/// A temporary folder for the records of the processes, removed on drop.
-struct Folder {
-    path: PathBuf,
-    kept: bool,
-}
-
-impl Folder {
-    fn create(name: &str) -> Result<Self> {
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir(&path)
-            .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
-        Ok(Self { path, kept: false })
-    }
-
-    fn keep(mut self) -> PathBuf {
-        self.kept = true;
-        self.path.clone()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        if !self.kept {
-            let _ = std::fs::remove_dir_all(&self.path);
-        }
-    }
 }
