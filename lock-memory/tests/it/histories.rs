@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
 use lock_core::{
     AcquireRequest, Attempt, LocalHandoff, LockBackend, LockError, LockKey, LockOptions, Locks,
     Owner, Released, RenewalPolicy,
 };
 use lock_memory::{MemoryBackend, lock_core};
-use lock_testkit::{History, Violation};
+use lock_testkit::{History, Violation, seed};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -26,15 +27,17 @@ async fn sixteen_tasks_take_three_locks(
     let processes: Vec<_> = (0..processes)
         .map(|_| Locks::new(backend.clone()).with_options(options.clone()))
         .collect();
+    let mut rng = Rng::with_seed(seed());
     for (task, locks) in (0..TASKS).zip(processes.iter().cycle().cloned()) {
         let history = history.clone();
+        let mut rng = rng.fork();
         tasks.spawn(async move {
             for round in 0..ROUNDS {
-                let key = fastrand::choice(KEYS).unwrap();
+                let key = rng.choice(KEYS).unwrap();
                 let attempt = history.attempt(key, format!("task {task}, round {round}"));
                 let guard = locks.lock(key).acquire().await.unwrap();
                 let hold = attempt.granted(&guard);
-                sleep(Duration::from_micros(fastrand::u64(..2000))).await;
+                sleep(Duration::from_micros(rng.u64(..2000))).await;
                 hold.renewed(&guard);
                 hold.released();
                 if round % 4 == 0 {
@@ -93,8 +96,10 @@ async fn holds_with_hand_off_in_virtual_time_do_not_overlap_and_tokens_grow() {
 async fn holds_that_expire_do_not_overlap() {
     let (backend, history) = (MemoryBackend::new(), History::in_paused_time());
     let mut tasks = JoinSet::new();
+    let mut rng = Rng::with_seed(seed());
     for task in 0..TASKS {
         let (history, locks) = (history.clone(), Locks::new(backend.clone()));
+        let mut rng = rng.fork();
         tasks.spawn(async move {
             for _ in 0..20 {
                 let lock = locks
@@ -105,7 +110,7 @@ async fn holds_that_expire_do_not_overlap() {
                 let attempt = history.attempt("k", format!("task {task}"));
                 let guard = lock.acquire().await.unwrap();
                 let hold = attempt.granted(&guard);
-                sleep(Duration::from_millis(fastrand::u64(..20_000))).await;
+                sleep(Duration::from_millis(rng.u64(..20_000))).await;
                 match guard.check() {
                     Ok(()) => hold.released(),
                     Err(LockError::Lost { .. }) => hold.lost(),

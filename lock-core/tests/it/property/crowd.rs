@@ -251,7 +251,7 @@ fn runtimes(crowd: &Arc<Crowd>, mut rng: Rng) {
 }
 
 fn run(handoff: LocalHandoff) {
-    let seed = fastrand::u64(..);
+    let seed = lock_testkit::seed();
     println!("{handoff:?}, seed {seed}");
     let mut rng = Rng::with_seed(seed);
     let crowd = Arc::new(Crowd::new(handoff));

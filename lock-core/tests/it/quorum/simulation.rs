@@ -161,6 +161,8 @@ fn effect(rng: &mut Rng, op: Op, resends: bool) -> Effect {
 
 /// Returns how often the lock was held.
 fn run(seed: u64) -> usize {
+    // For the jitter of retries and renewals.
+    fastrand::seed(seed);
     let runtime = paused();
     LocalSet::new().block_on(&runtime, async {
         let leaks = LeakCheck::start();
