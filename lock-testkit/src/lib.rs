@@ -75,6 +75,7 @@
 //! | [`LeakCheck`] | checks that no task was left behind |
 //! | [`skip()`] | marks a test that does not run, so that it is not counted as passed |
 //! | [`eventually()`], [`eventually_blocking`] | poll a condition until it holds |
+//! | [`stall`] | measures stalls of the machine, for tests with a time limit |
 //! | [`seed()`] | makes random tests repeatable |
 //! | [`Honest`], [`HonestStore`] | a reference model of a store, as plain data and as a backend |
 //!
@@ -205,6 +206,7 @@ mod seed;
 #[cfg(unix)]
 pub mod server;
 mod skip;
+pub mod stall;
 mod sweep;
 pub mod tcp_proxy;
 pub mod wrong_clocks;

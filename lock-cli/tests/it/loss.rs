@@ -9,11 +9,10 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
-use std::time::Duration;
 
 use crate::common::{SECOND, Stage, Tool, code, eventually, is_alive, is_stopped, now};
-use fencelock::Moment;
 use lock_testkit::proxy::{Match, Proxy};
+use lock_testkit::stall;
 use rustix::cmsg_space;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, Signal, kill_process};
@@ -83,35 +82,16 @@ fn lose_connections(stage: &Stage, ttl: u32) -> Output {
     tool.output()
 }
 
-/// Runs `work`, and returns the longest time that the server and this process took for a `PING`
-/// meanwhile.
-fn with_longest_stall<T: Send>(stage: &Stage, work: impl FnOnce() -> T + Send) -> (T, Duration) {
-    const PAUSE: Duration = Duration::from_millis(20);
-    std::thread::scope(|scope| {
-        let (work, mut longest) = (scope.spawn(work), Duration::ZERO);
-        while !work.is_finished() {
-            let start = Moment::now();
-            stage.server.cli(&["PING"]);
-            std::thread::sleep(PAUSE);
-            longest = longest.max(start.elapsed().saturating_sub(PAUSE));
-        }
-        (work.join().unwrap(), longest)
-    })
-}
-
 /// The command has about half a second to spare, for a few steps. So a failure counts unless the
 /// machine has stalled for a fifth of that. `src/run.rs` tests the times with a virtual clock.
 #[test]
 fn one_lost_connection_does_not_end_a_command_with_a_short_ttl() {
-    for _ in 0..5 {
-        let stage = Stage::new();
-        let (output, stall) = with_longest_stall(&stage, || lose_connections(&stage, 3));
-        if output.status.code() == Some(5) {
-            return;
-        }
-        assert!(stall >= SECOND / 10, "{stall:?}, {output:?}");
+    let stage = Stage::new();
+    let ping = || drop(stage.server.cli(&["PING"]));
+    let (output, stall) = stall::measure_blocking(|| lose_connections(&stage, 3), ping);
+    if output.status.code() != Some(5) {
+        stall::fail_unless_stalled(stall, SECOND / 10, format!("{output:?}"));
     }
-    lock_testkit::skip("the machine has stalled in each of five runs");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use lock_fred::fred::cmd;
 use lock_fred::fred::interfaces::{EventInterface, PubsubInterface};
 use lock_fred::fred::prelude::{Builder, ClientLike, Config, ReconnectPolicy};
 use lock_fred::fred::types::config::Server;
+use lock_testkit::stall;
 
 use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
 use crate::suite::support::fixture::{Deployed, Deployment, Networked};
@@ -300,42 +301,28 @@ async fn an_unresponsive_client_reconnects_once_for_all_its_backends() {
 
 #[tokio::test]
 async fn dropped_calls_do_not_reconnect_a_client_that_answers() {
-    // A busy machine may stop for longer than the half second in which the client must answer its
-    // last `PING`.
-    eventually("the machine does not stop", async || {
-        let server = RedisServer::start();
-        let other = client(&server.url()).await;
-        let (client, backend) = client_and_backend(&server.url()).await;
-        round_trip(&backend).await;
-        let mut connections = client.reconnect_rx();
-        let dropped_calls = async {
-            for _ in 0..20 {
-                let (key, mine) = (key("k"), owner());
-                let call = attempt(&backend, &key, &mine);
-                let _ = timeout(MS / 1000, call).await;
-            }
-            sleep(SECOND).await;
-        };
-        let (mut last, mut longest) = (Moment::now(), Duration::ZERO);
-        let answers = async {
-            loop {
-                let pong = other.custom::<String, _>(cmd!("PING"), Vec::<String>::new());
-                pong.await.unwrap();
-                longest = longest.max(last.elapsed());
-                last = Moment::now();
-                sleep(10 * MS).await;
-            }
-        };
-        tokio::select! {
-            () = dropped_calls => {}
-            () = answers => {}
+    let server = RedisServer::start();
+    let other = client(&server.url()).await;
+    let (client, backend) = client_and_backend(&server.url()).await;
+    round_trip(&backend).await;
+    let mut connections = client.reconnect_rx();
+    let dropped_calls = async {
+        for _ in 0..20 {
+            let (key, mine) = (key("k"), owner());
+            let call = attempt(&backend, &key, &mine);
+            let _ = timeout(MS / 1000, call).await;
         }
-        let reconnections = made(&client, &mut connections).await;
-        let never_stopped = longest.max(last.elapsed()) < 400 * MS;
-        assert!(!never_stopped || reconnections == 0);
-        never_stopped
-    })
-    .await;
+        sleep(SECOND).await;
+    };
+    let ping = || async {
+        let pong = other.custom::<String, _>(cmd!("PING"), Vec::<String>::new());
+        pong.await.unwrap();
+    };
+    let ((), stall) = stall::measure_with(dropped_calls, ping).await;
+    if made(&client, &mut connections).await > 0 {
+        // The client must answer its last `PING` within half a second.
+        stall::fail_unless_stalled(stall, 400 * MS, "the client has reconnected");
+    }
 }
 
 #[tokio::test]

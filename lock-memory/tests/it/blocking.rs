@@ -13,7 +13,7 @@ use lock_core::{
 };
 use lock_memory::MemoryBackend;
 use lock_memory::lock_core;
-use lock_testkit::{Op, Scripted, eventually_blocking};
+use lock_testkit::{Op, Scripted, eventually_blocking, stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -304,18 +304,13 @@ fn a_lock_that_a_thread_hands_to_a_task_is_renewed_by_the_tasks_runtime() {
 /// hand-off.
 #[test]
 fn a_lock_is_handed_off_between_threads_and_tasks() {
-    // On a busy machine, a waiter may come too late for a hand-off. Then all get more time.
-    let has_few_calls = |pause| {
-        let backend = hand_a_lock_off(pause);
-        [Op::Acquire, Op::Release]
-            .into_iter()
-            .all(|op| backend.calls_of(op).len() < 6)
-    };
-    let mut pauses = [20, 100, 500, 2500].map(Duration::from_millis).into_iter();
-    assert!(
-        pauses.any(has_few_calls),
-        "the store gets a request for each holder"
-    );
+    let (backend, stall) = stall::measure_blocking(|| hand_a_lock_off(SECOND / 10), || ());
+    let calls = [Op::Acquire, Op::Release].map(|op| backend.calls_of(op).len());
+    if calls.iter().any(|calls| *calls >= 6) {
+        // After a stall, a waiter may come too late for a hand-off.
+        let failure = format!("the store gets a request for most holders: {calls:?}");
+        stall::fail_unless_stalled(stall, SECOND / 10, failure);
+    }
 }
 
 /// Ten threads and tasks hold one lock in turn. They start one after the other, with a `pause`

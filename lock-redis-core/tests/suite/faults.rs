@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use lock_testkit::stall;
+
 use crate::suite::support::*;
 
 #[tokio::test]
@@ -92,20 +94,18 @@ async fn an_unresponsive_connection_is_replaced_after_two_calls() {
 
 #[tokio::test]
 async fn dropped_calls_do_not_replace_a_connection_that_answers() {
-    // On a busy machine a call can take half a second, and that replaces the connection.
-    eventually("all calls are quick", async || {
-        let (_server, proxy, backend) = server_behind_proxy().await;
-        let (key, mut are_quick) = (key("k"), true);
-        for _ in 0..6 {
-            let sent = Moment::now();
-            let _ = timeout(Duration::ZERO, backend.inspect(&key)).await;
-            assert_eq!(backend.inspect(&key).await.unwrap(), None);
-            are_quick &= sent.elapsed() < 400 * MS;
-        }
-        assert!(!are_quick || proxy.connections() == 1);
-        are_quick
-    })
-    .await;
+    let (_server, proxy, backend) = server_behind_proxy().await;
+    let (key, mut slowest) = (key("k"), Duration::ZERO);
+    for _ in 0..6 {
+        let sent = Moment::now();
+        let _ = timeout(Duration::ZERO, backend.inspect(&key)).await;
+        assert_eq!(backend.inspect(&key).await.unwrap(), None);
+        slowest = slowest.max(sent.elapsed());
+    }
+    if proxy.connections() != 1 {
+        // A call that takes half a second rightly replaces the connection.
+        stall::fail_unless_stalled(slowest, 400 * MS, "the connection was replaced");
+    }
 }
 
 #[tokio::test]

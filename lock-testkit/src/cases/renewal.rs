@@ -24,6 +24,7 @@ use super::{
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
+use crate::stall;
 
 const BOTH: [Renew; 2] = [Renew::AtLeast, Renew::Exactly];
 
@@ -464,16 +465,13 @@ fn runtime(workers: usize) -> Runtime {
 }
 
 /// If the machine stops for as long as the ttl, the lock is lost. So a loss counts only if the
-/// store and this process reacted quickly meanwhile. Otherwise this tries again, up to four times.
+/// store and this process reacted quickly meanwhile. Otherwise the case is skipped.
 fn assert_kept_while_computing<F: Fixture>(fixture: &F, workers: usize) {
-    for left in (0..5).rev() {
-        let key = key(fixture, "k");
-        let (is_kept, slowest) = is_kept_while_computing(fixture, &key, workers);
-        if is_kept {
-            return;
-        }
-        let counts = slowest < SECOND || left == 0;
-        assert!(!counts, "{key} was lost while its holder computed");
+    let key = key(fixture, "k");
+    let (is_kept, stall) = is_kept_while_computing(fixture, &key, workers);
+    if !is_kept {
+        let failure = format!("{key} was lost while its holder computed");
+        stall::fail_unless_stalled(stall, SECOND, failure);
     }
 }
 

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
+use crate::stall;
 use crate::sweep::drive;
 
 /// Options of a waiter that relies on the store's wake-ups, and polls if there are none.
@@ -446,37 +447,23 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
 ///
 /// A store may skip a waiter that does not come when it is woken, and a busy machine can cause
 /// that. So another order counts only if the store and this process reacted quickly during the
-/// round. Otherwise the round is repeated, up to four times.
+/// round. Otherwise the case is skipped.
 pub(super) async fn assert_order<F: Fixture>(
     fixture: &F,
     expected: &[usize],
     mut round: impl AsyncFnMut(LockKey, Arc<Mutex<Vec<usize>>>),
 ) {
     /// Well below the time that a store gives a waiter.
-    const QUICK: Duration = Duration::from_millis(50);
+    const QUICK: Duration = Duration::from_millis(30);
     let observer = fixture.client().await;
-    for left in (0..5).rev() {
-        let (key, served) = (key(fixture, "k"), Arc::<Mutex<Vec<usize>>>::default());
-        let (mut asked, mut slowest) = (Moment::now(), Duration::ZERO);
-        let observe = async {
-            loop {
-                asked = Moment::now();
-                is_free(&observer, &key).await;
-                sleep(20 * MILLISECOND).await;
-                slowest = asked.elapsed().max(slowest);
-            }
-        };
-        tokio::select! {
-            () = Box::pin(round(key.clone(), Arc::clone(&served))) => {}
-            () = observe => {}
-        }
-        let served = served.lock().expect("the task did not panic").clone();
-        if served.starts_with(expected) {
-            return;
-        }
-        let was_quick = asked.elapsed().max(slowest) < QUICK;
-        let counts = is_paused(fixture) || was_quick || left == 0;
-        assert!(!counts, "the waiters are not served in order: {served:?}");
+    let (key, served) = (key(fixture, "k"), Arc::<Mutex<Vec<usize>>>::default());
+    let round = Box::pin(round(key.clone(), Arc::clone(&served)));
+    let ((), stall) = stall::measure_with(round, || is_free(&observer, &key)).await;
+    let served = served.lock().expect("the task did not panic");
+    if !served.starts_with(expected) {
+        let failure = format!("the waiters are not served in order: {served:?}");
+        assert!(!is_paused(fixture), "{failure}");
+        stall::fail_unless_stalled(stall, QUICK, failure);
     }
 }
 

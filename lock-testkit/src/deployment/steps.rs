@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::Servers;
 use crate::cases::steps::{SECOND, eventually_within, hold, owner, with_all};
 use crate::erased::Client;
-use crate::skip::skip;
+use crate::stall::fail_unless_stalled;
 
 /// How long a client may take to recover from a fault of its network or its server.
 pub(super) const RECOVERY: Duration = Duration::from_secs(30);
@@ -104,8 +104,7 @@ pub(super) async fn assert_works_at_once<T>(
         start.elapsed()
     };
     if let (Err(error), took) = tokio::join!(call, control) {
-        assert!(took > SECOND / 2, "the first {what} fails: {error}");
-        skip("the machine has stalled");
+        fail_unless_stalled(took, SECOND / 2, format!("the first {what} fails: {error}"));
     }
 }
 
