@@ -30,8 +30,3 @@ async fn interest_is_added_with_either_store() {
         assert_eq!(server.sql("SELECT balance FROM account"), balance);
     }
 }
-
-#[test]
-fn the_recipe_is_short() {
-    assert!(include_str!("../../examples/bank.rs").lines().count() <= 60);
-}

@@ -10,8 +10,8 @@ use std::time::Duration;
 use fastrand::Rng;
 use fencelock::{Connector, Moment, PostgresBackend, Term};
 use lock_testkit::nemesis::{Processes, Register, Write, Writer, end_with_parent};
-use lock_testkit::seed;
 use lock_testkit::server::{PostgresServer, RedisServer};
+use lock_testkit::{seed, stall};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -21,10 +21,7 @@ const TTL: Duration = Duration::from_secs(2);
 /// candidate, and the turn of a candidate that is paused.
 const HANDOVER: Duration = Duration::from_millis(2000 + 1000 + 250);
 
-/// What a busy machine may add to most of the changes.
-const SLACK: Duration = Duration::from_secs(3);
-
-/// What a busy machine may add once.
+/// A time limit that only detects a hang.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The variable with name, URL and register of a candidate.
@@ -94,26 +91,29 @@ async fn run(url: String) {
     let mut processes = Processes::start(5, candidate).unwrap();
     let mut rng = Rng::with_seed(seed());
     let start = Moment::now();
-    while start.elapsed() < duration || changes(&register.writes()).len() < 5 {
-        assert!(start.elapsed() < duration + 5 * PATIENCE, "too few leaders");
-        sleep(TTL.mul_f64(rng.f64())).await;
-        let writes = register.writes();
-        let last = writes.last().and_then(|write| write.who.split('.').next());
-        let place = match last {
-            Some(leader) if rng.u8(..4) > 0 => leader.parse().unwrap(),
-            _ => rng.usize(..5),
-        };
-        let pause = TTL.mul_f64(2.0 * rng.f64());
-        if rng.bool() {
-            processes.kill(place);
-            sleep(pause).await;
-            processes.restart(place).unwrap();
-        } else {
-            processes.stop(place);
-            sleep(pause).await;
-            processes.resume(place);
+    let faults = async {
+        while start.elapsed() < duration || changes(&register.writes()).len() < 5 {
+            assert!(start.elapsed() < duration + 5 * PATIENCE, "too few leaders");
+            sleep(TTL.mul_f64(rng.f64())).await;
+            let writes = register.writes();
+            let last = writes.last().and_then(|write| write.who.split('.').next());
+            let place = match last {
+                Some(leader) if rng.u8(..4) > 0 => leader.parse().unwrap(),
+                _ => rng.usize(..5),
+            };
+            let pause = TTL.mul_f64(2.0 * rng.f64());
+            if rng.bool() {
+                processes.kill(place);
+                sleep(pause).await;
+                processes.restart(place).unwrap();
+            } else {
+                processes.stop(place);
+                sleep(pause).await;
+                processes.resume(place);
+            }
         }
-    }
+    };
+    let ((), stall) = stall::measure(faults).await;
     processes.end(PATIENCE).await.unwrap();
 
     let writes = register.writes();
@@ -139,7 +139,7 @@ async fn run(url: String) {
     println!("{in_time} of {count} changes of the leader took less than {HANDOVER:?}");
     println!("time without a leader: usually {usual:?}, at most {longest:?}");
     // The next leader can be killed or paused too, before its first write.
-    assert!(usual < HANDOVER + SLACK, "{changes:?}");
+    assert!(usual < HANDOVER + stall, "{changes:?}, stall: {stall:?}");
 }
 
 /// For each change of the leader, the time between the last write and the next one.

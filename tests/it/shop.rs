@@ -219,6 +219,8 @@ async fn rate_limit(one: &Server, other: &Server) {
     if start.elapsed() < Duration::from_secs(5) {
         assert_eq!(limited.status, 429, "{limited:?}");
         assert!((1..=5).contains(&limited.retry_after()), "{limited:?}");
+    } else {
+        lock_testkit::skip("the machine has stalled");
     }
     assert_eq!(other.post("api/rate-limit/6").await.status, 200);
     wait_until_allowed(other).await;

@@ -78,10 +78,17 @@ fn a_waiter_gets_the_lock_when_it_is_free() {
     let stage = Stage::new();
     stage
         .server
-        .cli(&["SET", "k", "other-client", "PX", "60000"]);
-    let waiting = Tool::start(stage.run("--wait 60s", "exit 5"));
+        .cli(&["SET", "k", "other-client", "PX", "600000"]);
+    let script = "echo ran > ran; while ! [ -e go ]; do sleep 0.02; done; exit 5";
+    let waiting = Tool::start(stage.run("--wait 60s", script));
+    let has_run = || stage.path("ran").exists();
+    eventually("it waits", || stage.waiters() == 1 || has_run());
     std::thread::sleep(SECOND / 2);
+    assert!(!has_run(), "the command ran while the lock was busy");
     stage.server.cli(&["DEL", "k"]);
+    stage.read("ran");
+    assert!(stage.is_held(), "the command runs without the lock");
+    fs::write(stage.path("go"), "").unwrap();
     assert_eq!(waiting.code(), 5);
 }
 

@@ -7,7 +7,7 @@ use crate::common::*;
 use lock_core::{
     BackendError, Busy, Capabilities, Holder, LockError, LockGuard, Locks, RetryPolicy,
 };
-use lock_testkit::{Effect, LeakCheck, Op, Scripted};
+use lock_testkit::{Effect, LeakCheck, Op, Scripted, stall};
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{sleep, timeout};
 
@@ -326,11 +326,10 @@ async fn many_wakeups_cause_few_attempts() {
         }
     });
     let lock = lock(&backend).with_wait(100 * MS);
-    let (answer, took) = timed(lock.acquire()).await;
+    let ((answer, took), stall) = stall::measure(Box::pin(timed(lock.acquire()))).await;
     storm.abort();
     assert!(answer.unwrap_err().is_busy());
-    // In real time, which a busy machine may stretch.
-    assert!((50 * MS..10 * SECOND).contains(&took), "{took:?}");
+    assert!((50 * MS..SECOND + stall).contains(&took), "{took:?}");
     let attempts = backend.calls_of(Op::Acquire).len();
     assert!(
         attempts as u128 <= took.as_millis() + 20,

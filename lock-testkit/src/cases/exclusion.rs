@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::{
     ANSWER, BOUND, HOLD, MILLISECOND, affordable, assert_lasts, attempt, beside, eager, hold,
     inspect, is_enough, is_paused, key, labelled, locks, owner, refused, release, renew,
-    resolution, scaled, take, unrenewed, watched_locks,
+    resolution, scaled, skip_if_incomplete, take, unrenewed, watched_locks,
 };
 use crate::fixture::Fixture;
 use crate::history::History;
@@ -164,6 +164,8 @@ pub async fn a_lock_is_not_reentrant<F: Fixture>(fixture: F) {
 
 /// Sixteen tasks at four clients take three locks in turn. No two holds overlap, and a counter that
 /// each holder reads and writes loses no update.
+///
+/// After forty seconds, the case checks the holds so far and is reported as skipped.
 pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
     let rounds = affordable(&fixture, scaled(24, 500));
     let history = if is_paused(&fixture) {
@@ -227,6 +229,7 @@ pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
         let released = released.expect("a release is answered");
         assert_eq!(released, Released::Released);
     }
+    skip_if_incomplete(holds, 16 * rounds);
 }
 
 /// The answers to up to five concurrent clients of one key are linearizable.

@@ -12,14 +12,15 @@ use tokio::time::sleep;
 
 use super::{
     ANSWER, HOLD, MILLISECOND, affordable, eager, evict, hold, is_enough, is_paused, key, locks,
-    owner, release, renew, take, take_and_let_end, unrenewed,
+    owner, release, renew, skip_if_incomplete, take, take_and_let_end, unrenewed,
 };
 use crate::fixture::Fixture;
 
 /// A thousand grants to ten clients, with renewals in between, get blocks of tokens that grow and
 /// never overlap.
 ///
-/// A slow store gets forty seconds, for as many grants as it can make.
+/// A [slow](Fixture::SLOW) store makes a sixth of them. After forty seconds, the case checks the
+/// grants so far and is reported as skipped.
 pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
     // Each task writes while it holds the lock, so this is the order of the grants.
     let (key, blocks) = (key(&fixture, "k"), Arc::new(Mutex::new(Vec::new())));
@@ -73,6 +74,7 @@ pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
             pair[1]
         );
     }
+    skip_if_incomplete(granted, 10 * of_each);
 }
 
 /// A grant has at least one token, and no more than were asked for.

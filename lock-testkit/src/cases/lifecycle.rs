@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use super::{
     ANSWER, BOUND, HOLD, MILLISECOND, SECOND, SHORT, Stopwatch, TERM, affordable, assert_lasts,
     attempt, comes_free, eventually, evict, hold, hook, is_enough, is_free, is_paused, key,
-    labelled, locks, loss, owner, refused, release, remaining, renew, renewed, resolution, sweep,
-    take, take_and_let_end, unrenewed, with_all,
+    labelled, locks, loss, owner, refused, release, remaining, renew, renewed, resolution,
+    skip_if_incomplete, sweep, take, take_and_let_end, unrenewed, with_all,
 };
 use crate::fixture::Fixture;
 use crate::gap::Gap;
@@ -300,7 +300,7 @@ pub async fn a_shutdown_releases_held_locks_and_refuses_later_calls<F: Fixture>(
 pub async fn two_hundred_holds_leave_no_task_behind<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);
     let repeat_holds = async |times: usize| {
-        let start = Moment::now();
+        let (start, mut done) = (Moment::now(), 0);
         for life in (0..times).take_while(|_| !is_enough(start)) {
             let key = key(&fixture, "k");
             let guard = hold(&renewed(&fixture, &locks, &key)).await;
@@ -316,7 +316,9 @@ pub async fn two_hundred_holds_leave_no_task_behind<F: Fixture>(fixture: F) {
                     assert!(is_free(&oracle, &key).await);
                 }
             }
+            done += 1;
         }
+        done
     };
     // A client may keep the tasks that it starts with its first calls and its first wait.
     repeat_holds(4).await;
@@ -330,8 +332,10 @@ pub async fn two_hundred_holds_leave_no_task_behind<F: Fixture>(fixture: F) {
     })
     .await;
     let leaks = LeakCheck::start();
-    repeat_holds(affordable(&fixture, 200)).await;
+    let planned = affordable(&fixture, 200);
+    let done = repeat_holds(planned).await;
     leaks.assert_none(BOUND).await;
+    skip_if_incomplete(done, planned);
 }
 
 /// Losing a lock two hundred times leaves no task behind.

@@ -16,6 +16,7 @@ pub(crate) use crate::eventually::eventually_within;
 use crate::faulty::Faulty;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
+use crate::skip::skip;
 use crate::sweep::cancel_sweep;
 
 /// A ttl that does not end during a case.
@@ -92,6 +93,14 @@ pub(crate) fn case_timeout() -> Duration {
 /// a slow store, because they only repeat the earlier ones.
 pub(crate) fn is_enough(start: Moment) -> bool {
     start.elapsed() > case_timeout() / 3
+}
+
+/// Marks the case as skipped if [`is_enough`] has ended it early. Call it after all assertions.
+pub(crate) fn skip_if_incomplete(done: usize, planned: usize) {
+    if done < planned {
+        println!("{done} of {planned} rounds were checked");
+        skip("the store is too slow for all rounds of the case");
+    }
 }
 
 /// Calls `each` with all `items`, [`AT_ONCE`] at a time, because one by one takes long with a slow

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use fencelock::{FredBackend, FredBackendBuilder};
 use futures_util::future::join_all;
+use lock_testkit::stall;
 use tokio::task::{JoinHandle, block_in_place};
 
 use crate::support::*;
@@ -24,8 +25,8 @@ const KEPT: Duration = Duration::from_secs(10);
 /// Half of them are replicated, the other half is not.
 const HELD: usize = 200;
 
-/// How long after the deadline a loss may be signalled on a busy machine.
-const SLACK: Duration = Duration::from_secs(10);
+/// How long after the deadline a loss may be signalled, apart from a measured stall.
+const SLACK: Duration = Duration::from_millis(500);
 
 /// A lock that is held when the primary is lost.
 struct Hold {
@@ -107,11 +108,13 @@ async fn outcomes(
             let earlier = token(&guard);
             // The others are lost, sooner or later.
             let kept = if replicated { over } else { over + LONG };
+            // The test cannot see a loss while it waits for the failover.
+            let watched = Instant::now();
             let lost = tokio::select! {
                 _ = guard.lost() => {
                     let now = Instant::now();
                     assert!(!guard.is_held());
-                    Some((now, now.saturating_duration_since(guard.deadline())))
+                    Some((now, now.saturating_duration_since(guard.deadline().max(watched))))
                 }
                 () = tokio::time::sleep_until(kept.into()) => None,
             };
@@ -140,7 +143,7 @@ async fn outcomes(
     outcomes.into_iter().map(Result::unwrap).collect()
 }
 
-fn report(what: &str, killed: Instant, failover: Duration, outcomes: &[Outcome]) {
+fn report(what: &str, killed: Instant, failover: Duration, stall: Duration, outcomes: &[Outcome]) {
     say(format_args!(
         "{what}: the next primary serves {failover:.1?} after the old one was killed"
     ));
@@ -153,7 +156,10 @@ fn report(what: &str, killed: Instant, failover: Duration, outcomes: &[Outcome])
         let latest = latest.max().unwrap_or_default();
         let late = losses.clone().map(|(_, late)| *late).max();
         let late = late.unwrap_or_default();
-        assert!(late <= SLACK, "reported {late:?} after the deadline");
+        assert!(
+            late <= SLACK + stall,
+            "reported {late:?} after the deadline"
+        );
         // Two clients hold it from the new grant until the old holder notices the loss.
         let overlaps = half.iter().filter_map(|outcome| {
             let (told, _) = outcome.lost.as_ref()?;
@@ -176,7 +182,7 @@ fn report(what: &str, killed: Instant, failover: Duration, outcomes: &[Outcome])
         // Without any loss, this would show nothing.
         assert_eq!(losses.count() == 0, replicated, "{what}: locks {which}");
         // The old holder's remaining validity bounds it.
-        assert!(longest <= LONG + SLACK);
+        assert!(longest <= LONG + SLACK + stall);
     }
 }
 
@@ -191,8 +197,9 @@ async fn measure(
     let killed = Instant::now();
     block_in_place(fail_over);
     let failover = killed.elapsed();
-    let outcomes = outcomes(holds, waits, Instant::now() + KEPT).await;
-    report(what, killed, failover, &outcomes);
+    let outcomes = outcomes(holds, waits, Instant::now() + KEPT);
+    let (outcomes, stall) = stall::measure(outcomes).await;
+    report(what, killed, failover, stall, &outcomes);
 }
 
 /// Locks of one client library, and of the other one.
