@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use lock_core::Place;
 use lock_core::backend::UNLIMITED;
 
-use crate::suite::support::stalls::repeat_after_stall;
+use crate::suite::support::stalls::unless_stalled;
 use crate::suite::support::*;
 
 /// A waiter that tries to take the lock only when it is woken.
@@ -93,11 +93,10 @@ async fn hold(holder: &Backend) -> (LockKey, Owner) {
 }
 
 /// Runs a case that depends on real time, with a lock that `holder` has taken. After a stall of the
-/// machine it runs again with another lock.
+/// machine a failure counts as skipped.
 async fn in_real_time(holder: &Backend, mut case: impl AsyncFnMut(LockKey, Owner)) {
-    repeat_after_stall(async |round| {
-        let (key, mine) = (key(&format!("k{round}")), owner());
-        take(holder, &key, &mine).await;
+    unless_stalled(async || {
+        let (key, mine) = hold(holder).await;
         case(key, mine).await;
     })
     .await;

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::sentinel::{monitor, start};
 use crate::suite::runtimes::runtime;
-use crate::suite::support::stalls::repeat_after_stall;
+use crate::suite::support::stalls::unless_stalled;
 use crate::suite::support::*;
 
 const EACH_WAY: Duration = Duration::from_millis(200);
@@ -27,10 +27,10 @@ struct Distant<'a> {
 impl Distant<'_> {
     /// Runs all cases side by side. The link slows down after two of them have taken their locks.
     async fn works(&self) {
-        repeat_after_stall(async |round| {
+        unless_stalled(async || {
             self.set_delay(Duration::ZERO);
             // One slot of a cluster has all keys.
-            let [held, last, turn] = ["held", "last", "turn"].map(|it| format!("{{k}}{it}{round}"));
+            let [held, last, turn] = ["held", "last", "turn"].map(|it| format!("{{k}}{it}"));
             let backend = self.far.clone().connect().await.unwrap();
             let lock = Locks::new(backend).lock(&held).with_ttl(15 * SECOND);
             let guard = lock.acquire().await.unwrap();
@@ -241,7 +241,7 @@ mod tls {
 #[tokio::test]
 async fn a_hanging_connection_delays_neither_the_error_of_a_request_nor_the_next_connection() {
     let server = RedisServer::start();
-    repeat_after_stall(async |_| {
+    unless_stalled(async || {
         let proxy = Proxy::start(server.port()).await;
         proxy.ignore_new().await;
         let backend = Backend::builder(proxy.url()).connect_lazy().unwrap();

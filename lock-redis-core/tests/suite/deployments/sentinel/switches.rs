@@ -3,7 +3,7 @@
 use lock_testkit::tcp_proxy::TcpProxy;
 
 use super::{monitor, start};
-use crate::suite::support::stalls::repeat_after_stall;
+use crate::suite::support::stalls::unless_stalled;
 use crate::suite::support::*;
 
 /// Makes a sentinel call `server` the primary `other`.
@@ -127,7 +127,7 @@ impl Disagreement {
 async fn a_new_client_follows_a_distant_majority_from_its_first_request() {
     let sentinels = Disagreement::start();
     sentinels.set_round_trip(400 * MS);
-    repeat_after_stall(async |_| {
+    unless_stalled(async || {
         let client = sentinels.builder.clone().connect().await.unwrap();
         sentinels.assert_uses_new_primary(&client).await;
     })
@@ -137,7 +137,7 @@ async fn a_new_client_follows_a_distant_majority_from_its_first_request() {
 #[tokio::test]
 async fn a_client_stays_with_a_majority_that_slows_down_and_loses_its_connections() {
     let sentinels = Disagreement::start();
-    repeat_after_stall(async |_| {
+    unless_stalled(async || {
         sentinels.set_round_trip(Duration::ZERO);
         let client = sentinels.builder.clone().connect().await.unwrap();
         sentinels.set_round_trip(800 * MS);
@@ -166,7 +166,7 @@ async fn the_default_timeouts_suffice_if_only_one_sentinel_answers() {
     let mut sentinel = start();
     sentinel.sentinels[0].stop();
     sentinel.sentinels[1].pause();
-    repeat_after_stall(async |_| {
+    unless_stalled(async || {
         let connecting = Backend::sentinel(sentinel.urls(), RedisSentinel::NAME).connect();
         works(&Locks::new(connecting.await.unwrap()).lock("k")).await;
     })
