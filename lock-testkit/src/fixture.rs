@@ -61,6 +61,10 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// cases also renew their locks less often.
     const SLOW: bool = false;
 
+    /// Whether the cases that send thousands of requests are skipped, for a quick run on a
+    /// [slow](Self::SLOW) store. Default: `false`. Only a run with these cases proves a store.
+    const SKIPS_HEAVY_CASES: bool = false;
+
     /// Whether the store is available here. If not, the cases are skipped. Default: `true`.
     ///
     /// An implementation that returns `false` names the reason with [`skip`](crate::skip()). In CI

@@ -3,6 +3,7 @@
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::case::Case;
+use crate::fixture::Fixture;
 use crate::gap::Gap;
 
 const MANY_REQUESTS: &[&str] = &[
@@ -28,6 +29,11 @@ const MANY_REQUESTS: &[&str] = &[
     "two_hundred_holds_leave_no_task_behind",
     "two_hundred_locks_of_one_client_are_all_kept",
 ];
+
+/// Whether [`Fixture::SKIPS_HEAVY_CASES`] applies to `case`.
+pub(crate) fn is_skipped<F: Fixture>(case: &Case) -> bool {
+    F::SKIPS_HEAVY_CASES && MANY_REQUESTS.contains(&case.test)
+}
 
 fn is_heavy(case: &Case) -> bool {
     let needs_server = |need| matches!(need, &Gap::Restart | &Gap::Stall);

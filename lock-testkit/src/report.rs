@@ -8,6 +8,7 @@ use crate::case::Case;
 use crate::cases::CASES;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
+use crate::load;
 
 /// Which cases run for a fixture, and which are skipped. It prints itself as a Markdown table.
 ///
@@ -18,6 +19,8 @@ pub struct Report {
     fixture: &'static str,
     is_here: bool,
     rows: Vec<(Case, Vec<Gap>)>,
+    /// The cases that [`Fixture::SKIPS_HEAVY_CASES`] skips.
+    too_heavy: Vec<Case>,
     /// The abilities that the fixture does not declare. Their cases have no rows.
     not_tested: Vec<Ability>,
 }
@@ -32,18 +35,26 @@ impl Report {
             fixture: type_name::<F>(),
             is_here: F::is_here(),
             rows: cases.map(|case| (*case, case.lacks::<F>())).collect(),
+            too_heavy: CASES
+                .iter()
+                .copied()
+                .filter(load::is_skipped::<F>)
+                .collect(),
             not_tested: abilities
                 .filter(|ability| !F::ALSO.contains(ability))
                 .collect(),
         }
     }
 
+    fn runs(&self, case: &Case, lacks: &[Gap]) -> bool {
+        self.is_here && lacks.is_empty() && !self.too_heavy.contains(case)
+    }
+
     /// The cases that are run.
     pub fn tested(&self) -> impl Iterator<Item = &Case> {
-        let tested = |lacks: &[Gap]| self.is_here && lacks.is_empty();
         self.rows
             .iter()
-            .filter(move |(_, lacks)| tested(lacks))
+            .filter(|(case, lacks)| self.runs(case, lacks))
             .map(|(case, _)| case)
     }
 
@@ -53,10 +64,9 @@ impl Report {
     /// The cases of an [`Ability`] that the fixture does not declare are neither tested nor
     /// skipped.
     pub fn skipped(&self) -> impl Iterator<Item = (&Case, &[Gap])> {
-        let skipped = |lacks: &[Gap]| !self.is_here || !lacks.is_empty();
         self.rows
             .iter()
-            .filter(move |(_, lacks)| skipped(lacks))
+            .filter(|(case, lacks)| !self.runs(case, lacks))
             .map(|(case, lacks)| (case, lacks.as_slice()))
     }
 }
@@ -76,6 +86,8 @@ impl fmt::Display for Report {
             write!(f, "| `{}` | {} | ", case.path(), needs.join(", "))?;
             if !self.is_here {
                 writeln!(f, "**skipped**: the store is not available |")?;
+            } else if self.too_heavy.contains(case) {
+                writeln!(f, "**skipped**: a heavy case |")?;
             } else if lacks.is_empty() {
                 writeln!(f, "tested |")?;
             } else {

@@ -119,6 +119,9 @@ fn skipped<F: Fixture>(case: &Case) -> Option<String> {
     if !F::is_here() {
         return Some("the store is not available".to_owned());
     }
+    if load::is_skipped::<F>(case) {
+        return Some("this run has no heavy cases".to_owned());
+    }
     let lacks = case.lacks::<F>();
     (!lacks.is_empty()).then(|| format!("of the declared gaps {lacks:?}"))
 }

@@ -1,17 +1,7 @@
 //! Entries of other lock libraries exclude our locks, and ours exclude theirs.
 //! `deployments::interop` runs some of the libraries.
 
-use fencelock::FredBackend;
-
 use crate::support::*;
-
-/// Locks of each of our client libraries.
-pub(crate) async fn of_both_clients(server: &RedisServer) -> [Locks; 2] {
-    let fred = FredBackend::builder(server.url()).with_connect_timeout(20 * SECOND);
-    let fred = fred.with_response_timeout(20 * SECOND).connect().await;
-    let fred = Locks::new(fred.unwrap()).with_options(lasting());
-    [locks(server).await, fred]
-}
 
 /// Some libraries set no expiry by default. Our clients leave such an entry as it is.
 #[tokio::test]

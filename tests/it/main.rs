@@ -18,12 +18,10 @@ mod bank;
 mod blocking;
 mod candidate;
 #[cfg(all(feature = "redis", unix))]
-#[allow(unreachable_pub, reason = "it is a part of `support`")]
+#[allow(dead_code, unreachable_pub, reason = "it is a part of `support`")]
 mod client;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod connect;
-#[cfg(all(feature = "fred-cluster", feature = "redis-cluster", unix))]
-mod deployments;
 #[cfg(all(feature = "postgres", feature = "redis", target_os = "linux"))]
 mod election;
 #[cfg(all(feature = "fred", feature = "redis", unix))]

@@ -7,38 +7,16 @@ use lock_fred::fred::prelude::{Builder, ClientLike, Config, ReconnectPolicy};
 use lock_fred::fred::types::config::Server;
 use lock_testkit::stall;
 
+use crate::given::*;
 use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
-use crate::suite::support::fixture::{Deployed, Deployment, Networked};
+use crate::suite::support::fixture::Networked;
 use crate::suite::support::*;
-
-fn builder(url: &str) -> Builder {
-    let mut builder = Builder::from_config(Config::from_url(url).unwrap());
-    builder.set_policy(ReconnectPolicy::new_constant(0, 10));
-    builder.with_performance_config(|performance| {
-        performance.default_command_timeout = 10 * SECOND;
-    });
-    builder
-}
-
-/// A client that connects again, and sends what was under way up to three times, which is fred's
-/// default.
-async fn client(url: &str) -> Client {
-    let client = builder(url).build().unwrap();
-    client.init().await.unwrap();
-    client
-}
 
 /// Such a client, and a backend on it.
 async fn client_and_backend(url: &str) -> (Client, Backend) {
     let client = client(url).await;
     let backend = Backend::from_client(client.clone()).unwrap();
     (client, backend)
-}
-
-async fn pool(url: &str, size: usize) -> Pool {
-    let pool = builder(url).build_pool(size).unwrap();
-    pool.init().await.unwrap();
-    pool
 }
 
 lock_testkit::deployment_cases!(Networked<Given<false>>: late_copies);
@@ -408,32 +386,8 @@ async fn a_client_that_subscribed_over_resp2_is_refused_with_advice() {
     }
 }
 
-/// A client or a pool that the application made.
-struct Given<const IS_POOL: bool>;
-
-impl<const IS_POOL: bool> Deployment for Given<IS_POOL> {
-    type Servers = RedisServer;
-
-    async fn client(urls: Vec<String>) -> Backend {
-        let url = &urls[0];
-        if IS_POOL {
-            Backend::from_pool(&pool(url, 1).await).unwrap()
-        } else {
-            Backend::from_client(client(url).await).unwrap()
-        }
-    }
-}
-
 mod deployments {
     use super::*;
-
-    mod on_a_client {
-        lock_testkit::conformance!(super::Deployed<super::Given<false>>);
-    }
-
-    mod on_a_pool {
-        lock_testkit::conformance!(super::Deployed<super::Given<true>>);
-    }
 
     #[cfg(feature = "sentinel-auth")]
     #[tokio::test]

@@ -13,8 +13,10 @@
 )]
 
 mod both_clients;
+#[allow(dead_code, reason = "each test target needs a part")]
 mod client;
 mod external;
+mod given;
 
 #[path = "../../../lock-redis-core/tests/suite/mod.rs"]
 mod suite;

@@ -56,6 +56,7 @@ impl Fixture for Cluster {
     type Backend = KubernetesBackend;
     const RESOLUTION: Duration = Duration::from_secs(2);
     const SLOW: bool = true;
+    const SKIPS_HEAVY_CASES: bool = crate::SKIPS_HEAVY_CASES;
     const ALSO: &[Ability] = &[
         Ability::Shared,
         Ability::Counted,

@@ -17,3 +17,6 @@ mod rights;
 mod server;
 mod urls;
 mod with_proxies;
+
+/// The target `full` has them.
+const SKIPS_HEAVY_CASES: bool = true;

@@ -10,7 +10,6 @@
 #[path = "../../src/duration.rs"]
 mod duration;
 mod locked;
-mod misuse;
 mod shapes;
 #[allow(dead_code, reason = "its unit tests use a part of it")]
 #[path = "../../src/template.rs"]

@@ -1,5 +1,5 @@
 //! Compiler messages for each misuse. After a change, run
-//! `TRYBUILD=overwrite cargo test -p lock-macros --test it misuse`, and review the changed files.
+//! `TRYBUILD=overwrite cargo test -p lock-macros --test full`, and review the changed files.
 
 use std::env;
 use std::process::Command;

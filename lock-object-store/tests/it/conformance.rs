@@ -11,14 +11,12 @@ use lock_testkit::server::Port;
 use lock_testkit::tcp_proxy::TcpProxy;
 use lock_testkit::{Ability, Case, Fixture, Gap};
 
-use crate::connect;
-use crate::server::{Kind, Server, new_folder};
+use crate::server::{KEYS, Kind, Server, new_folder};
 
 const KINDS: [Kind; 2] = [Kind::Minio, Kind::Azurite];
 
 /// A folder on the server `KINDS[KIND]`.
 struct Folder<const KIND: usize> {
-    kind: Kind,
     url: String,
     name: String,
     /// For the cases that cut connections or refuse them.
@@ -28,7 +26,8 @@ struct Folder<const KIND: usize> {
 }
 
 impl<const KIND: usize> Folder<KIND> {
-    fn new(kind: Kind, needs: &[Gap]) -> Self {
+    fn new(needs: &[Gap]) -> Self {
+        let kind = KINDS[KIND];
         let needs_any = |gaps: [Gap; 2]| gaps.iter().any(|gap| needs.contains(gap));
         let own_server = needs_any([Gap::Restart, Gap::Stall]).then(|| Server::start(kind));
         let server = own_server.as_ref().unwrap_or_else(|| kind.shared());
@@ -37,7 +36,6 @@ impl<const KIND: usize> Folder<KIND> {
         let port = network.as_ref().map_or(server.port(), |it| it.0.port());
         let name = new_folder();
         Self {
-            kind,
             url: server.url(port, &name) + "&margin=0s",
             name,
             network,
@@ -47,7 +45,10 @@ impl<const KIND: usize> Folder<KIND> {
 
     fn call(&self, method: &str, key: &LockKey, body: &str) -> bool {
         let path = format!("/{}/{}", self.name, hashed_name(key));
-        matches!(self.kind.shared().call(method, &path, body), 200..300 | 404)
+        matches!(
+            KINDS[KIND].shared().call(method, &path, body),
+            200..300 | 404
+        )
     }
 }
 
@@ -55,39 +56,39 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
     type Backend = ObjectStoreBackend;
     const RESOLUTION: Duration = Duration::from_secs(2);
     const SLOW: bool = true;
+    const SKIPS_HEAVY_CASES: bool = crate::SKIPS_HEAVY_CASES;
     const ALSO: &[Ability] = &[
         Ability::Shared,
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
     ];
-    const GAPS: &[Gap] = &[Gap::Wakeups, Gap::Order, Gap::Expire];
+    const GAPS: &[Gap] = match KINDS[KIND] {
+        // MinIO accepts a write with a version for a missing object, so a renewal that is on its
+        // way undoes a deletion. That can fail each case that deletes.
+        Kind::Minio => &[Gap::Wakeups, Gap::Order, Gap::Expire, Gap::Evict],
+        Kind::Azurite => &[Gap::Wakeups, Gap::Order, Gap::Expire],
+    };
 
     fn is_here() -> bool {
-        KINDS.into_iter().all(Kind::is_here)
+        KINDS[KIND].is_here()
     }
 
     async fn start() -> Self {
-        Self::new(KINDS[KIND], &[])
+        Self::new(&[])
     }
 
     async fn start_for(case: &Case) -> Self {
-        // MinIO accepts a write with a version for a missing object, so a renewal that is on its
-        // way undoes a deletion. That fails `a_lock_that_was_deleted_is_lost_and_not_brought_back`
-        // and `with_says_that_the_lock_was_lost` at times, and can fail each case that deletes.
-        let deletes = case.needs.contains(&Gap::Evict);
-        Self::new(
-            if deletes { Kind::Azurite } else { KINDS[KIND] },
-            case.needs,
-        )
+        Self::new(case.needs)
     }
 
     async fn client(&self) -> ObjectStoreBackend {
-        connect(&self.url).await.unwrap()
+        let builder = ObjectStoreBackend::builder(&self.url).with_variables(KEYS);
+        builder.connect().await.unwrap()
     }
 
     async fn evict(&self, key: &LockKey) -> bool {
-        self.call("DELETE", key, "")
+        !Self::GAPS.contains(&Gap::Evict) && self.call("DELETE", key, "")
     }
 
     async fn obstruct(&self, key: &LockKey) -> bool {
@@ -121,7 +122,7 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
         self.stop().await;
         tokio::time::sleep(Duration::from_millis(1500)).await;
         let (proxy, _) = self.network.as_ref().unwrap();
-        proxy.redirect(([127, 0, 0, 1], self.kind.shared().port()).into());
+        proxy.redirect(([127, 0, 0, 1], KINDS[KIND].shared().port()).into());
         true
     }
 
@@ -135,7 +136,6 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
 
     async fn join(url: String) -> Option<Self> {
         Some(Self {
-            kind: KINDS[KIND],
             url,
             name: String::new(),
             network: None,
@@ -158,7 +158,22 @@ macro_rules! on_azurite {
     )+};
 }
 
-/// The cases that depend most on the server's conditions and stamps.
+/// Selects the cases that need `Evict`.
+macro_rules! if_deleting {
+    ([] $($promise:ident { $($case:ident $([$($need:ident)+])?)* })*) => {
+        $($(if_deleting! { $case $($($need)+)? })*)*
+    };
+    ($case:ident Evict $($rest:ident)*) => { on_azurite! { $case } };
+    ($case:ident $other:ident $($rest:ident)*) => { if_deleting! { $case $($rest)* } };
+    ($case:ident) => {};
+}
+
+/// The cases that MinIO skips.
+mod azurite_deleting {
+    lock_testkit::for_each_case! { [if_deleting] }
+}
+
+/// The cases that depend most on the server's conditions and timestamps.
 mod azurite {
     on_azurite! {
         a_held_key_is_busy_for_everybody_else

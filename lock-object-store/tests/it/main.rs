@@ -21,6 +21,9 @@ use std::time::Duration;
 use lock_core::{BackendError, LockBackend, Locks};
 use lock_object_store::ObjectStoreBackend;
 
+/// The target `full` has them.
+const SKIPS_HEAVY_CASES: bool = true;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn connect(url: &str) -> Result<ObjectStoreBackend, BackendError> {

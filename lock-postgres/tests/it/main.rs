@@ -21,7 +21,6 @@ mod conformance;
 mod connections;
 mod contention;
 mod databases;
-mod deployments;
 mod disk;
 mod fixture;
 mod hosts;

@@ -7,7 +7,7 @@ use std::slice;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
-use crate::suite::runtimes::runtime;
+use crate::suite::support::runtimes::runtime;
 use crate::suite::support::*;
 
 /// Takes all locks at once. The first attempt meets no other one, and goes out alone.

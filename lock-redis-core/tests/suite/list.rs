@@ -2,17 +2,8 @@
 
 use lock_core::ForceRelease;
 
+use crate::suite::support::listing::list;
 use crate::suite::support::*;
-
-/// The keys and fencing tokens of the locks that start with `prefix`.
-pub async fn list(operator: &Backend, prefix: &str) -> Vec<(String, Option<u64>)> {
-    let locks = operator.list(prefix, 1000).await.unwrap().into_iter();
-    let row = |(key, holder): (LockKey, lock_core::Holder)| {
-        assert!(holder.remaining.is_some(), "{key}");
-        (key.as_str().to_owned(), holder.fencing.map(u64::from))
-    };
-    locks.map(row).collect()
-}
 
 #[tokio::test]
 async fn held_locks_are_listed_with_their_tokens_and_nothing_else_is() {

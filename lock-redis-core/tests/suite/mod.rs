@@ -1,16 +1,15 @@
 //! The integration tests of all Redis clients. Each client's crate includes them in its own test
 //! program, which provides `crate::client`: what the tests need to know of the client.
 //!
-//! Everything but [`deployments`] needs one `redis-server`. `--skip deployments::` leaves the
-//! others out.
+//! This is the root for the target `it`. `gate.rs` and `full.rs` are those of the other tiers.
 
+#[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 pub mod support;
 
 mod batches;
 mod conformance;
 mod connections;
 mod credentials;
-mod deployments;
 mod eviction;
 mod faults;
 mod fencing;

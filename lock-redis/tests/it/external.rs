@@ -1,11 +1,10 @@
 //! Connections that the application made itself.
 
-use lock_redis::redis::aio::ConnectionManagerConfig;
-use lock_redis::redis::{AsyncConnectionConfig, Client};
-use lock_testkit::Gap;
+use lock_redis::redis::Client;
 
+use crate::given::*;
 use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
-use crate::suite::support::fixture::{Deployed, Deployment, Networked};
+use crate::suite::support::fixture::Networked;
 use crate::suite::support::*;
 
 #[tokio::test]
@@ -36,65 +35,8 @@ async fn a_hundred_waiters_on_one_connection_do_not_delay_its_releases() {
 
 lock_testkit::deployment_cases!(Networked<Managed>: late_copies);
 
-/// The default timeouts of the client are too short on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
-
-async fn managed(client: &Client) -> Backend {
-    let config = ConnectionManagerConfig::new()
-        .set_connection_timeout(Some(PATIENCE))
-        .set_response_timeout(Some(PATIENCE));
-    let manager = client.get_connection_manager_with_config(config);
-    Backend::from_manager(manager.await.unwrap())
-}
-
-async fn multiplexed(client: &Client) -> Backend {
-    let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(PATIENCE))
-        .set_response_timeout(Some(PATIENCE));
-    let connection = client.get_multiplexed_async_connection_with_config(&config);
-    Backend::from_connection(connection.await.unwrap())
-}
-
-struct Managed;
-
-impl Deployment for Managed {
-    type Servers = RedisServer;
-    const GAPS: &'static [Gap] = &[Gap::Order, Gap::SurvivesRestart, Gap::Wakeups];
-
-    async fn client(urls: Vec<String>) -> Backend {
-        managed(&Client::open(&*urls[0]).unwrap()).await
-    }
-}
-
-struct Multiplexed;
-
-impl Deployment for Multiplexed {
-    type Servers = RedisServer;
-    // The application replaces a broken connection, and knows whether it sends requests again.
-    const GAPS: &'static [Gap] = &[
-        Gap::Order,
-        Gap::SurvivesRestart,
-        Gap::SendsOnce,
-        Gap::Wakeups,
-        Gap::Restart,
-        Gap::CutConnections,
-    ];
-
-    async fn client(urls: Vec<String>) -> Backend {
-        multiplexed(&Client::open(&*urls[0]).unwrap()).await
-    }
-}
-
 mod deployments {
     use super::*;
-
-    mod a_manager {
-        lock_testkit::conformance!(super::Deployed<super::Managed>);
-    }
-
-    mod a_multiplexed_connection {
-        lock_testkit::conformance!(super::Deployed<super::Multiplexed>);
-    }
 
     #[cfg(feature = "tls")]
     #[tokio::test]

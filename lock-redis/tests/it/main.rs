@@ -12,8 +12,11 @@
     unreachable_pub
 )]
 
+#[allow(dead_code, reason = "each test target needs a part")]
 mod client;
 mod external;
+#[allow(dead_code, reason = "each test target needs a part")]
+mod given;
 
 #[path = "../../../lock-redis-core/tests/suite/mod.rs"]
 mod suite;

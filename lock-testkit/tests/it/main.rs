@@ -8,11 +8,9 @@
     reason = "tests"
 )]
 
+#[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod broken;
-mod catches_broken_backends;
 mod conformance;
-#[cfg(unix)]
-mod deployments;
 mod faulty;
 mod gaps;
 #[cfg(target_os = "linux")]

@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+use lock_testkit::server::Program;
+
 /// The lines that the script prints for `log`, and whether it succeeds.
 fn summary(log: &str, is_ci: bool) -> (Vec<String>, bool) {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/summary"));
@@ -27,6 +29,17 @@ fn log_of(tests: &[&str]) -> String {
     String::from_utf8([output.stderr, output.stdout].concat()).unwrap()
 }
 
+/// Also an input of the next test.
+#[test]
+fn valkey_is_available_exactly_if_its_variable_is_set() {
+    let is_set = |variable| std::env::var_os(variable).is_some();
+    let is_here = std::panic::catch_unwind(|| Program::Valkey.is_here()).ok();
+    match (is_set("FENCELOCK_VALKEY_SERVER"), is_set("CI")) {
+        (false, true) => assert_eq!(is_here, None, "CI skips no test"),
+        (expected, _) => assert_eq!(is_here, Some(expected)),
+    }
+}
+
 #[test]
 fn tests_that_lack_a_capability_an_ability_or_a_server_count_as_skipped() {
     let log = log_of(&[
@@ -35,13 +48,13 @@ fn tests_that_lack_a_capability_an_ability_or_a_server_count_as_skipped() {
         "gaps::least::fencing::tokens_rise_across_eviction",
         "gaps::least::counted::the_smallest_limit_counts",
         "gaps::away::exclusion::a_lock_is_not_reentrant",
-        "deployments::a_cluster_of_valkey_forms_too",
+        "summary::valkey_is_available_exactly_if_its_variable_is_set",
     ]);
     let (lines, is_ok) = summary(&log, false);
     assert_eq!(lines.last().unwrap(), "1 passed, 0 failed, 5 skipped");
     assert!(is_ok);
-    // One line for each reason.
-    assert_eq!(lines.len(), 5, "{lines:#?}");
+    // One line for each reason, and one for the filters.
+    assert_eq!(lines.len(), 6, "{lines:#?}");
     let gaps = "2 skipped, because of the declared gaps".to_owned();
     assert!(lines.contains(&gaps), "{lines:#?}");
 }
@@ -50,7 +63,7 @@ fn tests_that_lack_a_capability_an_ability_or_a_server_count_as_skipped() {
 fn a_run_in_which_all_tests_are_skipped_fails() {
     let log = log_of(&["gaps::away::exclusion::a_lock_is_not_reentrant"]);
     let (lines, is_ok) = summary(&log, false);
-    assert_eq!(lines[1..], ["no test ran", "0 passed, 0 failed, 1 skipped"]);
+    assert_eq!(lines[2..], ["no test ran", "0 passed, 0 failed, 1 skipped"]);
     assert!(!is_ok);
 }
 
@@ -61,6 +74,7 @@ SKIPPED: all tests on valkey-server=9.1
 test one ... SKIPPED: two, because it rains
 ok
 test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 7 filtered out; finished in 0.00s
+== lock-redis it on Redis 8.8
 ---- three stdout ----
 thread 'three' panicked at a.rs:1:1:
 two holders
@@ -69,7 +83,8 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; 
 ";
     let expected = [
         "1 skipped, because it rains",
-        "FAILED: three",
+        "7 did not match the filters",
+        "FAILED: three, in lock-redis it on Redis 8.8",
         "thread 'three' panicked at a.rs:1:1:",
         "two holders",
         "4 passed, 1 failed, 1 skipped",

@@ -7,7 +7,6 @@ use lock_testkit::server::PostgresServer;
 
 use crate::support::*;
 
-mod deployments;
 mod faults;
 mod late_copies;
 mod replicas;
@@ -28,11 +27,6 @@ const CLIENTS: [Client; 2] = [
         )
     },
 ];
-
-/// A client that connects at its first call, for a test that is not about timeouts.
-fn lazy(url: &str) -> Backend {
-    patient(Backend::builder(url)).connect_lazy().unwrap()
-}
 
 fn quorum(urls: impl IntoIterator<Item = String>) -> Quorum {
     let urls = urls.into_iter();

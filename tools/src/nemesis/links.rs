@@ -1,9 +1,12 @@
 //! The network of one client: a proxy before each address in the URLs of its store.
 
+use std::fs;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::ops::Range;
+use std::path::Path;
 
 use lock_testkit::tcp_proxy::{LateCopy, TcpProxy};
+use tempfile::NamedTempFile;
 
 use crate::Result;
 
@@ -16,6 +19,8 @@ pub(super) struct Links {
     pub(super) urls: Vec<String>,
     /// For each URL, the proxies of its addresses.
     proxies: Vec<Vec<TcpProxy>>,
+    /// Copies that name the proxies. They are removed on drop.
+    kubeconfigs: Vec<NamedTempFile>,
 }
 
 /// The data that a proxy keeps back as a late copy.
@@ -31,17 +36,20 @@ impl Links {
         let mut links = Self {
             urls: Vec::new(),
             proxies: Vec::new(),
+            kubeconfigs: Vec::new(),
         };
         for url in urls {
-            let (mut proxied, mut proxies) = (url.clone(), Vec::new());
-            // From the end, so that the other ranges stay valid.
-            for range in find_addresses(url).into_iter().rev() {
-                let server = resolve(url.get(range.clone()).unwrap_or_default())?;
-                let proxy = TcpProxy::start_to(server);
-                proxied.replace_range(range, &proxy.address().to_string());
-                proxies.push(proxy);
+            let (mut proxied, mut proxies) = start_proxies(url)?;
+            if let Some(path) = find_kubeconfig(url) {
+                let text;
+                (text, proxies) = start_proxies(&fs::read_to_string(path)?)?;
+                // Beside the original, whose paths may be relative. Only this user can read it.
+                let copy = NamedTempFile::new_in(Path::new(path).with_file_name(""))?;
+                fs::write(&copy, text)?;
+                let ours = format!("kubeconfig={}", copy.path().display());
+                proxied = url.replace(&format!("kubeconfig={path}"), &ours);
+                links.kubeconfigs.push(copy);
             }
-            proxies.reverse();
             links.urls.push(proxied);
             links.proxies.push(proxies);
         }
@@ -75,7 +83,27 @@ pub(super) async fn deliver(mut copies: Vec<LateCopy>) -> usize {
 
 /// Whether a proxy can stand before a server of `url`.
 pub(super) fn has_address(url: &str) -> bool {
-    !find_addresses(url).is_empty()
+    let kubeconfig = find_kubeconfig(url).and_then(|path| fs::read_to_string(path).ok());
+    !find_addresses(kubeconfig.as_deref().unwrap_or(url)).is_empty()
+}
+
+/// The file that has the address of a Kubernetes API server.
+fn find_kubeconfig(url: &str) -> Option<&str> {
+    let mut parameters = url.split(['?', '&']);
+    parameters.find_map(|parameter| parameter.strip_prefix("kubeconfig="))
+}
+
+/// Starts a proxy before each address in `text`. Returns the text with their addresses.
+fn start_proxies(text: &str) -> Result<(String, Vec<TcpProxy>)> {
+    let (mut proxied, mut proxies) = (text.to_owned(), Vec::new());
+    // From the end, so that the other ranges stay valid.
+    for range in find_addresses(text).into_iter().rev() {
+        let proxy = TcpProxy::start_to(resolve(text.get(range.clone()).unwrap_or_default())?);
+        proxied.replace_range(range, &proxy.address().to_string());
+        proxies.push(proxy);
+    }
+    proxies.reverse();
+    Ok((proxied, proxies))
 }
 
 /// Finds each `host:port` after a `://`, also in a list with commas, and in a URL that is a
@@ -85,7 +113,10 @@ fn find_addresses(url: &str) -> Vec<Range<usize>> {
     for (position, mark) in url.match_indices("://") {
         let mut start = position.saturating_add(mark.len());
         let rest = url.get(start..).unwrap_or_default();
-        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        let authority = rest
+            .split(['/', '?', '#', '\r', '\n'])
+            .next()
+            .unwrap_or_default();
         let credentials = authority.rfind('@').map_or(0, |at| at.saturating_add(1));
         start = start.saturating_add(credentials);
         let hosts = authority.get(credentials..).unwrap_or_default();
@@ -126,6 +157,7 @@ mod tests {
             ("sentinel://:1@a:1;sentinel://:1@b:2/0", &["a:1", "b:2"]),
             ("s3://bucket/a?endpoint=http://h:9000&x=y:1", &["h:9000"]),
             ("'etcd://h:2379'", &["h:2379"]),
+            ("server: https://h:6443\nname: u@c", &["h:6443"]),
             ("redis://u:1234@h", &[]),
             ("redis://[::1]", &[]),
             ("file:///tmp/a:1", &[]),

@@ -2,11 +2,11 @@
 
 use lock_testkit::server::{PostgresServer, RedisServer};
 
-use crate::output::Output;
+use crate::output::{Output, command};
 
 fn count(urls: &[String]) -> Output {
     let arguments = "--processes 3 --increments 20";
-    let output = Output::of(env!("CARGO_BIN_EXE_counter"), arguments, urls);
+    let output = Output::of(command(env!("CARGO_BIN_EXE_counter"), arguments, urls));
     output.assert(0, "final count: 60 of 60: right");
     output
 }

@@ -15,4 +15,7 @@
 
 mod counter;
 mod nemesis;
+#[allow(dead_code, reason = "each test target needs a part")]
 mod output;
+#[allow(dead_code, reason = "each test target needs a part")]
+mod runs;

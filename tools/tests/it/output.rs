@@ -4,6 +4,15 @@ use std::fmt;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
+/// `program` with `arguments`, which have spaces between them, and with these `urls`.
+pub(crate) fn command(program: &str, arguments: &str, urls: &[String]) -> Command {
+    let mut command = Command::new(program);
+    command.args(arguments.split_whitespace());
+    command.args(urls.iter().flat_map(|url| ["--url", url]));
+    command.env_remove("LOCK_URL");
+    command
+}
+
 /// What a program has printed, on both streams, and its exit code.
 pub(crate) struct Output {
     pub(crate) text: String,
@@ -11,18 +20,13 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Runs `program` with `arguments`, which have blanks between them, and with these `urls`.
-    pub(crate) fn of(program: &str, arguments: &str, urls: &[String]) -> Self {
+    pub(crate) fn of(mut command: Command) -> Self {
         let (reader, writer) = std::io::pipe().unwrap();
-        let mut child = Command::new(program)
-            .args(arguments.split_whitespace())
-            .args(urls.iter().flat_map(|url| ["--url", url]))
-            .env_remove("LOCK_URL")
-            .stdin(Stdio::null())
-            .stdout(writer.try_clone().unwrap())
-            .stderr(writer)
-            .spawn()
-            .unwrap();
+        command.stdin(Stdio::null());
+        command.stdout(writer.try_clone().unwrap()).stderr(writer);
+        let mut child = command.spawn().unwrap();
+        // It holds the pipe open.
+        drop(command);
         let mut text = String::new();
         for line in BufReader::new(reader).lines().map(Result::unwrap) {
             // At once, so that the seed of a test that is killed is known.

@@ -1,4 +1,4 @@
-//! Through a pooler, with clients of the application's, with TLS, and without the migration.
+//! Through a pooler, with clients of the application's, and with TLS.
 
 #[cfg(feature = "tls-ring")]
 mod tls;
@@ -9,7 +9,6 @@ mod sqlx_0_8 {
     use ::sqlx_0_8 as sqlx;
 
     #[path = "sqlx.rs"]
-    #[allow(dead_code, reason = "the conformance suite runs on one version")]
     mod tests;
 
     lock_testkit::deployment_cases!(tests::OneServer: connections);
@@ -26,10 +25,6 @@ mod sqlx_0_9 {
 
     // A pool has one host, and the application changes its password.
     lock_testkit::deployment_cases!(tests::OneServer: connections, late_copies, distance);
-
-    mod conformance {
-        lock_testkit::conformance!(crate::fixture::Postgres<super::tests::OnSqlx>);
-    }
 }
 
 use std::sync::Arc;
@@ -39,80 +34,7 @@ use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::types::Type;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 
-use crate::fixture::{Kind, Postgres};
 use crate::support::*;
-
-struct ThroughPooler;
-
-impl Kind for ThroughPooler {
-    const HAS_POOLER: bool = true;
-
-    async fn client(server: &str, pooler: &str) -> PostgresBackend {
-        let mut attempts = 0;
-        let backend = loop {
-            match PostgresBackend::connect(pooler).await {
-                // If its connections to the server are cut, PgBouncer closes those of clients that
-                // log in.
-                Err(error) if error.kind() == BackendErrorKind::Transient && attempts < 100 => {
-                    attempts += 1;
-                    tokio::time::sleep(SECOND / 10).await;
-                }
-                backend => break backend.unwrap(),
-            }
-        };
-        backend.with_listener(server).unwrap()
-    }
-}
-
-mod a_pooler_in_transaction_mode {
-    lock_testkit::conformance!(super::Postgres<super::ThroughPooler>);
-}
-
-mod without_the_migration {
-    use super::*;
-
-    struct Unmigrated;
-
-    impl Kind for Unmigrated {
-        const IS_MIGRATED: bool = false;
-
-        /// With wake-ups, the backend declares an order that only the migration brings.
-        async fn client(server: &str, _: &str) -> PostgresBackend {
-            client_of(server).await.without_wakeups()
-        }
-    }
-
-    lock_testkit::conformance!(Postgres<Unmigrated>);
-}
-
-#[cfg(feature = "deadpool")]
-mod a_pool_of_the_application {
-    use lock_postgres::deadpool_postgres::{Manager, Pool};
-    use lock_postgres::tokio_postgres::{Config, NoTls};
-
-    use super::*;
-
-    struct OfApplication;
-
-    impl Kind for OfApplication {
-        async fn client(server: &str, _: &str) -> PostgresBackend {
-            let config: Config = server.parse().unwrap();
-            let pool = Pool::builder(Manager::new(config, NoTls)).max_size(4);
-            let pool = pool.build().unwrap();
-            // Each connection has a task. The cases look for tasks that a lock has left behind, so
-            // the connections are made before.
-            let mut connections = Vec::new();
-            while connections.len() < 4 {
-                connections.push(pool.get().await.unwrap());
-            }
-            drop(connections);
-            let backend = PostgresBackend::from_pool(pool);
-            backend.with_listener(server).unwrap()
-        }
-    }
-
-    lock_testkit::conformance!(Postgres<OfApplication>);
-}
 
 #[tokio::test]
 async fn a_client_of_the_application_works_without_wakeups() {

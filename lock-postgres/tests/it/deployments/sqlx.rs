@@ -11,7 +11,6 @@ use tokio::task::JoinSet;
 
 use super::sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use super::sqlx::{Executor as _, PgPool};
-use crate::fixture::Kind;
 use crate::support::*;
 
 fn pool(url: &str) -> PgPool {
@@ -21,14 +20,6 @@ fn pool(url: &str) -> PgPool {
         .unwrap()
         .extra_float_digits(None);
     PgPoolOptions::new().connect_lazy_with(options)
-}
-
-pub(super) struct OnSqlx;
-
-impl Kind for OnSqlx {
-    async fn client(server: &str, _: &str) -> PostgresBackend {
-        PostgresBackend::from_sqlx(&pool(server)).unwrap()
-    }
 }
 
 pub(super) struct OneServer(PostgresServer);

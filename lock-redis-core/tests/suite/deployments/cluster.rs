@@ -2,31 +2,12 @@
 //! answer.
 
 use futures_util::future::join_all;
-use lock_testkit::Gap;
 use lock_testkit::server::RedisCluster;
 
 use super::steps::*;
-use crate::suite::runtimes;
-use crate::suite::support::fixture::{Deployed, Deployment, KEEP_DATA, shared};
+use crate::suite::setups::cluster::Cluster;
+use crate::suite::support::fixture::{Deployment, shared};
 use crate::suite::support::*;
-
-/// It keeps its data.
-struct Cluster;
-
-impl Deployment for Cluster {
-    type Servers = RedisCluster;
-    const GAPS: &'static [Gap] = &[];
-
-    fn options() -> RedisOptions {
-        RedisOptions::new().with_args(KEEP_DATA)
-    }
-
-    async fn client(urls: Vec<String>) -> Backend {
-        // One node is enough to find the others.
-        let builder = patient(Backend::cluster(&urls[..1])).with_survives_restart(true);
-        builder.connect().await.unwrap()
-    }
-}
 
 /// A client of the cluster with these nodes, for a test that is not about connecting.
 async fn cluster_client(nodes: impl IntoIterator<Item = String>) -> Backend {
@@ -38,10 +19,6 @@ async fn client() -> Backend {
     Cluster::client(shared::<Cluster>().urls()).await
 }
 
-mod conformance {
-    lock_testkit::conformance!(super::Deployed<super::Cluster>);
-}
-
 #[tokio::test]
 async fn locks_of_all_nodes_are_listed() {
     let client = client().await;
@@ -51,7 +28,7 @@ async fn locks_of_all_nodes_are_listed() {
     for name in 'a'..'k' {
         guards.push(locks.lock(name.to_string()).try_acquire().await.unwrap());
     }
-    let listed = crate::suite::list::list(&client, "listed:").await;
+    let listed = listing::list(&client, "listed:").await;
     let numbered = listed.iter().filter(|(_, token)| token.is_some());
     assert_eq!((listed.len(), numbered.count()), (10, 10), "{listed:?}");
 }

@@ -5,8 +5,8 @@ use std::thread;
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::sync::oneshot;
 
-use super::sentinel::{monitor, start};
-use crate::suite::runtimes::runtime;
+use crate::suite::setups::sentinel::{monitor, start};
+use crate::suite::support::runtimes::runtime;
 use crate::suite::support::stalls::unless_stalled;
 use crate::suite::support::*;
 

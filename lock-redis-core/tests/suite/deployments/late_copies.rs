@@ -5,8 +5,8 @@ use lock_testkit::deployment::Deployment;
 use crate::suite::support::*;
 
 mod sentinel {
-    use super::super::sentinel::{monitor, start};
     use super::*;
+    use crate::suite::setups::sentinel::{monitor, start};
 
     /// A server, and a sentinel that names the port of each client as its primary.
     struct Monitored(RedisServer, RedisSentinel);

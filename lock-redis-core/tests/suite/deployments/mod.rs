@@ -10,7 +10,6 @@ mod native;
 mod quorum;
 mod replicas;
 mod sentinel;
-mod settings;
 #[cfg(feature = "cluster")]
 mod shard_channels;
 mod steps;

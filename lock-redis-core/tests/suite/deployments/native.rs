@@ -4,89 +4,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::ForceRelease;
 use lock_testkit::server::Program;
-use lock_testkit::{Ability, Gap};
 
 use super::steps::*;
-use crate::suite::support::fixture::{Deployed, Deployment, Networked};
+use crate::suite::setups::native::*;
+use crate::suite::support::fixture::{Deployment, Networked};
 use crate::suite::support::rewriting::rewriting;
 use crate::suite::support::*;
-
-const GAPS: &[Gap] = &[
-    Gap::Fencing,
-    Gap::AnyTtl,
-    Gap::Order,
-    Gap::SurvivesRestart,
-    Gap::ForceRelease,
-];
-
-fn options() -> RedisOptions {
-    RedisOptions::new().with_program(Program::Valkey)
-}
 
 /// `None` if Valkey is not installed.
 fn valkey() -> Option<RedisServer> {
     Program::Valkey.is_here().then(|| options().start())
 }
 
-async fn native(url: &str) -> Backend {
-    let builder = patient(Backend::builder(url)).with_native_commands();
-    builder.connect().await.unwrap()
-}
-
-/// Valkey, with its own command or with the name that Redis has for it.
-struct Native<const RENAMED: bool>;
-
-impl<const RENAMED: bool> Deployment for Native<RENAMED> {
-    type Servers = RedisServer;
-    const GAPS: &'static [Gap] = GAPS;
-    const ALSO: &'static [Ability] = &[];
-
-    fn is_here() -> bool {
-        Program::Valkey.is_here()
-    }
-
-    fn options() -> RedisOptions {
-        options()
-    }
-
-    async fn client(urls: Vec<String>) -> Backend {
-        if RENAMED {
-            let port = rewriting(&urls[0], rename);
-            native(&format!("redis://127.0.0.1:{port}")).await
-        } else {
-            native(&urls[0]).await
-        }
-    }
-}
-
 mod delifeq {
-    lock_testkit::conformance!(super::Deployed<super::Native<false>>);
     lock_testkit::deployment_cases!(super::Networked<super::Native<false>>: late_copies);
-}
-
-mod delex {
-    lock_testkit::conformance!(super::Deployed<super::Native<true>>);
-}
-
-/// What Redis' DELEX does, as a script for Valkey, with Redis' error for a key of another type.
-const DELEX: &str = "
-    local kind = redis.call('TYPE', KEYS[1]).ok
-    if kind ~= 'string' and kind ~= 'none' then
-        return redis.error_reply('ERR Key should be of string type if conditions are specified')
-    end
-    return redis.call('DELIFEQ', KEYS[1], ARGV[1])";
-
-/// Gives Valkey this command in place of its own, because Debian has no server with DELEX.
-fn rename(request: &mut Vec<Vec<u8>>) {
-    match &*request[0] {
-        b"DELEX" => {
-            assert_eq!(request.remove(2).to_ascii_uppercase(), b"IFEQ");
-            let begin: [&[u8]; 3] = [b"EVAL", DELEX.as_bytes(), b"1"];
-            request.splice(..1, begin.map(<[u8]>::to_vec));
-        }
-        b"DELIFEQ" => request[0] = b"NO-SUCH-COMMAND".to_vec(),
-        _ => {}
-    }
 }
 
 #[cfg(feature = "cluster")]
@@ -100,31 +31,6 @@ mod on_a_cluster {
     /// `None` if Valkey is not installed.
     fn valkey() -> Option<RedisCluster> {
         Program::Valkey.is_here().then(Cluster::start)
-    }
-
-    struct Cluster;
-
-    impl Deployment for Cluster {
-        type Servers = RedisCluster;
-        const GAPS: &'static [Gap] = GAPS;
-        const ALSO: &'static [Ability] = &[];
-
-        fn is_here() -> bool {
-            Program::Valkey.is_here()
-        }
-
-        fn options() -> RedisOptions {
-            options()
-        }
-
-        async fn client(urls: Vec<String>) -> Backend {
-            let builder = patient(Backend::cluster(urls)).with_native_commands();
-            builder.connect().await.unwrap()
-        }
-    }
-
-    mod conformance {
-        lock_testkit::conformance!(super::Deployed<super::Cluster>);
     }
 
     #[tokio::test]

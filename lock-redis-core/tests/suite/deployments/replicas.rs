@@ -2,38 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lock_testkit::Gap;
 use lock_testkit::server::RedisReplicas;
 
-use crate::suite::support::fixture::{Deployed, Deployment, KEEP_DATA, shared};
+use crate::suite::setups::replicas::{Replicated, builder};
+use crate::suite::support::fixture::{Deployment, shared};
 use crate::suite::support::*;
-
-fn builder(url: &str, least: u16) -> BackendBuilder {
-    patient(Backend::builder(url)).with_replicas(least)
-}
 
 async fn careful(pair: &RedisReplicas, least: u16) -> Backend {
     builder(&pair.primary.url(), least).connect().await.unwrap()
-}
-
-struct Replicated;
-
-impl Deployment for Replicated {
-    type Servers = RedisReplicas;
-    const GAPS: &'static [Gap] = &[];
-
-    fn options() -> RedisOptions {
-        RedisOptions::new().with_args(KEEP_DATA)
-    }
-
-    async fn client(urls: Vec<String>) -> Backend {
-        let builder = builder(&urls[0], 1).with_survives_restart(true);
-        builder.connect().await.unwrap()
-    }
-}
-
-mod conformance {
-    lock_testkit::conformance!(super::Deployed<super::Replicated>);
 }
 
 #[tokio::test]

@@ -1,58 +1,15 @@
 //! Locks on the primary that sentinels know, also after a failover.
 
+mod cases;
 mod switches;
 
 use futures_util::future::join_all;
-use lock_testkit::Gap;
 use lock_testkit::server::RedisSentinel;
 
 use super::steps::*;
-use crate::suite::support::fixture::{Deployed, Deployment, KEEP_DATA, shared};
+use crate::suite::setups::sentinel::*;
+use crate::suite::support::fixture::{Deployment, shared};
 use crate::suite::support::*;
-
-pub(super) fn start() -> RedisSentinel {
-    let options = RedisOptions::new().with_args(KEEP_DATA);
-    let sentinel = RedisSentinel::with(&options);
-    for one in &sentinel.sentinels {
-        // Longer than any test.
-        let down_after = ["down-after-milliseconds", "600000"];
-        let set = ["SENTINEL", "SET", RedisSentinel::NAME];
-        let set = one.cli(&[&set[..], &down_after].concat());
-        assert_eq!(set.text(), "OK");
-    }
-    sentinel
-}
-
-/// Makes a sentinel give this name to the server at `port`. Sentinels that watch different servers
-/// do not correct each other.
-pub(super) fn monitor(sentinel: &RedisServer, name: &str, port: u16) {
-    sentinel.cli(&["SENTINEL", "REMOVE", name]);
-    let port = port.to_string();
-    let monitored = sentinel.cli(&["SENTINEL", "MONITOR", name, "127.0.0.1", &port, "2"]);
-    assert_eq!(monitored.text(), "OK");
-}
-
-/// The servers keep their data, and the replica is never promoted.
-struct Sentinel;
-
-impl Deployment for Sentinel {
-    type Servers = RedisSentinel;
-    const GAPS: &'static [Gap] = &[];
-
-    fn start() -> RedisSentinel {
-        start()
-    }
-
-    async fn client(urls: Vec<String>) -> Backend {
-        let builder = patient(Backend::sentinel(urls, RedisSentinel::NAME));
-        let builder = builder.with_survives_restart(true);
-        builder.connect().await.unwrap()
-    }
-}
-
-mod conformance {
-    lock_testkit::conformance!(super::Deployed<super::Sentinel>);
-}
 
 #[tokio::test]
 async fn a_killed_primary_is_replaced_by_its_successor() {

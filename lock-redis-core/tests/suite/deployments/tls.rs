@@ -1,42 +1,9 @@
 //! Locks over TLS.
 
-use std::sync::LazyLock;
+use lock_testkit::server::Authority;
 
-use lock_testkit::server::{Authority, Identity};
-
-use crate::suite::support::fixture::{Deployed, Deployment};
+use crate::suite::setups::tls::{AUTHORITY, options};
 use crate::suite::support::*;
-
-static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::new);
-
-fn options(identity: Identity) -> RedisOptions {
-    RedisOptions::new().with_tls(identity).with_password("pw")
-}
-
-struct Tls;
-
-impl Deployment for Tls {
-    type Servers = RedisServer;
-
-    fn options() -> RedisOptions {
-        options(AUTHORITY.localhost())
-    }
-
-    fn urls(server: &RedisServer) -> Vec<String> {
-        // With the certificate of the authority, which another process does not know.
-        vec![server.url(), AUTHORITY.certificate()]
-    }
-
-    async fn client(urls: Vec<String>) -> Backend {
-        choose_provider();
-        let builder = Backend::builder(&urls[0]).with_certificates(trusting(&urls[1]));
-        patient(builder).connect().await.unwrap()
-    }
-}
-
-mod conformance {
-    lock_testkit::conformance!(super::Deployed<super::Tls>);
-}
 
 #[tokio::test]
 async fn a_server_without_a_valid_certificate_is_refused() {

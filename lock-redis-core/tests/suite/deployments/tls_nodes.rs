@@ -1,52 +1,18 @@
 //! Clusters and Sentinel over TLS, also as the user with the least rights.
 
-use std::sync::LazyLock;
-
 use lock_testkit::server::{Authority, RedisCluster, RedisSentinel};
 
 use super::steps::*;
-use crate::suite::support::fixture::{Deployed, Deployment, shared};
+use crate::suite::setups::tls::AUTHORITY;
+use crate::suite::setups::tls_nodes::{Cluster, options};
+use crate::suite::support::fixture::shared;
 use crate::suite::support::*;
-
-static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::new);
-
-fn options() -> RedisOptions {
-    RedisOptions::new().with_tls(AUTHORITY.localhost())
-}
 
 async fn connect(cluster: &RedisCluster) -> Backend {
     choose_provider();
     let builder = Backend::cluster([cluster.nodes[0].url()]);
     let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
     patient(builder).connect().await.unwrap()
-}
-
-struct Cluster;
-
-impl Deployment for Cluster {
-    type Servers = RedisCluster;
-    const PREFIX: &'static str = "lock:";
-
-    fn options() -> RedisOptions {
-        with_least_rights(options(), LEAST_RIGHTS_OF_A_CLUSTER)
-    }
-
-    fn urls(cluster: &RedisCluster) -> Vec<String> {
-        // With the certificate of the authority, which another process does not know.
-        let node = cluster.nodes[0].url_for("locks", "pw");
-        vec![node, AUTHORITY.certificate()]
-    }
-
-    async fn client(urls: Vec<String>) -> Backend {
-        choose_provider();
-        let builder = Backend::cluster([&urls[0]]);
-        let builder = builder.with_certificates(trusting(&urls[1]));
-        patient(builder).connect().await.unwrap()
-    }
-}
-
-mod cluster {
-    lock_testkit::conformance!(super::Deployed<super::Cluster>);
 }
 
 #[tokio::test]

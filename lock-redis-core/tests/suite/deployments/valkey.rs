@@ -2,30 +2,9 @@
 
 use lock_testkit::server::Program;
 
-use crate::suite::support::fixture::{Deployed, Deployment};
+use crate::suite::setups::valkey::*;
+use crate::suite::support::fixture::Deployment;
 use crate::suite::support::*;
-
-struct Valkey;
-
-impl Deployment for Valkey {
-    type Servers = RedisServer;
-
-    fn is_here() -> bool {
-        Program::Valkey.is_here()
-    }
-
-    fn options() -> RedisOptions {
-        RedisOptions::new().with_program(Program::Valkey)
-    }
-
-    async fn client(urls: Vec<String>) -> Backend {
-        connected(&urls[0]).await
-    }
-}
-
-mod one_server {
-    lock_testkit::conformance!(super::Deployed<super::Valkey>);
-}
 
 #[tokio::test]
 async fn a_server_says_whether_it_may_evict_locks() {
@@ -48,34 +27,9 @@ async fn a_server_says_whether_it_may_evict_locks() {
 /// Its scripts, redirections and messages in a cluster are those of Redis.
 #[cfg(feature = "cluster")]
 mod cluster {
-    use lock_testkit::server::RedisCluster;
-
     use super::*;
     use crate::suite::deployments::steps::stay_held_while_their_slot_moves;
-    use crate::suite::runtimes;
     use crate::suite::support::fixture::shared;
-
-    struct Cluster;
-
-    impl Deployment for Cluster {
-        type Servers = RedisCluster;
-
-        fn is_here() -> bool {
-            Program::Valkey.is_here()
-        }
-
-        fn options() -> RedisOptions {
-            Valkey::options()
-        }
-
-        async fn client(urls: Vec<String>) -> Backend {
-            patient(Backend::cluster(urls)).connect().await.unwrap()
-        }
-    }
-
-    mod conformance {
-        lock_testkit::conformance!(super::Deployed<super::Cluster>);
-    }
 
     #[test]
     fn a_cluster_can_be_used_by_many_runtimes_at_once() {

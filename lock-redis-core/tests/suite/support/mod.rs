@@ -1,10 +1,12 @@
 //! What several modules need: clients, keys, owners, short forms of requests, and ways to wait.
 
 pub mod fixture;
+pub mod listing;
 #[cfg(feature = "tracing")]
 pub mod log;
 pub mod rewriting;
 mod rights;
+pub mod runtimes;
 pub mod stalls;
 
 use std::io::{BufRead, BufReader, Write};

@@ -1,12 +1,12 @@
-//! The conformance suite on one server with other settings of server, user and locks.
+//! One server with other settings of server, user and locks.
 
 use lock_core::PassingOn;
 use lock_testkit::Gap;
 
-use crate::suite::support::fixture::{Deployed, Deployment};
+use crate::suite::support::fixture::Deployment;
 use crate::suite::support::*;
 
-struct LeastRights;
+pub struct LeastRights;
 
 impl Deployment for LeastRights {
     type Servers = RedisServer;
@@ -23,11 +23,7 @@ impl Deployment for LeastRights {
     }
 }
 
-mod resp2_with_the_least_rights {
-    lock_testkit::conformance!(super::Deployed<super::LeastRights>);
-}
-
-struct KeepsData;
+pub struct KeepsData;
 
 impl Deployment for KeepsData {
     type Servers = RedisServer;
@@ -44,8 +40,4 @@ impl Deployment for KeepsData {
         let builder = builder.with_survives_restart(true);
         builder.connect().await.unwrap()
     }
-}
-
-mod on_a_server_that_keeps_its_data_without_passing_on {
-    lock_testkit::conformance!(super::Deployed<super::KeepsData>);
 }

@@ -1,9 +1,12 @@
 //! The conformance suite on a quorum of three servers.
 
+use std::sync::Arc;
+
+use fencelock::Quorum;
 use lock_testkit::{Fixture, Gap};
 
-use super::*;
 use crate::support::fixture::{Deployed, Deployment};
+use crate::support::*;
 
 struct Member;
 

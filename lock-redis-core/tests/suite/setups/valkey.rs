@@ -1,0 +1,44 @@
+//! Valkey, as one server and as a cluster.
+
+use lock_testkit::server::Program;
+
+use crate::suite::support::fixture::Deployment;
+use crate::suite::support::*;
+
+pub struct Valkey;
+
+impl Deployment for Valkey {
+    type Servers = RedisServer;
+
+    fn is_here() -> bool {
+        Program::Valkey.is_here()
+    }
+
+    fn options() -> RedisOptions {
+        RedisOptions::new().with_program(Program::Valkey)
+    }
+
+    async fn client(urls: Vec<String>) -> Backend {
+        connected(&urls[0]).await
+    }
+}
+
+#[cfg(feature = "cluster")]
+pub struct Cluster;
+
+#[cfg(feature = "cluster")]
+impl Deployment for Cluster {
+    type Servers = RedisCluster;
+
+    fn is_here() -> bool {
+        Program::Valkey.is_here()
+    }
+
+    fn options() -> RedisOptions {
+        Valkey::options()
+    }
+
+    async fn client(urls: Vec<String>) -> Backend {
+        patient(Backend::cluster(urls)).connect().await.unwrap()
+    }
+}

@@ -1,4 +1,0 @@
-//! What needs more than one server, or programs of others.
-
-mod failover;
-mod interop;

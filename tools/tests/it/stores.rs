@@ -1,0 +1,60 @@
+//! Locks keep their promises under the nemesis. Each name begins with the store, by which
+//! `.ci/run full` selects the test.
+
+use lock_testkit::server::{Directory, PostgresServer, RedisServer};
+
+use crate::runs::{ALL_KINDS, run_soundly};
+
+#[test]
+fn redis_keeps_its_promises_with_both_clients() {
+    run_soundly("--client both", &[], &ALL_KINDS);
+}
+
+#[test]
+fn redis_without_its_data_causes_no_stale_write() {
+    let output = run_soundly("--client fred --lose-data --processes 3", &[], &ALL_KINDS);
+    let faults = output.after("\nfaults: ");
+    let has_lost = faults.contains("data flushed") || faults.contains("restarted empty");
+    assert!(has_lost, "{output}");
+}
+
+#[test]
+fn postgresql_keeps_its_promises() {
+    let server = PostgresServer::start();
+    run_soundly("", &[server.url()], &ALL_KINDS);
+}
+
+#[test]
+fn files_keep_their_promises() {
+    let directory = Directory::new();
+    let url = format!("file://{}/locks", directory.path().display());
+    run_soundly("", &[url], &ALL_KINDS);
+}
+
+#[test]
+fn quorum_of_different_stores_keeps_its_promises() {
+    let (postgres, redis) = (
+        PostgresServer::start(),
+        [0, 1].map(|_| RedisServer::start()),
+    );
+    let fred = format!("fred+{}", redis[1].url());
+    let kinds = ["exclusive locks", "sets", "keep_for", "renew_for"];
+    run_soundly("", &[redis[0].url(), fred, postgres.url()], &kinds);
+}
+
+#[test]
+fn redis_behind_sentinel_keeps_its_promises() {
+    run_soundly("--sentinel --client both --processes 3", &[], &ALL_KINDS);
+}
+
+#[cfg(feature = "etcd")]
+#[test]
+fn etcd_with_three_members_keeps_its_promises() {
+    if lock_testkit::server::EtcdServer::is_here() {
+        let output = run_soundly("--etcd --processes 3", &[], &ALL_KINDS);
+        assert!(
+            output.after("\nfaults: ").contains("leader stopped"),
+            "{output}"
+        );
+    }
+}
