@@ -4,27 +4,19 @@ on:
   push:
     branches: [main]
   pull_request:
-  # New advisories, and new versions of the dependencies.
-  schedule:
-    - cron: "17 4 * * 1"
 
 permissions:
   contents: read
 
 jobs:
-  all:
-    name: .ci/run, with the advisories
+  gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The programs of the released commits are compiled too.
-          fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
+      - uses: Swatinem/rust-cache@v2
       - run: .ci/run
-        env:
-          FENCELOCK_ADVISORIES: 1
 
   minimum-rust:
     runs-on: ubuntu-latest

@@ -1,0 +1,140 @@
+# shellcheck shell=bash disable=SC2016,SC2154
+# The steps of `.ci/run` that compile.
+
+clippy() {
+    cargo clippy --version >/dev/null || rustup component add clippy
+    echo "+ cargo clippy $*"
+    cargo clippy --quiet --locked "$@" -- -D warnings </dev/null
+}
+
+lints() { clippy --workspace --all-features --all-targets --test gate --test full; }
+
+documentation() {
+    RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --workspace --no-deps --all-features --document-private-items
+}
+
+no_features() {
+    # Without kube and tonic a second time. The command with each store alone checks these two.
+    clippy --workspace --no-default-features --all-targets --test gate --test full --exclude=lock-{kubernetes,etcd}
+    RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --package fencelock --no-deps --no-default-features
+}
+
+# `released` has the released features of all libraries. The same feature of all stores is checked
+# at once, so that fewer builds of tokio and the clients are needed than with cargo-hack. `s3` stands
+# for the three clouds, and lock-kubernetes has no other feature than its client.
+each_feature() {
+    local some=(--package released --package fencelock --no-default-features) stores features
+    # Only this run has the command, because it turns on `calendar` and `tracing`.
+    clippy "${some[@]}" --package lock-cli --package lock-testkit
+    stores=$(query 'stores | .feature')
+    features=$(query '(crate("released").features | keys) as $released
+        | [($released[] | "released/\(.)"), (crate("fencelock").features | keys - $released | .[] | "fencelock/\(.)")]
+        | map(select(test("/(default|azure|gcs|kubernetes-client)$") | not))
+        | group_by(split("/")[1] | sub($stores | split("\n") | join("|"); "store"))[] | join(",")' \
+        --arg stores "$stores")
+    for features in $features; do
+        clippy "${some[@]}" --features "$features"
+    done
+    # The command with each store alone.
+    for features in $stores; do
+        clippy --package lock-cli --no-default-features --features "fencelock/$features"
+    done
+    # The examples as the README runs them.
+    clippy --package fencelock --features redis --examples
+}
+
+platforms() {
+    command -v micromamba >/dev/null || [ -n "${CI:-}" ] || skip 'scripts/platforms needs micromamba'
+    scripts/platforms
+}
+
+# Each crate builds from its published files alone.
+packages() {
+    local folder=$work/packages names name
+    names=$(query '$ours[] | select(.publish == []) | "--exclude=\(.name)"')
+    cargo package --quiet --locked --workspace $names --allow-dirty --no-verify
+    mkdir "$folder"
+    names=$(query '$ours[] | select(.publish != []) | "\(.name)-\(.version)"')
+    {
+        printf '[workspace]\nresolver = "3"\nmembers = ["*"]\n[patch.crates-io]\n'
+        for name in $names; do
+            tar -xf "$CARGO_TARGET_DIR/package/$name.crate" -C "$folder"
+            printf '%s = { path = "%s" }\n' "${name%-*}" "$name"
+        done
+        sed -n '/^\[profile/,$p' Cargo.toml
+    } >"$folder/Cargo.toml"
+    cp Cargo.lock "$folder"
+    for name in 2dd6463 c76189f df5f7b8; do
+        released_programs "$name" "$folder"
+    done
+    # With the features and profiles of the documentation, so that no dependency is built again.
+    cargo check --quiet --offline --manifest-path "$folder/Cargo.toml" --workspace --all-features --lib --bins \
+        --examples
+}
+
+# released_programs COMMIT FOLDER: a package there with the examples and the README's code of that
+# release.
+released_programs() {
+    local release=$1 folder=$2/programs-$1
+    git cat-file -e "$release" || die "this checkout lacks the release $release: run git fetch --unshallow"
+    mkdir -p "$folder/src"
+    git archive "$release" README.md ':(glob)examples/**/*.rs' | tar -x -C "$folder"
+    git archive "$release" ':(glob)lock-*/examples/**' | tar -x -C "$folder" --strip-components 1
+    # This recipe has tests, and no `main`.
+    [ ! -e "$folder/examples/testing.rs" ] || echo 'fn main() {}' >>"$folder/examples/testing.rs"
+    [ ! -d "$folder/examples/quickstart" ] || mv "$folder"/examples/quickstart/{quickstart,main}.rs
+    awk '/^```rust/ { print "mod code" ++n " {"; on = 1; next } /^```$/ && on { print "}"; on = 0 } on' \
+        "$folder/README.md" >"$folder/src/lib.rs"
+    cat >"$folder/Cargo.toml" <<TOML
+[package]
+name = "programs-$release"
+edition = "2024"
+
+[features]
+files = []
+fred = []
+postgres = []
+redis = []
+
+[dependencies]
+async-trait = "*"
+axum = { version = "*", default-features = false, features = ["http1", "json", "query", "tokio"] }
+fastrand = "*"
+fencelock = { version = "*", features = ["calendar", "files", "fred", "macros", "memory", "postgres-sqlx-0_9", "redis"] }
+lexopt = "*"
+lock-core = "*"
+lock-record = "*"
+lock-testkit = "*"
+rustix = { version = "*", features = ["fs", "time"] }
+serde_json = "*"
+sqlx = { version = "0.9", default-features = false }
+tokio = { version = "*", features = ["macros", "net", "process", "rt-multi-thread", "signal", "time"] }
+TOML
+}
+
+examples() {
+    cargo run --quiet --locked --example quickstart
+    # With the features of the tests, so that nothing is built again.
+    cargo build --quiet --locked --workspace --all-features --example={fenced_file,table_store}
+    "$CARGO_TARGET_DIR/debug/examples/fenced_file"
+    "$CARGO_TARGET_DIR/debug/examples/table_store" | grep '^held, with fencing token Some'
+}
+
+# Checks that everything runs. The figures of a debug build mean nothing.
+benchmarks() {
+    local compare=(--manifest-path benches/compare/Cargo.toml)
+    install_system_servers
+    scripts/interop
+    # The PostgreSQL client of distributed-lock uses OpenSSL.
+    scripts/need /usr/include/openssl/ssl.h libssl-dev
+    scripts/need pkg-config pkg-config
+    # Lints and builds at once. After `cargo clippy`, which only checks, all dependencies would be
+    # compiled again. Programs that clippy's compiler builds are slower, which does not matter here.
+    export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings
+    cargo build --quiet --locked "${compare[@]}" --all-targets
+    cargo test --quiet --locked "${compare[@]}" --all-targets
+    # The program that the tests have built. `cargo run` would build the clients again.
+    "$CARGO_TARGET_DIR/debug/fencelock-compare" --quick --plots "$work/plots" \
+        --workload redis-one --workload redis-many-network --workload redis-work-16 --workload postgres-one \
+        --workload postgres-many --workload postgres-crowd --workload quorum-3 --workload memory --workload files-one
+}

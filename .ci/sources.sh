@@ -1,0 +1,131 @@
+# shellcheck shell=bash disable=SC2016,SC2154
+# The steps of `.ci/run` that read the sources and the dependencies.
+
+# query PROGRAM [ARGUMENT..]: prints what jq finds in the workspace's metadata. Finding nothing is
+# an error. The program can use `$ours`, `crate(NAME)` and `stores`. A store is a crate that a
+# feature of fencelock brings, and that depends on lock-core.
+query() {
+    local answer
+    scripts/need jq jq
+    [ -s "$work/metadata.json" ] || cargo metadata --locked --all-features --format-version 1 >"$work/metadata.json"
+    answer=$(jq --raw-output "${@:2}" "
+        (.workspace_members) as \$members
+        | ([.packages[] | select(.id as \$id | \$members | index(\$id))]) as \$ours
+        | def crate(\$name): \$ours[] | select(.name == \$name);
+        def needs: [.dependencies[] | select(.kind != \"dev\") | .name];
+        def stores: crate(\"fencelock\").features | to_entries[]
+            | {feature: .key, name: (.value[] | capture(\"^dep:(?<name>.*)\").name)}
+            | select(crate(.name) | needs | index(\"lock-core\"));
+        $1" "$work/metadata.json")
+    [ -n "$answer" ] || die "nothing in the metadata for: $1"
+    printf '%s\n' "$answer"
+}
+
+formatting() {
+    cargo fmt --version || rustup component add rustfmt
+    cargo fmt --all --check
+    cargo fmt --manifest-path benches/compare/Cargo.toml --check
+    # rustfmt does not wrap comments. Table rows may be longer, and so may a single word, such as a
+    # link. Chinese characters are wider, so that README is wrapped by hand.
+    local kind status text='\s*+([-*] )?+[^|\s]\S*+\s+\S'
+    for kind in '*.rs //[/!]?+' '*.lua (--)?+' '*.md '; do
+        status=0
+        LC_ALL=C.UTF-8 grep -rnP --include="${kind%% *}" --exclude=README.zh-CN.md \
+            --exclude-dir={.git,target} "^(?=.{101})\s*+${kind#* }$text" . || status=$?
+        [ "$status" -eq 1 ] || die 'comments, Markdown and Lua have at most 100 columns'
+    done
+}
+
+# depends PACKAGE [ARGUMENT..]: the names of all that PACKAGE depends on, itself included.
+depends() {
+    local tree
+    tree=$(cargo tree --locked --target all --prefix none --package "$@")
+    awk 'NF { print $1 }' <<<"$tree" | sort -u >"$work/depends"
+    grep -qx "$1" "$work/depends" || die "cargo tree does not even name $1 itself"
+}
+
+has() {
+    grep -qx -- "$1" "$work/depends" || die "$1 should be in this tree: the check or the layering is broken"
+}
+
+lacks() {
+    local found
+    if found=$(grep -xP -- "$1" "$work/depends"); then
+        die "must not be in this tree: $found"
+    fi
+}
+
+# deny.toml says which crate may use which client library.
+layers() {
+    local wrong stores feature store has_tls
+    echo 'Published crates depend on lower layers only'
+    wrong=$(query '[stores.name] as $stores
+        | def layer: if . == "lock-cli" then 4 elif . == "fencelock" then 3 elif IN($stores[]) then 2
+            elif IN("lock-core", "lock-macros", "lock-tls") then 0 else 1 end;
+        [$ours[] | select(.publish != []) | .name as $user | needs[] | select(IN($ours[].name))
+            | select(layer >= ($user | layer) or . == "lock-testkit" or ($user == "lock-cli" and . != "fencelock"))
+            | "\($user) depends on \(.)"]
+        | if length == 0 then "none" else .[] end')
+    [ "$wrong" = none ] || die "$wrong"
+    echo 'lock-core opens no connection'
+    depends lock-core --all-features --edges normal,build
+    has tokio
+    lacks 'mio|socket2|rustls'
+    stores=$(query '[stores.name] | join("|")')
+    echo 'fencelock without features has no store'
+    depends fencelock --no-default-features --edges normal,build
+    has lock-core
+    lacks "$stores|lock-macros|mockall"
+    query 'stores | "\(.feature) \(.name) \(crate(.name).features | has("tls"))"' >"$work/stores"
+    while read -r feature store has_tls; do
+        echo "The feature $feature brings $store alone"
+        depends fencelock --no-default-features --features "$feature" --edges normal,build
+        has "$store"
+        lacks "(?!$store\$)($stores)|lock-tls|mockall|deadpool.*|sqlx|kube|reqwest"
+        [[ $feature != @(redis|postgres) ]] || lacks 'lock-record|http|object_store'
+        [ "$feature" = etcd ] || lacks tonic
+        if "$has_tls"; then
+            depends fencelock --no-default-features --features "$feature,tls" --edges normal,build
+            has lock-tls
+            has ring
+        fi
+    done <"$work/stores"
+    echo 'The command has what TLS needs'
+    depends lock-cli --edges normal,build
+    has ring
+}
+
+# The minimum Rust version is not lower than that of any dependency, except for those that only sqlx
+# 0.9 brings. clippy's `incompatible_msrv` checks our own code.
+rust_version() {
+    local ours newer features
+    ours=$(query '[$ours[].rust_version // "none"] | unique | join(" ")')
+    [[ $ours =~ ^[0-9]+\.[0-9]+(\.[0-9]+)?$ ]] || die "not one rust-version in the workspace but: $ours"
+    features=$(query '[$ours[] | .name as $name | .features | keys[] | select(endswith("sqlx-0_9") | not)
+        | "\($name)/\(.)"] | join(",")')
+    cargo tree --locked --workspace --target all --features "$features" --prefix none |
+        awk 'NF { print $1, $2 }' | sort -u >"$work/used"
+    grep -q '^sqlx v0\.8\.' "$work/used" || die 'the list of the dependencies lacks sqlx 0.8'
+    echo "$(wc -l <"$work/used") packages looked at"
+    newer=$(query '
+        def version: split("-")[0] | split(".") | map(tonumber) | . + [0, 0] | .[:3];
+        [.packages[] | select(.rust_version and (.rust_version | version) > ($least | version))
+            | select("\(.name) v\(.version)" | IN($used | split("\n")[]))
+            | "\(.name) \(.version) wants Rust \(.rust_version)"]
+        | if length == 0 then "none" else .[] end' --arg least "$ours" --rawfile used "$work/used")
+    [ "$newer" = none ] || die "we say Rust $ours, but: $newer"
+    echo "Rust $ours is enough for all of them"
+}
+
+cargo_deny() {
+    # Building it would take minutes.
+    cargo deny --version 2>/dev/null || PATH=$(scripts/server cargo-deny=0.19):$PATH
+    cargo deny --locked check "$@"
+}
+
+deny() { cargo_deny bans licenses sources; }
+
+advisories() {
+    [ -n "${FENCELOCK_ADVISORIES:-}" ] || skip 'set FENCELOCK_ADVISORIES=1 where their database can be downloaded'
+    cargo_deny advisories
+}

@@ -1,0 +1,69 @@
+# shellcheck shell=bash disable=SC2016,SC2154
+# The steps of `.ci/run` that run tests.
+
+build() { scripts/test --gate --locked --no-run; }
+
+tests() {
+    FENCELOCK_SEED=${FENCELOCK_SEED:-1} PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} scripts/test --gate
+}
+
+# matrix PACKAGES: all their test targets, on the Redis and PostgreSQL of the system.
+matrix() { scripts/test --all --only="$1"; }
+
+versions() { scripts/test --versions --only="$1"; }
+
+# nemesis STORE: a minute of faults for each test of that store.
+nemesis() {
+    FENCELOCK_NEMESIS_SECONDS=60 scripts/test --all --only=tools -- --nocapture "stores::$1"
+}
+
+# batches always | never: each request to Redis is in a batch, or none.
+batches() {
+    export FENCELOCK_BATCHES=$1 FENCELOCK_NEMESIS_SECONDS=20
+    scripts/test --all --only=lock-redis,lock-fred,tools -- suite::{conformance,proxied::soak} stores::redis_keeps
+}
+
+# The packages that no store's part has.
+other_packages() {
+    matrix "$(query '[$ours[].name] - [stores.name] + ["lock-memory"] - ["tools"] | join(",")')"
+    scripts/test --all --only=tools --without=stores:: --without=manual::
+}
+
+# The README's first program and the counter, on the newest Redis.
+manual() { scripts/test --gate --only=tools --test full -- --test-threads 1 manual::; }
+
+# Conformance cases in a process each, as cargo-nextest runs them.
+processes() {
+    cargo nextest --version 2>/dev/null || skip 'cargo-nextest is not installed'
+    cargo nextest run --locked --status-level fail --test-threads 8 --workspace --all-features --test it \
+        --filterset 'package(lock-memory) & test(/conformance/)'
+}
+
+# The tests in virtual time, at full size. Without optimization they would take half an hour.
+simulations() { CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --tests --package=lock-{core,record}; }
+
+# long PACKAGE..: their tests at full size. They run at the same time, as load for each other.
+long() {
+    local status=0
+    build
+    printf '%s\n' "$@" | xargs -P "$#" -I % sh -c 'scripts/test --gate --long --tests --only=% >"$0" 2>&1' \
+        "$work/%.long" || status=1
+    cat "$work"/*.long
+    rm "$work"/*.long
+    return "$status"
+}
+
+# Users do not get our Cargo.lock. This tests the stores that have a client library with the newest
+# dependencies, whatever Rust they need.
+updated_dependencies() {
+    export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/newest CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS=allow
+    mkdir "$work/copy"
+    tar -c --exclude=.git --exclude=target . | tar -x -C "$work/copy"
+    cd "$work/copy" || return
+    sed -i -E 's/^(kube = \{ version = )"[^"]*"/\1"5"/; s/^(k8s-openapi = \{ version = )"[^"]*"/\1"*"/' Cargo.toml
+    # The rival in the benchmark needs kube 4.
+    sed -i '/^kube-leader-election/d' lock-kubernetes/Cargo.toml
+    cargo update
+    cargo pkgid kube@5
+    scripts/test --gate --package=lock-{redis,fred,postgres,etcd,kubernetes,object-store}
+}

@@ -1,0 +1,56 @@
+name: Full run
+
+on:
+  schedule:
+    - cron: "17 4 * * *"
+  workflow_dispatch:
+  # Only the parts of the stores that it changes.
+  pull_request:
+
+permissions:
+  contents: read
+  pull-requests: read
+
+jobs:
+  parts:
+    runs-on: ubuntu-latest
+    outputs:
+      names: ${{ steps.changed.outputs.changes || steps.all.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: all
+        run: echo "names=$(.ci/run --list | cut -d':' -f1 | grep -vx gate | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+      - id: changed
+        if: github.event_name == 'pull_request'
+        uses: dorny/paths-filter@v3
+        with:
+          filters: |
+            redis: ['lock-{redis,redis-core,fred}/**']
+            postgres: ['lock-postgres/**']
+            etcd: ['lock-etcd/**']
+            kubernetes: ['lock-{kubernetes,record}/**']
+            buckets: ['lock-{object-store,record}/**']
+            files: ['lock-{files,record}/**']
+            library: ['lock-{core,macros}/**']
+
+  full:
+    needs: parts
+    if: needs.parts.outputs.names != '[]'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The programs of the released commits are compiled too.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
+      - run: .ci/run full ${{ matrix.part }}
+        env:
+          FENCELOCK_ADVISORIES: 1
