@@ -1,6 +1,6 @@
 //! Clients that the application made itself, with settings that lock-fred would not choose.
 
-use lock_fred::fred::clients::{Client, Pool};
+use lock_fred::fred::clients::Client;
 use lock_fred::fred::cmd;
 use lock_fred::fred::interfaces::{EventInterface, PubsubInterface};
 use lock_fred::fred::prelude::{Builder, ClientLike, Config, ReconnectPolicy};
