@@ -142,6 +142,9 @@ mod deployments {
 
     #[tokio::test]
     async fn each_client_can_use_locks_of_the_other_on_a_cluster() {
+        if !has_redis_7() {
+            return;
+        }
         let cluster = lock_testkit::server::RedisCluster::start();
         let redis = RedisBackend::cluster(cluster.urls()).with_connect_timeout(20 * SECOND);
         let redis = redis.with_response_timeout(20 * SECOND);

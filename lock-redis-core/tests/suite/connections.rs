@@ -222,6 +222,9 @@ async fn a_connection_to_a_server_that_is_no_working_primary_is_replaced() {
 
 #[tokio::test]
 async fn resp2_is_used_behind_a_proxy_that_closes_the_connection_on_hello() {
+    if !has_redis_7() {
+        return;
+    }
     let server = RedisServer::start();
     let proxy = Proxy::start(server.port()).await;
     let _direct = connected(server.url()).await;

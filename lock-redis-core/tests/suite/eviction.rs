@@ -23,6 +23,9 @@ async fn a_server_says_whether_it_may_evict_locks() {
 
 #[tokio::test]
 async fn may_evict_sends_nothing_that_the_user_may_not_send() {
+    if !has_redis_7() {
+        return;
+    }
     let server = server_with_eviction("100mb", "allkeys-lru");
     for (user, more, answer) in [("least", "", None), ("more", " +info", Some(true))] {
         server.add_user(user, "pw", &format!("{LEAST_RIGHTS}{more}"));

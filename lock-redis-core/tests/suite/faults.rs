@@ -210,6 +210,9 @@ async fn a_server_that_is_busy_with_a_script_is_a_transient_error() {
 
 #[tokio::test]
 async fn a_server_that_refuses_writes_is_a_transient_error() {
+    if !has_redis_7() {
+        return;
+    }
     let (server, backend) = server_and_client().await;
     let (free, held, mine) = (key("free"), key("held"), owner());
     take(&backend, &held, &mine).await;
@@ -260,6 +263,9 @@ fn connecting_on_a_runtime_without_io_is_an_error_that_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_waits_while_the_server_loads_its_data() {
+    if !has_redis_7() {
+        return;
+    }
     // It would take 8 s, and it answers between two keys.
     let slow = "--key-load-delay 8000 --loading-process-events-interval-bytes 1024";
     let options = RedisOptions::new().with_args(slow.split(' '));
@@ -295,6 +301,9 @@ async fn acquire_waits_while_the_server_loads_its_data() {
 
 #[tokio::test]
 async fn a_replica_without_its_master_and_a_cluster_without_slots_are_transient_errors() {
+    if !has_redis_7() {
+        return;
+    }
     let absent = format!("127.0.0.1 {}", closed_port());
     let lonely = RedisOptions::new()
         .with_args(["--replica-serve-stale-data", "no", "--replicaof", &absent])

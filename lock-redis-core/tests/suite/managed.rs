@@ -134,6 +134,9 @@ async fn tokens_are_counted_without_a_clock_if_the_server_allows_no_time() {
 
 #[tokio::test]
 async fn the_first_error_names_a_command_that_the_server_does_not_have() {
+    if !has_redis_7() {
+        return;
+    }
     for (command, is_optional) in [
         ("SUBSCRIBE", true),
         ("PUBLISH", true),
@@ -270,6 +273,9 @@ mod deployments {
     /// Before Redis 7 there are no messages in shards. `ASKING` is only for slots that move.
     #[tokio::test]
     async fn a_cluster_works_without_the_commands_for_wakeups_and_moves() {
+        if !has_redis_7() {
+            return;
+        }
         let missing = ["SPUBLISH", "SSUBSCRIBE", "SUNSUBSCRIBE", "ASKING"];
         let args = missing.map(|command| ["--rename-command", command, ""]);
         let options = RedisOptions::new().with_args(args.concat());

@@ -134,6 +134,9 @@ fn invalid_settings_are_refused_before_connecting() {
 /// prefix.
 #[tokio::test]
 async fn a_user_with_a_prefix_learns_how_to_give_it() {
+    if !has_redis_7() {
+        return;
+    }
     let server = RedisServer::start();
     server.add_user("app", "pw", "~myapp:* &myapp:* +@all");
     let locks = Locks::new(connected(server.url_for("app", "pw")).await).with_options(lasting());

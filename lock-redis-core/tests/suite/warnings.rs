@@ -22,6 +22,9 @@ async fn warnings<T>(connecting: impl Future<Output = T>) -> String {
 
 #[tokio::test]
 async fn a_server_that_may_evict_locks_is_a_warning() {
+    if !has_redis_7() {
+        return;
+    }
     let server = server("allkeys-lru");
     server.add_user("least", SECRET, &format!("{LEAST_RIGHTS} +info"));
     let log = warnings(connected(server.url_for("least", SECRET))).await;

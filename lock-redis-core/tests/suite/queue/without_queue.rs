@@ -15,6 +15,9 @@ async fn a_queue_that_has_another_type_does_not_matter() {
 /// The documented rights of the first release do not include those for the queue.
 #[tokio::test]
 async fn without_the_rights_for_the_queue_waiters_have_no_place_and_nothing_is_refused() {
+    if !has_redis_7() {
+        return;
+    }
     let server = RedisServer::start();
     let least = format!("{LEAST_RIGHTS} {RIGHTS_TO_ASK}");
     // This user may not listen to the channel of its own waiters.
@@ -50,6 +53,9 @@ async fn without_the_rights_for_the_queue_waiters_have_no_place_and_nothing_is_r
 
 #[tokio::test]
 async fn without_memory_for_the_queue_a_waiter_has_no_place() {
+    if !has_redis_7() {
+        return;
+    }
     let (server, holder, backend) = start().await;
     let (key, mine) = hold(&holder).await;
     let place = busy(attempt(&backend, &key, &owner()).await).place;

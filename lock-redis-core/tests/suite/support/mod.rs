@@ -50,6 +50,16 @@ pub const MS: Duration = Duration::from_millis(1);
 
 pub const SECOND: Duration = Duration::from_secs(1);
 
+/// Whether the server has the commands, settings and script flags of Redis 7. If not, marks the
+/// test as skipped.
+pub fn has_redis_7() -> bool {
+    static IS_OLDER: LazyLock<bool> = LazyLock::new(|| RedisServer::start().is_before_redis_7());
+    if *IS_OLDER {
+        lock_testkit::skip("the test needs Redis 7");
+    }
+    !*IS_OLDER
+}
+
 /// The usual size of a test, or the one for `scripts/test --long`, which sets `FENCELOCK_LONG`.
 pub fn scaled<T>(usual: T, long: T) -> T {
     if std::env::var_os("FENCELOCK_LONG").is_some() {
