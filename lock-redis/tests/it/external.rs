@@ -35,10 +35,10 @@ async fn a_hundred_waiters_on_one_connection_do_not_delay_its_releases() {
 
 lock_testkit::deployment_cases!(Networked<Managed>: late_copies);
 
+#[cfg(feature = "tls")]
 mod deployments {
     use super::*;
 
-    #[cfg(feature = "tls")]
     #[tokio::test]
     async fn the_certificates_of_an_external_client_are_used() {
         use lock_testkit::server::{Authority, RedisOptions};

@@ -215,13 +215,13 @@ pub async fn a_late_copy_leaves_the_next_holder_alone<F: Fixture>(fixture: F) {
     let asked = Moment::now();
     // The late copies ask for a longer ttl.
     take(&fixture, &oracle, &key, &next, LEASE).await;
-    let mut copies = 0;
-    while let Some(copy) = client.try_next_call() {
+    for _ in 0..3 {
+        // The renewal runs on another thread, and may not have ended yet.
+        let copy = tokio::time::timeout(super::BOUND, client.next_call()).await;
+        let copy = copy.expect("copies of an attempt, a renewal and a release");
         copy.apply().await;
         assert_lasts(&fixture, &oracle, &key, LEASE, asked).await;
-        copies += 1;
     }
-    assert_eq!(copies, 3, "of an attempt, a renewal and a release");
     assert_eq!(release(&oracle, &key, &next).await, Ownership::Held);
 }
 

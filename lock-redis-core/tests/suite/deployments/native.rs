@@ -199,7 +199,11 @@ async fn no_script_is_ever_sent() {
 
 #[tokio::test]
 async fn a_server_without_the_commands_is_an_error_of_the_first_attempt() {
-    let server = RedisServer::start();
+    let mut server = RedisServer::start();
+    // Redis has it since 8.4.
+    if !format!("{:?}", server.cli(&["DELEX"])).contains("unknown command") {
+        server = server_without("DELEX");
+    }
     let backend = native(&server.url()).await;
     let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
     assert_error(&error, BackendErrorKind::Permanent, "DELIFEQ");
