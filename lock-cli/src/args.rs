@@ -338,6 +338,7 @@ pub(crate) struct Hold {
     /// How long an attempt, a renewal or a release may take, for a distant store
     ///
     /// At most a quarter of the ttl minus the grace. Default: 2s, or that limit if it is shorter.
+    /// While the store is slow, the default of 2s rises to a fifth of the ttl, at most 10s.
     #[arg(long, value_name = "TIME", value_parser = times::duration, hide_short_help = true)]
     pub(crate) op_timeout: Option<Duration>,
 
@@ -391,10 +392,12 @@ impl Hold {
         times::divide(self.ttl.saturating_sub(self.grace()), 4)
     }
 
-    /// How long one request may take.
-    pub(crate) fn op_timeout(&self) -> Duration {
-        let usual = self.longest_op_timeout().min(Duration::from_secs(2));
-        self.op_timeout.unwrap_or(usual)
+    /// How long one request may take. `None` if the library's default fits, which adapts to a slow
+    /// store.
+    pub(crate) fn fixed_op_timeout(&self) -> Option<Duration> {
+        let (longest, usual) = (self.longest_op_timeout(), Duration::from_secs(2));
+        let fits = longest.min(times::divide(self.ttl, 5)) >= usual;
+        self.op_timeout.or((!fits).then_some(longest.min(usual)))
     }
 }
 

@@ -57,14 +57,18 @@ fn options(run: &Run) -> LockOptions {
     if let Some(limit) = hold.hold_at_most {
         renewal = renewal.hold_at_most(limit);
     }
-    LockOptions::default()
+    let options = LockOptions::default()
+        .__as_candidate(run.leads)
         .with_ttl(hold.ttl)
         .with_renewal(renewal)
-        .with_op_timeout(hold.op_timeout())
         // One process needs one fencing token, and `status` then shows exactly that one.
         .with_local_handoff(LocalHandoff::never())
         .with_label(run.label())
-        .with_wait(run.wait)
+        .with_wait(run.wait);
+    match hold.fixed_op_timeout() {
+        Some(timeout) => options.with_op_timeout(timeout),
+        None => options,
+    }
 }
 
 pub(crate) async fn acquire(

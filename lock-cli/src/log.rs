@@ -103,6 +103,8 @@ impl Subscriber for Printer {
         event.target() == "fencelock"
             && *event.level() <= self.0
             && !REPORTED_FIELDS.iter().any(is_reported)
+            // Cron sends a mail for each output, and a slow store is no failure.
+            && (self.0 >= LevelFilter::INFO || event.fields().field("latency").is_none())
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {

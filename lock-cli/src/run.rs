@@ -114,8 +114,12 @@ fn check_times(run: &Run) -> Result<(), Failure> {
             "a grace of {grace:?} does not fit a ttl of {ttl:?}: use {least:?} to {most:?}"
         )));
     }
-    let (timeout, longest) = (run.hold.op_timeout(), run.hold.longest_op_timeout());
-    if timeout.is_zero() || timeout > longest {
+    let longest = run.hold.longest_op_timeout();
+    if let Some(timeout) = run
+        .hold
+        .op_timeout
+        .filter(|it| it.is_zero() || *it > longest)
+    {
         return Err(Failure::usage(format!(
             "--op-timeout {timeout:?} does not fit a ttl of {ttl:?}: \
              use more than 0 and at most {longest:?}, or a longer --ttl"

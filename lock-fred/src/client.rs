@@ -12,8 +12,8 @@ use fred::types::config::{
 use futures_util::stream::BoxStream;
 use lock_redis_core::{
     Address, ChannelKind, Client, DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT,
-    DEFAULT_RESPONSE_TIMEOUT, Deployment, Endpoint, Event, Failure, FailureKind, Protocol,
-    Resolver, TCP_KEEPALIVE,
+    DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Deployment, Endpoint, Event, Failure,
+    FailureKind, Protocol, Resolver, TCP_KEEPALIVE,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -145,6 +145,7 @@ fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
         connection_wait: DEFAULT_CONNECTION_WAIT,
         response_timeout: DEFAULT_RESPONSE_TIMEOUT,
+        probe_timeout: DEFAULT_PROBE_TIMEOUT,
         library: Settings {
             #[cfg(feature = "tls")]
             certificates: None,

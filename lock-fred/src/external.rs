@@ -16,7 +16,7 @@ use fred::types::config::{Options, Server};
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
 use lock_redis_core::{
-    DEFAULT_RESPONSE_TIMEOUT, ExternalConnection, Failure, FailureKind, Reply, Silence,
+    DEFAULT_PROBE_TIMEOUT, ExternalConnection, Failure, FailureKind, Reply, Silence,
     reports_demotion,
 };
 use tokio::runtime::Handle;
@@ -55,7 +55,7 @@ impl External {
         let options = Options {
             // A request that cannot be sent now must not be sent when its caller has given up.
             fail_fast: true,
-            ..options(DEFAULT_RESPONSE_TIMEOUT)
+            ..options(DEFAULT_PROBE_TIMEOUT)
         };
         let shared = |client: &Client| SharedClient {
             client: client.with_options(&options),

@@ -45,8 +45,8 @@ pub use async_trait::async_trait;
 pub use builder::{Builder, Servers};
 pub use connect::endpoint::{Address, Endpoint, Protocol};
 pub use connect::settings::{
-    DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT, DEFAULT_RESPONSE_TIMEOUT,
-    DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings, TCP_KEEPALIVE,
+    DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT,
+    DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings, TCP_KEEPALIVE,
 };
 pub use driver::{ChannelKind, Client, Connection, Event, ExternalConnection, Subscriber};
 pub use errors::failure::{Failure, FailureKind, unless_all_failed};

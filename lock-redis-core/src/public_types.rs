@@ -192,9 +192,10 @@ macro_rules! public_types {
 
             /// How long a reply may take. Default:
             /// [`DEFAULT_RESPONSE_TIMEOUT`](crate::DEFAULT_RESPONSE_TIMEOUT). It must be greater
-            /// than zero, and should be less than the timeout of an operation.
+            /// than zero. The timeout of an operation can end the wait earlier.
             pub const fn with_response_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.response_timeout = timeout;
+                self.0.settings.probe_timeout = timeout;
                 self
             }
 

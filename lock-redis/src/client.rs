@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::stream::BoxStream;
 use lock_redis_core::{
     Address, ChannelKind, Client, Connection as _, DEFAULT_CONNECT_TIMEOUT,
-    DEFAULT_CONNECTION_WAIT, DEFAULT_RESPONSE_TIMEOUT, Endpoint, Event, Failure, Protocol,
-    Resolver, TCP_KEEPALIVE,
+    DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Endpoint, Event,
+    Failure, Protocol, Resolver, TCP_KEEPALIVE,
 };
 use redis::aio::MultiplexedConnection;
 use redis::io::AsyncDNSResolver;
@@ -137,6 +137,7 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
         connection_wait: DEFAULT_CONNECTION_WAIT,
         response_timeout: DEFAULT_RESPONSE_TIMEOUT,
+        probe_timeout: DEFAULT_PROBE_TIMEOUT,
         library: Settings {
             #[cfg(feature = "tls")]
             certificates: None,

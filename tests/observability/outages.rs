@@ -2,6 +2,7 @@
 
 use fencelock::{BackendError, Locks, MemoryBackend, Per, Period};
 use lock_testkit::{Effect, Op, Scripted};
+use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use tokio::time::{sleep, timeout};
 
 use crate::{Log, ONE_AT_A_TIME, TTL};
@@ -93,4 +94,21 @@ async fn a_waiter_tells_once_that_it_has_no_wakeups() {
     for line in ["wake-ups fail", "wake-ups work again"] {
         assert_eq!(log.text().matches(line).count(), 1, "{}", log.text());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_store_is_reported_once_while_its_locks_are_held() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, store, recorder) = (Log::default(), Scripted::honest(), DebuggingRecorder::new());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let _metrics = metrics::set_default_local_recorder(&recorder);
+    let guard = Locks::new(store.clone()).lock("k").acquire().await.unwrap();
+    let slow = || Effect::DelayAfter(TTL / 20);
+    store.on(Op::Renew).next(slow()).next(slow());
+    sleep(2 * TTL).await;
+    assert!(guard.is_held());
+    assert!(matches!(&warnings(&log)[..], [line] if line.starts_with("the store is slow")));
+    let mut all = recorder.snapshotter().snapshot().into_vec().into_iter();
+    let counter = all.find(|(key, ..)| key.key().name() == "fencelock_slow_requests_total");
+    assert_eq!(counter.unwrap().3, DebugValue::Counter(2));
 }

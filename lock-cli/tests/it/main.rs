@@ -32,6 +32,7 @@ mod records;
 mod released;
 mod run;
 mod shared;
+mod slow_store;
 #[cfg(target_os = "linux")]
 mod terminal;
 mod typing;

@@ -43,7 +43,7 @@ fn use_command(variables: &[(&str, &str)]) {
         !other.status.success() && printed(tool("list")).contains("job:7"),
         "{other:?}"
     );
-    let busy = output(tool("run --key job:7 -- true"));
+    let busy = output(tool("run --key job:7 --wait 5s -- true"));
     assert_eq!(busy.status.code(), Some(75), "{busy:?}");
 
     // This closes the input of `cat`.

@@ -84,6 +84,13 @@ impl Candidate {
         self.term().is_some()
     }
 
+    /// Whether the candidacy is over, so that this candidate never leads again. Use it in a
+    /// liveness check. [`stop`](Self::stop) returns the error, if there was one.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.state.borrow().end.is_some()
+    }
+
     /// The term in which this candidate leads now.
     #[must_use]
     pub fn term(&self) -> Option<Term> {
@@ -149,8 +156,10 @@ impl Candidate {
 
 impl fmt::Debug for Candidate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let end = self.state.borrow().end.clone();
         f.debug_struct("Candidate")
             .field("term", &self.term())
+            .field("end", &end)
             .finish_non_exhaustive()
     }
 }

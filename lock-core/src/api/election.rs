@@ -8,6 +8,7 @@ use crate::api::candidate::Candidate;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::api::loss_handle::LossHandle;
+use crate::engine::refusal::Refusal;
 use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
 use crate::runtime::timer;
 use crate::telemetry;
@@ -44,7 +45,9 @@ pub struct Election {
 
 impl Election {
     pub(crate) fn new(lock: DistributedLock) -> Self {
+        let options = lock.options().clone().__as_candidate(true);
         let lock = lock
+            .with_options(options)
             .with_retry(RetryPolicy::default().wait_forever())
             .with_guard(GuardPolicy::Release)
             // Otherwise a grant reserves more than one token, and others do not know which of them
@@ -94,7 +97,8 @@ impl Election {
     /// - [`LockError::Unsupported`] if the store has no fencing tokens.
     /// - [`LockError::Closed`] after a [shutdown](crate::Locks::shutdown).
     /// - Other errors that a retry cannot fix: see [`DistributedLock::try_acquire`] and
-    ///   [`LockError::is_retryable`].
+    ///   [`LockError::is_retryable`]. If the store has accepted this client before, a refusal such
+    ///   as a wrong password is an error only after two minutes.
     ///
     /// # Cancel safety
     ///
@@ -310,9 +314,11 @@ impl LeaderWatch {
         self.election.check()?;
         let lock = &self.election.lock;
         let mut outage = lock.store().outages.retrying();
+        let mut refusal = Refusal::default();
         loop {
-            match lock.status().await {
+            match lock.inspect(true).await {
                 Ok(holder) => {
+                    refusal = Refusal::default();
                     outage.answered();
                     let leader = holder.and_then(Leader::new);
                     if self.last.as_ref() != Some(&leader) {
@@ -320,8 +326,13 @@ impl LeaderWatch {
                         return Ok(leader);
                     }
                 }
-                Err(error) if error.is_retryable() => outage.failed(&error),
-                Err(error) => return Err(error),
+                Err(error) => {
+                    let Some(backoff) = refusal.pause_after(&error, self.last.is_some()) else {
+                        return Err(error);
+                    };
+                    outage.failed(&error);
+                    timer::sleep(backoff).await;
+                }
             }
             self.election.pause().await;
         }

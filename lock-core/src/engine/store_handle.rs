@@ -5,11 +5,14 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
+use crate::engine::release::abandoned::AbandonedAttempts;
 use crate::engine::release::pending::PendingReleases;
 use crate::engine::shutdown::{Call, InFlight};
+use crate::engine::slowness::Slowness;
 use crate::telemetry::loss_log::LossLog;
 use crate::telemetry::outage_log::OutageLog;
 use crate::types::error::{BackendError, LockError};
@@ -29,6 +32,9 @@ pub(crate) struct StoreHandle {
     /// The unanswered releases of locks without a position in a wait queue, and of places in the
     /// store's queue.
     pub(crate) pending_releases: Arc<PendingReleases>,
+    pub(crate) abandoned: AbandonedAttempts,
+    pub(crate) slowness: Slowness,
+    has_accepted: AtomicBool,
     in_flight: InFlight,
 }
 
@@ -41,7 +47,23 @@ impl StoreHandle {
             losses: LossLog::default(),
             outages: OutageLog::default(),
             pending_releases: Arc::default(),
+            abandoned: AbandonedAttempts::default(),
+            slowness: Slowness::default(),
+            has_accepted: AtomicBool::new(false),
             in_flight: InFlight::default(),
+        }
+    }
+
+    /// Whether the store has ever answered an attempt of this client. A read would not show that
+    /// the client has the permissions for locks.
+    pub(crate) fn has_accepted(&self) -> bool {
+        self.has_accepted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn record_acceptance(&self) {
+        // All threads share the flag, so the common path does not write.
+        if !self.has_accepted() {
+            self.has_accepted.store(true, Ordering::Relaxed);
         }
     }
 

@@ -39,6 +39,7 @@ pub struct LockOptions {
     min_validity: Option<Duration>,
     recheck: Duration,
     names_key: bool,
+    is_candidate: bool,
 }
 
 impl Default for LockOptions {
@@ -56,6 +57,7 @@ impl Default for LockOptions {
             min_validity: None,
             recheck: DEFAULT_RECHECK,
             names_key: false,
+            is_candidate: false,
         }
     }
 }
@@ -124,6 +126,9 @@ impl LockOptions {
 
     /// How long one request to the store may take. It must be less than the ttl minus its clock
     /// drift (1 % + 2 ms). Default: a fifth of the ttl, at most 2 s.
+    ///
+    /// While the store is slow, the default rises to at most 10 s for renewals, for the attempts of
+    /// a caller that waits, and for work in the background. A timeout that is set here never rises.
     #[must_use]
     pub const fn with_op_timeout(mut self, timeout: Duration) -> Self {
         self.op_timeout = Some(timeout);
@@ -152,6 +157,18 @@ impl LockOptions {
     pub const fn with_key_in_logs(mut self, allowed: bool) -> Self {
         self.names_key = allowed;
         self
+    }
+
+    /// For elections and `fencelock lead`: the caller may wait behind one holder for ever.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn __as_candidate(mut self, is_candidate: bool) -> Self {
+        self.is_candidate = is_candidate;
+        self
+    }
+
+    pub(crate) const fn is_candidate(&self) -> bool {
+        self.is_candidate
     }
 
     /// See [`with_ttl`](Self::with_ttl).

@@ -10,6 +10,19 @@ use crate::types::owner::check_label;
 /// The longest default operation timeout.
 const MAX_OP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The longest [`Timeouts::extended`].
+const MAX_EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a request for a lock may take.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timeouts {
+    /// The operation timeout.
+    pub(crate) usual: Duration,
+    /// The timeout on a slow store, for a request that is repeated if it fails. A fifth of the ttl
+    /// leaves time for three renewals.
+    pub(crate) extended: Duration,
+}
+
 /// Valid options in a compact form, because each held lock stores them.
 ///
 /// Durations are in nanoseconds. More than 500 years count as unlimited.
@@ -27,6 +40,7 @@ pub(crate) struct ResolvedOptions {
     handoff_times: u16,
     guard: GuardPolicy,
     names_key: bool,
+    has_default_timeout: bool,
 }
 
 impl ResolvedOptions {
@@ -77,6 +91,7 @@ impl ResolvedOptions {
             handoff_times: handoff.max_times(),
             guard: options.guard(),
             names_key: options.names_key(),
+            has_default_timeout: options.op_timeout().is_none(),
         })
     }
 
@@ -86,6 +101,16 @@ impl ResolvedOptions {
 
     pub(crate) fn op_timeout(&self) -> Duration {
         Duration::from_nanos(self.op_timeout)
+    }
+
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        let usual = self.op_timeout();
+        let extended = if self.has_default_timeout {
+            MAX_EXTENDED_TIMEOUT.min(divide(self.ttl(), 5))
+        } else {
+            usual
+        };
+        Timeouts { usual, extended }
     }
 
     pub(crate) fn min_validity(&self) -> Duration {

@@ -140,9 +140,22 @@ impl Member {
             checked = self.check_role(first.key).await;
         }
         match checked {
-            Ok(()) => self.send(self.backend.renew(requests)).await,
+            Ok(()) => self.send(self.renew_in_time(requests)).await,
             Err(error) => vec![Err(error); requests.len()],
         }
+    }
+
+    /// Drops the request when its caller gives up, so that the next renewal does not use a silent
+    /// connection again.
+    async fn renew_in_time(
+        &self,
+        requests: &[RenewRequest<'_>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        let patience = requests.iter().filter_map(|request| request.patience).min();
+        let timeout = patience.unwrap_or(Duration::MAX);
+        let answers = timer::timeout(timeout, self.backend.renew(requests)).await;
+        answers
+            .unwrap_or_else(|| vec![Err(BackendError::no_answer("renew", timeout)); requests.len()])
     }
 
     /// Releases an entry. A release that may succeed later is repeated in the background.
@@ -188,7 +201,8 @@ impl Member {
     ) {
         let member = Arc::clone(self);
         let on_timeout = move || {
-            let failure = BackendError::no_answer("a request", TASK_LIMIT);
+            let failure =
+                BackendError::unknown(format!("no answer to a request within {TASK_LIMIT:?}"));
             member.health.record_failure(&failure);
         };
         self.background

@@ -15,6 +15,7 @@
 //! | `fencelock_renewals_total` | counter | `outcome` |
 //! | `fencelock_losses_total` | counter | `reason` |
 //! | `fencelock_releases_total` | counter | `outcome` |
+//! | `fencelock_slow_requests_total` | counter | |
 //! | `fencelock_quorum_failures_total` | counter | `member` |
 #![cfg_attr(
     not(all(feature = "tracing", feature = "metrics")),
@@ -244,6 +245,18 @@ pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
         #[cfg(feature = "metrics")]
         metrics::counter!("fencelock_quorum_failures_total", "member" => member.to_owned())
             .increment(1);
+    });
+}
+
+/// A request was slow, or has timed out. `is_first`: the store did not count as slow before.
+pub(crate) fn slow_request(latency: Duration, is_first: bool) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        if is_first {
+            tracing::warn!(target: "fencelock", ?latency, "the store is slow");
+        }
+        #[cfg(feature = "metrics")]
+        metrics::counter!("fencelock_slow_requests_total").increment(1);
     });
 }
 

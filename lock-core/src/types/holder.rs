@@ -135,6 +135,9 @@ impl fmt::Display for HeldBy<'_> {
         }
         match (holder.label.as_deref().map(Quoted), in_this_process) {
             (Some(label), false) => write!(f, "held by {label}")?,
+            (None, false) if **holder == Holder::new() => {
+                f.write_str("held or awaited by an unknown caller")?;
+            }
             (None, false) => f.write_str("held by somebody without a label")?,
             (Some(label), true) => write!(f, "held by this process as {label}")?,
             (None, true) => f.write_str("held by this process")?,
@@ -170,6 +173,7 @@ mod tests {
             .with_remaining(Some(Duration::from_millis(1500)));
         let printed = [
             unknown.to_string(),
+            Holder::new().with_id(NonZeroU32::new(1)).to_string(),
             holder.to_string(),
             HeldBy(&unknown, true).to_string(),
             HeldBy(&holder, true).to_string(),
@@ -177,6 +181,7 @@ mod tests {
         assert_eq!(
             printed,
             [
+                "held or awaited by an unknown caller",
                 "held by somebody without a label",
                 "held by \"web-1\", for 1.5s unless renewed",
                 "held by this process",

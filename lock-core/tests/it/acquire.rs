@@ -178,10 +178,12 @@ async fn an_attempt_of_unknown_outcome_is_released_twice() {
             "{effect:?}: {error}"
         );
         assert!(took < OP + SLACK, "{effect:?}: {took:?}");
-        leaks.assert_none(10 * SECOND).await;
+        leaks.assert_none(TTL).await;
         assert!(is_free(&backend), "{effect:?}");
         let (acquires, releases) = (backend.calls_of(Op::Acquire), backend.calls_of(Op::Release));
-        assert_eq!(releases.len(), 2, "{effect:?}");
+        // The write of an attempt that has timed out may be stalled: more releases follow.
+        let is_stalled = matches!(effect, Effect::HangBefore | Effect::DelayBefore(_));
+        assert_eq!(releases.len(), if is_stalled { 4 } else { 2 }, "{effect:?}");
         assert!(
             releases
                 .iter()

@@ -198,7 +198,7 @@ async fn a_watch_reports_each_leader() {
         assert_eq!(watch.changed().await.unwrap(), None);
     }
     let failure = BackendError::permanent("no permission");
-    backend.on(Op::Inspect).next(Effect::FailBefore(failure));
+    backend.on(Op::Inspect).always(Effect::FailBefore(failure));
     assert!(watch.changed().await.is_err());
 }
 

@@ -184,7 +184,10 @@ async fn permanent_errors_are_returned_at_once() {
         assert!(took < SLACK, "{kind:?}: {took:?}");
         assert_eq!(backend.calls().len(), 1, "{kind:?}");
 
-        // The same during a wait.
+        // The same during a wait, except for a refusal: see `refusals.rs`.
+        if kind == BackendErrorKind::Permanent {
+            continue;
+        }
         let backend = Scripted::honest();
         backend.steal("k", HOUR);
         let error = BackendError::new(kind, "no");

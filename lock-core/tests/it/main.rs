@@ -37,11 +37,13 @@ mod property;
 mod queue;
 mod queue_head;
 mod quorum;
+mod refusals;
 mod runtime_end;
 mod runtimes;
 #[cfg(target_os = "linux")]
 mod set_cost;
 mod shared;
 mod shutdown;
+mod slow_store;
 mod starvation;
 mod waiting;

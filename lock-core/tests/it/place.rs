@@ -89,7 +89,7 @@ async fn a_waiter_that_gives_up_leaves_the_store_queue_once() {
     let leaks = LeakCheck::start();
     let waiting = lock(&backend).with_wait(100 * MS);
     let waiter = spawn(async move { waiting.acquire().await });
-    for _ in 0..2 {
+    for _ in 0..3 {
         backend.next_call().await.reply_busy(placed("7"));
     }
     assert!(waiter.await.unwrap().unwrap_err().is_busy());
@@ -112,7 +112,7 @@ async fn an_attempt_after_a_wait_is_sent_when_the_place_is_given_up() {
     backend.on(Op::Leave).always(Effect::Ask);
     let lock = patient(lock(&backend)).shared();
     let waiting = waiter(&lock.clone().with_wait(SECOND));
-    for _ in 0..2 {
+    for _ in 0..3 {
         backend.next_call().await.reply_busy(placed("7"));
     }
     assert!(waiting.await.unwrap().unwrap_err().is_busy());
@@ -134,7 +134,7 @@ async fn a_single_attempt_leaves_the_place_to_the_next_waiter() {
     yield_now().await;
     let mut idle = acquiring(&lock);
     poll_once(&mut idle).await;
-    for _ in 0..2 {
+    for _ in 0..3 {
         backend.next_call().await.reply_busy(placed("7"));
     }
     assert!(first.await.unwrap().unwrap_err().is_busy());
@@ -235,9 +235,11 @@ async fn a_place_that_the_store_removed_is_not_given_up() {
         .next_call()
         .await
         .reply_busy(Busy::new(Holder::new()));
-    let third = backend.next_call().await;
-    assert_eq!(place_of(third.request()), None);
-    third.reply_busy(Busy::new(Holder::new()));
+    for _ in 0..2 {
+        let later = backend.next_call().await;
+        assert_eq!(place_of(later.request()), None);
+        later.reply_busy(Busy::new(Holder::new()));
+    }
     assert!(waiter.await.unwrap().unwrap_err().is_busy());
     leaks.assert_none(CLEAN).await;
     assert!(backend.calls_of(Op::Leave).is_empty());

@@ -123,8 +123,8 @@ async fn the_subscription_is_kept_for_the_next_head() {
         assert_eq!(backend.subscriptions(), 1);
     }
     assert_eq!(count(&backend, Op::Subscribe), 1);
-    // One attempt for each head, and one after the subscription.
-    assert_eq!(count(&backend, Op::Acquire), 6);
+    // One attempt for each head, one after the subscription, and one at the end of each wait.
+    assert_eq!(count(&backend, Op::Acquire), 10);
     backend.evict("k");
     backend.wake("k");
     let guard = soon("the last waiter", last).await.unwrap().unwrap();
@@ -181,7 +181,7 @@ async fn the_place_in_the_store_queue_is_kept_for_the_next_head() {
     yield_now().await;
     let second = waiter(&lock);
     let busy = || Busy::new(Holder::new()).with_place(Place::new("7"));
-    for _ in 0..2 {
+    for _ in 0..3 {
         backend.next_call().await.reply_busy(busy());
     }
     assert!(first.await.unwrap().unwrap_err().is_busy());

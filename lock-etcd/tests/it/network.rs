@@ -23,6 +23,7 @@ struct OneMember;
 
 impl Deployment for OneMember {
     type Backend = EtcdBackend;
+    const ROUND_TRIPS: u32 = 3;
 
     fn is_here() -> bool {
         EtcdServer::is_here()
@@ -118,11 +119,11 @@ impl Deployment for ThreeMembers {
 }
 
 mod one_member {
-    super::deployment_cases!(super::OneMember: connections, addresses, late_copies, distance);
+    super::deployment_cases!(super::OneMember: connections, addresses, late_copies, distance, slowness);
 }
 
 mod with_users {
-    super::deployment_cases!(super::WithUsers: passwords);
+    super::deployment_cases!(super::WithUsers: passwords, refusals);
 }
 
 mod three_members {

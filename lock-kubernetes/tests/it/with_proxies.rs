@@ -12,6 +12,7 @@ struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = KubernetesBackend;
+    const ROUND_TRIPS: u32 = 3;
 
     fn is_here() -> bool {
         server::is_here()
@@ -33,5 +34,5 @@ impl Deployment for OneServer {
 
 // A cluster has one address and no password, and the cases with late copies cannot read TLS.
 mod deployment {
-    lock_testkit::deployment_cases!(super::OneServer: connections, distance);
+    lock_testkit::deployment_cases!(super::OneServer: connections, distance, slowness);
 }

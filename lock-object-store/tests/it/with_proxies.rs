@@ -13,6 +13,7 @@ struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = ObjectStoreBackend;
+    const ROUND_TRIPS: u32 = 3;
 
     fn is_here() -> bool {
         Kind::Minio.is_here()
@@ -33,7 +34,7 @@ impl Deployment for OneServer {
 
 // A bucket has one address and no password.
 mod deployment {
-    lock_testkit::deployment_cases!(super::OneServer: connections, distance);
+    lock_testkit::deployment_cases!(super::OneServer: connections, distance, slowness);
 
     /// The cases for a late release and a late extension do not apply. They look for the owner in
     /// the request, but a release writes a record without it, and that extension needs no write.

@@ -46,6 +46,8 @@ pub struct Endpoint<S> {
     pub connection_wait: Duration,
     /// How long a reply may take.
     pub response_timeout: Duration,
+    /// See [`DEFAULT_PROBE_TIMEOUT`](crate::DEFAULT_PROBE_TIMEOUT).
+    pub probe_timeout: Duration,
     /// The client library's own settings.
     pub library: S,
 }

@@ -12,9 +12,13 @@ pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// ends before the operation timeout, so that the error can say that nothing was sent.
 pub const DEFAULT_CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a reply may take, unless the builder says otherwise. This is just below the longest
-/// timeout that `lock-core` gives an operation by default (2 s).
-pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1900);
+/// How long a reply may take, unless the builder says otherwise. This is the longest timeout that
+/// `lock-core` gives an operation by default, on a slow server.
+pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a reply may take if no operation timeout can end the wait, unless the builder sets a
+/// response timeout: that of a sentinel, of a subscription, or over an application's fred client.
+pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// How many subscriptions a backend may have at once, unless the builder says otherwise.
 pub const DEFAULT_SUBSCRIPTIONS_AT_MOST: usize = 10_000;
@@ -32,6 +36,8 @@ pub struct Settings<S> {
     pub connection_wait: Duration,
     /// How long a reply may take.
     pub response_timeout: Duration,
+    /// See [`DEFAULT_PROBE_TIMEOUT`].
+    pub probe_timeout: Duration,
     /// How many subscriptions there may be at once.
     pub max_subscriptions: usize,
     /// Looks up the names of servers.
@@ -48,6 +54,7 @@ impl<S: Default> Default for Settings<S> {
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
             connection_wait: DEFAULT_CONNECTION_WAIT,
             response_timeout: DEFAULT_RESPONSE_TIMEOUT,
+            probe_timeout: DEFAULT_PROBE_TIMEOUT,
             max_subscriptions: DEFAULT_SUBSCRIPTIONS_AT_MOST,
             resolver: Resolver::default(),
             credentials: None,

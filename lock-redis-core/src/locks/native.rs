@@ -185,7 +185,7 @@ impl<C: Client> Native<C> {
         let (deployment, channel) = (Arc::clone(&self.deployment), channel.to_owned());
         let timeout = deployment
             .connect_timeout
-            .saturating_add(deployment.response_timeout);
+            .saturating_add(deployment.probe_timeout);
         let mut slot = self.probe_slot();
         // A probe that is not over after twice its timeout belongs to a runtime that is not polled
         // any more.

@@ -82,7 +82,7 @@ impl<C: Client> Replicas<C> {
 
     /// Well below the default timeout of an operation, which is a fifth of the ttl and 2 s at most.
     fn timeout(&self, ttl: Duration) -> Duration {
-        let half = self.deployment.response_timeout.mul_f64(0.5);
+        let half = self.deployment.probe_timeout.mul_f64(0.5);
         ttl.mul_f64(0.1).min(half)
     }
 }

@@ -62,6 +62,19 @@ impl<C: Client> Session<C> {
         self.after_pause.load(Ordering::Relaxed)
     }
 
+    fn has_switched(&self) -> bool {
+        self.switch.as_ref().is_some_and(Switch::has_happened)
+    }
+
+    /// A reply of a former primary counts as missing: the new one may lack the change.
+    fn unless_switched<T>(&self, reply: Result<T, Failure>) -> Result<T, Failure> {
+        if reply.is_ok() && self.has_switched() {
+            let text = "the sentinels have named another primary before the reply came";
+            return Err(Failure::new(FailureKind::Timeout, text));
+        }
+        reply
+    }
+
     /// Notes a reply.
     fn end_pause(&self) {
         // The common path does not write.
@@ -90,7 +103,7 @@ impl<C: Client> Connect for Server<C> {
     }
 
     fn is_usable(&self, session: &Session<C>) -> bool {
-        !session.switch.as_ref().is_some_and(Switch::has_happened)
+        !session.has_switched()
     }
 }
 
@@ -175,7 +188,7 @@ impl<C: Client> ManagedConnection<C> {
         };
         let pending = PendingReply::new(self, open, None);
         let after_pause = pending.after_pause;
-        let mut result = open.connection.send(command).await;
+        let mut result = open.unless_switched(open.connection.send(command).await);
         pending.finish(result.as_ref().err());
         if let Err(lost) = &result
             && may_be_repeated(&[command], lost, after_pause)
@@ -237,7 +250,7 @@ impl<C: Client> ManagedConnection<C> {
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
         let open = pending.open;
-        let result = open.connection.send_all(commands).await;
+        let result = open.unless_switched(open.connection.send_all(commands).await);
         pending.finish(result.as_ref().err());
         if let Ok(replies) = &result {
             let ends = |reply: &Result<_, Failure>| match reply {

@@ -40,7 +40,7 @@ pub struct Deployment<C: Client> {
     /// Servers, as host and port, for messages.
     name: String,
     pub(crate) connect_timeout: Duration,
-    pub(crate) response_timeout: Duration,
+    pub(crate) probe_timeout: Duration,
     links: PerRuntime<Link<C>>,
 }
 
@@ -74,7 +74,7 @@ impl<C: Client> Deployment<C> {
         let exposed = endpoint.sends_plaintext_password();
         let name = endpoint.address.to_string();
         let exposed = exposed.then(|| name.clone());
-        let timeouts = (endpoint.connect_timeout, endpoint.response_timeout);
+        let timeouts = (endpoint.connect_timeout, endpoint.probe_timeout);
         let server = Server::Endpoint(Box::new(endpoint));
         Self::new(Topology::Server(server), name, exposed, timeouts)
     }
@@ -93,7 +93,7 @@ impl<C: Client> Deployment<C> {
                 *sentinel = sentinel.in_resp2();
             }
         }
-        let timeouts = (primary.connect_timeout, primary.response_timeout);
+        let timeouts = (primary.connect_timeout, primary.probe_timeout);
         let exposed: Vec<_> = exposed(&sentinels);
         let sentinels = Arc::new(Sentinels::new(sentinels, name, primary));
         let name = sentinels.to_string();
@@ -106,7 +106,7 @@ impl<C: Client> Deployment<C> {
     pub fn from_cluster(nodes: Vec<Address>, mut template: Endpoint<C::Settings>) -> Self {
         // A server that has clusters with their own channels has RESP3.
         template.may_fall_back = false;
-        let timeouts = (template.connect_timeout, template.response_timeout);
+        let timeouts = (template.connect_timeout, template.probe_timeout);
         let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
         let endpoints: Vec<_> = nodes.iter().map(|node| template.at(node.clone())).collect();
         let exposed = exposed(&endpoints);
@@ -127,7 +127,7 @@ impl<C: Client> Deployment<C> {
         topology: Topology<C>,
         name: String,
         exposed: impl IntoIterator<Item = String>,
-        (connect_timeout, response_timeout): (Duration, Duration),
+        (connect_timeout, probe_timeout): (Duration, Duration),
     ) -> Self {
         let exposed: Vec<_> = exposed.into_iter().collect();
         plaintext_password::warn(&exposed, ENCRYPTION);
@@ -135,7 +135,7 @@ impl<C: Client> Deployment<C> {
             topology,
             name,
             connect_timeout,
-            response_timeout,
+            probe_timeout,
             links: PerRuntime::default(),
         }
     }

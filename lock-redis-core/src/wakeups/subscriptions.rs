@@ -67,7 +67,7 @@ pub(super) async fn confirm<C: Client>(
     let deployment = &registry.deployment;
     let timeout = deployment
         .connect_timeout
-        .saturating_add(deployment.response_timeout);
+        .saturating_add(deployment.probe_timeout);
     match tokio::time::timeout(timeout, answered).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(BackendError::transient(

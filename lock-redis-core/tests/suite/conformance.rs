@@ -74,7 +74,7 @@ mod resp2 {
 }
 
 mod resp3 {
-    super::deployment_cases!(super::Defaults<3>: connections, passwords);
+    super::deployment_cases!(super::Defaults<3>: connections, passwords, slowness, refusals);
 }
 
 mod patient_resp2 {

@@ -58,17 +58,17 @@ async fn a_lock_is_lost_at_its_deadline(
 ) {
     let client = Locks::new(connected(url).await).with_options(lasting());
     let other = locks(server).await.lock("other");
-    let _held = other.try_acquire().await.unwrap();
+    let held = other.try_acquire().await.unwrap();
     let lock = client.lock("k").with_ttl(4 * SECOND);
     let guard = lock.with_op_timeout(SECOND).acquire().await.unwrap();
     let waiting = start_waiter(client.lock("other"));
     sleep(300 * MS).await;
     revoke_access();
     let (start, left) = (Moment::now(), guard.remaining());
-    // No retry can help: the errors come at once.
-    let waited = soon("the waiter gets the error", waiting).await.unwrap();
-    let asked = soon("an attempt gets the error", client.lock("free").acquire()).await;
-    for error in [waited.unwrap_err(), asked.unwrap_err()] {
+    // The refusal may pass, so a caller gets its error at the end of its wait.
+    let brief = client.lock("free").with_wait(SECOND);
+    for result in [brief.acquire().await, brief.try_acquire().await] {
+        let error = result.unwrap_err();
         let is_backend = matches!(error, LockError::Backend { .. });
         assert!(is_backend && !error.is_retryable(), "{error}");
         assert!(error.to_string().contains("credentials"), "{error}");
@@ -85,6 +85,8 @@ async fn a_lock_is_lost_at_its_deadline(
     let free = client.lock("free");
     eventually("it has access again", async || free.status().await.is_ok()).await;
     works(&free).await;
+    drop(held);
+    is_served(waiting).await;
 }
 
 #[tokio::test]
@@ -123,7 +125,7 @@ async fn scripts_need_no_right_to_load_them_and_eval_only_once() {
     use_without("script").await;
     let lock = use_without("eval").await;
     server.cli(&["SCRIPT", "FLUSH"]);
-    let error = soon("a refusal", lock.acquire()).await.unwrap_err();
+    let error = soon("a refusal", lock.try_acquire()).await.unwrap_err();
     assert!(!error.is_retryable(), "{error}");
     assert!(error.to_string().contains("'eval'"), "{error}");
 }

@@ -70,6 +70,17 @@ macro_rules! __deployment_topic {
             a_distant_waiter_is_served_in_its_turn
         }
     };
+    ([$($callback:tt)+] slowness) => {
+        $($callback)+! { slowness:
+            locks_outlast_slow_answers
+            a_held_lock_outlasts_logins_that_hang
+        }
+    };
+    ([$($callback:tt)+] refusals) => {
+        $($callback)+! { refusals:
+            a_waiter_outlasts_refused_logins
+        }
+    };
     ([$($callback:tt)+] $other:ident) => {
         compile_error!(concat!(
             "`", stringify!($other), "` is not a topic: see `lock_testkit::deployment`"
@@ -112,6 +123,12 @@ static TOPICS: &[&[Case]] = &[
     __deployment_topic!([list] distance),
 ];
 
+/// A program may run [`Case::all`] on its store, so later topics are not part of that.
+static OPT_IN_TOPICS: &[&[Case]] = &[
+    __deployment_topic!([list] slowness),
+    __deployment_topic!([list] refusals),
+];
+
 /// One deployment case. It prints itself as `topic::name`.
 #[derive(Debug, Clone, Copy)]
 pub struct Case {
@@ -120,9 +137,14 @@ pub struct Case {
 }
 
 impl Case {
-    /// The cases of all topics.
+    /// The cases of all topics, except for the [opt-in](Self::opt_in) ones.
     pub fn all() -> impl Iterator<Item = Self> {
         TOPICS.iter().copied().flatten().copied()
+    }
+
+    /// The cases of the topics `slowness` and `refusals`.
+    pub fn opt_in() -> impl Iterator<Item = Self> {
+        OPT_IN_TOPICS.iter().copied().flatten().copied()
     }
 
     /// The case `topic::name`.
@@ -132,7 +154,9 @@ impl Case {
     /// If there is none.
     #[must_use]
     pub fn named(name: &str) -> Self {
-        let case = Self::all().find(|case| case.name == name);
+        let case = Self::all()
+            .chain(Self::opt_in())
+            .find(|case| case.name == name);
         case.unwrap_or_else(|| panic!("there is no deployment case {name}"))
     }
 

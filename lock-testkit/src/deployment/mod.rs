@@ -1,5 +1,5 @@
 //! Conformance cases for a store behind a network address: connections that fall silent, addresses
-//! that are dead, a change of the primary, a new password, late copies, and distance.
+//! that are dead, a change of the primary, a new password, late copies, distance, and slow answers.
 //!
 //! These cases are optional. Write a [`Deployment`] that starts your server and connects to a port,
 //! and name the topics in [`deployment_cases!`](crate::deployment_cases):
@@ -41,11 +41,11 @@
 //!
 //! | Topic | The deployment needs |
 //! |---|---|
-//! | [`connections`], [`distance`] | a client that sends all requests to the ports that it is given |
+//! | [`connections`], [`distance`], [`slowness`] | a client that sends all requests to the ports that it is given |
 //! | [`late_copies`] | the same, and requests in which keys and owners are plain text or hex: no TLS |
 //! | [`addresses`] | a client that takes more ports than the deployment has |
 //! | [`failover`] | [`Deployment::demote`] |
-//! | [`passwords`] | [`Deployment::set_password`] and [`Deployment::client_with_password`] |
+//! | [`passwords`], [`refusals`] | [`Deployment::set_password`] and [`Deployment::client_with_password`] |
 //!
 //! A store can have several deployments, such as one server for most topics, and a primary with a
 //! standby for `addresses` and `failover`. A case that needs a capability which the backend does
@@ -66,7 +66,9 @@ pub mod failover;
 pub mod late_copies;
 mod list;
 pub mod passwords;
+pub mod refusals;
 mod servers;
+pub mod slowness;
 mod steps;
 
 pub use list::Case;
@@ -80,6 +82,9 @@ pub use servers::Servers;
 pub trait Deployment: Sized + Send + Sync + 'static {
     /// The backend under test.
     type Backend: LockBackend;
+
+    /// How many round trips one operation takes, for the cases in [`slowness`]. Default: 1.
+    const ROUND_TRIPS: u32 = 1;
 
     /// Whether the servers are available here, as in [`Fixture::is_here`](crate::Fixture::is_here).
     fn is_here() -> bool {

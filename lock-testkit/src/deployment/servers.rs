@@ -95,6 +95,7 @@ pub(super) trait Hooks: Send + Sync {
         ports: &[u16],
         password: Option<Password>,
     ) -> Result<Arc<dyn LockBackend>, BackendError>;
+    fn round_trips(&self) -> u32;
     async fn demote(&self);
     async fn set_password(&self, password: &str);
 }
@@ -114,6 +115,10 @@ impl<D: Deployment> Hooks for D {
             None => Deployment::client(self, ports).await?,
             Some(password) => self.client_with_password(ports, password).await?,
         }))
+    }
+
+    fn round_trips(&self) -> u32 {
+        D::ROUND_TRIPS
     }
 
     async fn demote(&self) {

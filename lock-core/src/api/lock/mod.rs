@@ -19,6 +19,7 @@ use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, ResolvedOptions, RetryPolicy,
     option_setters,
 };
+use crate::runtime::clock::Moment;
 use crate::runtime::shield::Shield;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, LockError};
@@ -181,6 +182,8 @@ impl DistributedLock {
     /// - [`LockError::Backend`] or [`LockError::Unknown`], if the store failed at that time.
     /// - Errors that a retry cannot fix are returned at once: see
     ///   [`try_acquire`](Self::try_acquire) and [`LockError::is_retryable`].
+    ///   If the store has accepted this client before, a refusal such as a wrong password is
+    ///   retried within the wait, for at most two minutes.
     ///
     /// # Cancel safety
     ///
@@ -222,23 +225,29 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn status(&self) -> Result<Option<Holder>, LockError> {
+        self.inspect(false).await
+    }
+
+    /// [`status`](Self::status). A caller that `waits` gives a slow store more time.
+    pub(crate) async fn inspect(&self, waits: bool) -> Result<Option<Holder>, LockError> {
         self.check()?;
-        let op_timeout = ResolvedOptions::new(&self.options)?.op_timeout();
+        let timeouts = ResolvedOptions::new(&self.options)?.timeouts();
+        let timeout = if waits {
+            self.store().slowness.timeout(timeouts)
+        } else {
+            timeouts.usual
+        };
         self.context.store.check_open(&self.key)?;
         let schedule = self.context.schedule(&self.key)?;
         consume_budget().await;
         let (context, key) = (Arc::clone(&self.context), self.key.clone());
         let call = async move {
             let _call = context.store.call();
-            match timer::request_timeout(None, op_timeout, context.store.backend.inspect(&key))
-                .await
-            {
-                Some(answer) => answer.map_err(|error| LockError::from_backend(&key, error)),
-                None => {
-                    let error = BackendError::no_answer("inspect", op_timeout);
-                    Err(LockError::from_backend(&key, error))
-                }
-            }
+            let (sent, request) = (Moment::now(), context.store.backend.inspect(&key));
+            let answer = timer::request_timeout(Some(sent), timeout, request).await;
+            context.store.slowness.record(sent.elapsed());
+            let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("inspect", timeout)));
+            answer.map_err(|error| LockError::from_backend(&key, error))
         };
         Shield::new(schedule.runtime(), call).await
     }

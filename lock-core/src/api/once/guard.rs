@@ -68,7 +68,7 @@ impl PeriodGuard {
     /// If the future is dropped, the lock is released in the background, perhaps without the note.
     pub async fn failed(self) {
         let (lock, period) = (&self.lock, &self.period);
-        if let Ok(Found::Room(key)) = lock.find_note(FAILED, period).await {
+        if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false).await {
             let _ = lock
                 .write_note(key, JobState::Failed, period, Duration::ZERO)
                 .await;

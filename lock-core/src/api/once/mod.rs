@@ -196,7 +196,7 @@ impl OncePer {
         };
         // Only this reading counts: only the holder of the lock records a success.
         let found = loop {
-            match guard.run(lock.find_note(USED_UP, &period)).await? {
+            match guard.run(lock.find_note(USED_UP, &period, waits)).await? {
                 Err(error) if waits && error.is_retryable() && start.elapsed() < wait => {
                     timer::sleep(READ_AGAIN).await;
                 }
@@ -236,7 +236,7 @@ impl OncePer {
     }
 
     async fn is_used_up(&self, period: &Period) -> bool {
-        let found = self.lock.find_note(USED_UP, period).await;
+        let found = self.lock.find_note(USED_UP, period, false).await;
         matches!(found, Ok(Found::Noted))
     }
 

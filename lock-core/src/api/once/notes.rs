@@ -12,7 +12,7 @@ use super::period::Period;
 use crate::api::concurrent::join_all;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
-use crate::policy::{LockOptions, MAX_TTL, ResolvedOptions};
+use crate::policy::{LockOptions, MAX_TTL, ResolvedOptions, Timeouts};
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{BackendError, LockError};
@@ -127,7 +127,7 @@ impl DistributedLock {
         keys.extend(self.status().await?.map(|_| RUNNING));
         // No job has a key that is too long for notes.
         keys.retain(|key| self.key.__helper(key).is_some());
-        let notes = self.read_notes(&keys).await?;
+        let notes = self.read_notes(&keys, false).await?;
         let mut runs: Vec<_> = notes.iter().flatten().filter_map(JobRun::parse).collect();
         runs.sort_by_key(|run| {
             let rank = JobState::ALL.iter().position(|state| *state == run.state);
@@ -184,27 +184,37 @@ impl DistributedLock {
             LockError::invalid("key", advice)
         };
         let own = ResolvedOptions::new(self.options())?;
-        let options = LockOptions::default().with_ttl(own.ttl());
+        let mut options = LockOptions::default().with_ttl(own.ttl());
         let mut note = self.clone();
         (note.key, note.period) = (self.key.__helper(kind).ok_or_else(too_long)?, None);
-        let options = options.with_op_timeout(own.op_timeout());
+        // A note can have another ttl, and with it other defaults.
+        let Timeouts { usual, extended } = own.timeouts();
+        if usual == extended {
+            options = options.with_op_timeout(usual);
+        }
         Ok(note.at_most(1).with_options(options))
     }
 
-    async fn read_notes(&self, keys: &[&str]) -> Result<Vec<Option<Holder>>, LockError> {
+    async fn read_notes(
+        &self,
+        keys: &[&str],
+        waits: bool,
+    ) -> Result<Vec<Option<Holder>>, LockError> {
         let reads = keys
             .iter()
-            .map(|key| async { self.note(key)?.status().await });
+            .map(|key| async { self.note(key)?.inspect(waits).await });
         join_all(reads.collect()).await.into_iter().collect()
     }
 
-    /// Looks for a note of `period` under `keys`.
+    /// Looks for a note of `period` under `keys`. A caller that `waits` gives a slow store more
+    /// time.
     pub(super) async fn find_note(
         &self,
         keys: &[&'static str],
         period: &Period,
+        waits: bool,
     ) -> Result<Found, LockError> {
-        let notes = self.read_notes(keys).await?;
+        let notes = self.read_notes(keys, waits).await?;
         let mut runs = notes.iter().flatten().filter_map(JobRun::parse);
         if runs.any(|run| run.is_of(period)) {
             return Ok(Found::Noted);

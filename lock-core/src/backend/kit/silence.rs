@@ -48,6 +48,16 @@ impl Silence {
         }
     }
 
+    /// How long a single request may stay unanswered.
+    pub(super) const fn limit(&self) -> Duration {
+        self.limit
+    }
+
+    /// The time since the first caller gave up, if there was no reply since.
+    pub(super) fn duration(&self) -> Duration {
+        lock(&self.given_up).map_or(Duration::ZERO, |first| first.elapsed())
+    }
+
     /// Notes a reply.
     pub fn end(&self) {
         if self.has_begun.load(Ordering::Relaxed) {

@@ -12,7 +12,7 @@ use crate::engine::queue::AttemptFailure;
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::engine::store_handle::InFlightCall;
 use crate::engine::subscription::{PlaceGuard, StoreSession};
-use crate::policy::{ResolvedOptions, validity};
+use crate::policy::{ResolvedOptions, Timeouts, validity};
 use crate::runtime::clock::Moment;
 use crate::runtime::shield::Shield;
 use crate::runtime::timer;
@@ -46,11 +46,12 @@ struct PendingAttempt {
     /// queue may have: the next waiter needs it.
     waits: bool,
     sent: Moment,
+    timeout: Duration,
 }
 
 impl Acquirer<'_> {
     /// Sends one request with a new owner. The validity counts from `now`, which may be in the past
-    /// but not in the future.
+    /// but not in the future. `waits_since` is the start of the wait, if the caller waits.
     ///
     /// A grant that comes too late is released, and so is one that may exist without an answer.
     pub(super) async fn attempt(
@@ -58,7 +59,7 @@ impl Acquirer<'_> {
         head: Option<QueueHead>,
         from: Option<Owner>,
         now: Moment,
-        waits: bool,
+        waits_since: Option<Moment>,
     ) -> Result<NewLease, Box<FailedAttempt>> {
         let owner = match self.schedule.owners().fresh(self.options.label()) {
             Ok(owner) => owner,
@@ -72,10 +73,31 @@ impl Acquirer<'_> {
             owner,
             from,
             at_most: self.at_most,
-            waits,
+            waits: waits_since.is_some(),
             sent: now,
+            timeout: self.begin_attempt(head.as_ref(), now, waits_since),
         };
         Shield::new(self.schedule.runtime(), run_attempt(attempt, head)).await
+    }
+
+    /// Returns the timeout of an attempt. If it is extended, tells the waiters behind `head`.
+    fn begin_attempt(
+        &self,
+        head: Option<&QueueHead>,
+        now: Moment,
+        waits_since: Option<Moment>,
+    ) -> Duration {
+        let Some(start) = waits_since.filter(|_| self.context.store.slowness.is_slow()) else {
+            return self.resolved.op_timeout();
+        };
+        let Timeouts { usual, extended } = self.resolved.timeouts();
+        let wait = self.options.retry().wait_limit().unwrap_or(Duration::MAX);
+        let left = wait.saturating_sub(start.until(&now));
+        let timeout = extended.min(left.saturating_add(usual));
+        if let Some(head) = head {
+            head.heartbeat(now, timeout, false);
+        }
+        timeout
     }
 }
 
@@ -92,8 +114,14 @@ fn run_attempt(
             let error = LockError::Closed { key: attempt.key };
             return Err(FailedAttempt::error(error, None, head));
         };
-        let cleanup = attempt.cleanup();
+        let cleanup = attempt.cleanup(&attempt.owner);
         let answer = attempt.send(&mut head).await;
+        let now = Moment::now();
+        let age = attempt.sent.until(&now);
+        attempt.context.store.slowness.record(age);
+        if answer.is_ok() {
+            attempt.context.store.record_acceptance();
+        }
         match answer {
             Ok(Attempt::Granted(grant)) => {
                 if grant.is_unordered {
@@ -104,9 +132,7 @@ fn run_attempt(
                 {
                     session.granted();
                 }
-                let now = Moment::now();
                 let options = &attempt.options;
-                let age = attempt.sent.until(&now);
                 let remaining = validity(options.ttl()).saturating_sub(age);
                 let is_late = remaining < options.min_validity() || remaining.is_zero();
                 let is_closed = attempt.context.store.is_closed();
@@ -133,10 +159,14 @@ fn run_attempt(
                 if let Some(head) = &mut head {
                     attempt.keep_place(head, busy.place);
                 }
+                let abandoned = &attempt.context.store.abandoned;
+                if let Some(owner) = abandoned.take_holder(&attempt.key, &busy.holder) {
+                    drop(attempt.cleanup(&owner).granted());
+                }
                 Err(Box::new(FailedAttempt {
                     failure: AttemptFailure::Busy {
                         holder: busy.holder,
-                        at: Moment::now(),
+                        at: now,
                         in_this_process: false,
                     },
                     recheck: busy.recheck,
@@ -178,18 +208,18 @@ impl FailedAttempt {
 }
 
 impl PendingAttempt {
-    fn cleanup(&self) -> CleanupGuard<'_> {
+    fn cleanup<'a>(&'a self, owner: &'a Owner) -> CleanupGuard<'a> {
         CleanupGuard::for_attempt(
             &self.context.store,
             self.schedule.releases(),
             &self.key,
-            &self.owner,
-            self.options.op_timeout(),
+            owner,
+            self.options.timeouts(),
             self.sent.after(self.options.ttl()),
         )
     }
 
-    /// Sends the request, and waits for the answer for at most one operation timeout.
+    /// Sends the request, and waits for the answer until the timeout.
     async fn send(&self, head: &mut Option<QueueHead>) -> Result<Attempt, BackendError> {
         let options = &self.options;
         // Fencing tokens for later hand-offs are needed only if there is a waiter for them.
@@ -212,7 +242,7 @@ impl PendingAttempt {
         request.waits = self.waits;
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
         let answer = self.context.store.backend.try_acquire(request);
-        let timeout = options.op_timeout();
+        let timeout = self.timeout;
         let answer = timer::request_timeout(Some(self.sent), timeout, answer).await;
         answer.unwrap_or_else(|| Err(BackendError::no_answer("acquire", timeout)))
     }

@@ -23,7 +23,7 @@ use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
 use crate::engine::lease::{QueueHead, Schedule};
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::engine::store_handle::{InFlightCall, StoreHandle};
-use crate::policy::MIN_DELAY;
+use crate::policy::{MIN_DELAY, Timeouts};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::scale;
 use crate::runtime::shield::Shield;
@@ -58,10 +58,10 @@ fn grant_id(holder: &Holder) -> GrantId {
 /// The waiter's side of a claim. Dropping it releases the claim.
 #[derive(Default)]
 pub(super) struct Claimant {
-    /// The grant in the waiter's first busy answer, and the earliest time of its next request.
+    /// The grant in the waiter's last busy answer, and the earliest time of its next request.
     seen: Option<(GrantId, Deadline)>,
-    /// Whether the store has granted the lock to another caller since that answer.
-    is_overtaken: bool,
+    /// When the waiter last saw that the store has granted the lock to another caller.
+    overtaken_at: Option<Moment>,
     /// Each message lets the [`ClaimTask`] send one request.
     task: Option<watch::Sender<()>>,
 }
@@ -72,16 +72,25 @@ impl Claimant {
     pub(super) fn record_busy(&mut self, acquirer: &Acquirer<'_>, holder: &Holder) -> bool {
         let (grant, now) = (grant_id(holder), Moment::now());
         let later = || now.after(scale(MAX_REQUEST_INTERVAL, 1.0 - fastrand::f64() / 2.0));
-        let (first, next_request) = self.seen.get_or_insert_with(|| (grant, later()));
-        self.is_overtaken |= *first != grant;
-        if self.is_overtaken && next_request.left(&now).is_zero() {
+        let (last, next_request) = self.seen.get_or_insert_with(|| (grant, later()));
+        if std::mem::replace(last, grant) != grant {
+            self.overtaken_at = Some(now);
+        }
+        // A leader may stay for months, and a claim costs a write each second. Other waiters keep
+        // their claims, or they could starve.
+        let is_settled = |at: Moment| at.until(&now) >= acquirer.options.ttl();
+        if acquirer.options.is_candidate() && self.overtaken_at.is_some_and(is_settled) {
+            (self.overtaken_at, self.task) = (None, None);
+        }
+        let is_overtaken = self.overtaken_at.is_some();
+        if is_overtaken && next_request.left(&now).is_zero() {
             *next_request = later();
             match &self.task {
                 Some(task) => task.send_replace(()),
                 None => self.task = ClaimTask::start(acquirer),
             }
         }
-        self.is_overtaken
+        is_overtaken
     }
 }
 
@@ -90,7 +99,7 @@ struct ClaimTask {
     call: InFlightCall,
     schedule: Arc<Schedule>,
     key: LockKey,
-    timeout: Duration,
+    timeouts: Timeouts,
 }
 
 impl ClaimTask {
@@ -99,7 +108,7 @@ impl ClaimTask {
             key: acquirer.key.__helper("next")?,
             call: InFlightCall::begin(Arc::clone(&acquirer.context.store))?,
             schedule: Arc::clone(&acquirer.schedule),
-            timeout: acquirer.resolved.op_timeout(),
+            timeouts: acquirer.resolved.timeouts(),
         };
         let (sender, mut waiter) = watch::channel(());
         acquirer.schedule.runtime().spawn(async move {
@@ -126,9 +135,10 @@ impl ClaimTask {
         let Ok(owner) = Owner::fresh(None) else {
             return;
         };
-        let (store, key, timeout) = (self.store(), &self.key, self.timeout);
+        let (store, key, timeout) = (self.store(), &self.key, self.timeouts.usual);
         let (releases, expiry) = (self.schedule.releases(), Moment::now().after(TTL));
-        let cleanup = CleanupGuard::for_attempt(store, releases, key, &owner, timeout, expiry);
+        let cleanup =
+            CleanupGuard::for_attempt(store, releases, key, &owner, self.timeouts, expiry);
         let request = AcquireRequest::new(key, &owner, TTL);
         let _release = match timer::timeout(timeout, store.backend.try_acquire(request)).await {
             Some(Ok(Attempt::Granted(_))) => cleanup.granted(),

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `attempt.rs` | one request to the store |
 //! | `wait.rs` | when to send the next one, and when to give up |
+//! | `pause.rs` | the length of the pause between two attempts, as a pure function |
 //! | `claim.rs` | how a waiter gets its turn on a store without a queue |
 
 use std::pin::pin;
@@ -29,6 +30,7 @@ mod claim;
 #[cfg(all(test, feature = "mock"))]
 #[allow(clippy::unwrap_used, clippy::panic, reason = "tests with helpers")]
 mod entropy_tests;
+mod pause;
 mod wait;
 
 use attempt::FailedAttempt;
@@ -124,7 +126,7 @@ impl<'a> Acquirer<'a> {
     async fn attempt_once(&self, start: Moment) -> Result<NewLease, LockError> {
         let entered = self.enter_once(start).await;
         let (head, now) = entered.map_err(|failure| failure.into_error(self.key))?;
-        let result = self.attempt(Some(head), None, now, false).await;
+        let result = self.attempt(Some(head), None, now, None).await;
         result.map_err(|failed| failed.failure.into_error(self.key))
     }
 
@@ -191,7 +193,7 @@ impl<'a> Acquirer<'a> {
 
     async fn take_over(&self, from: &Owner, start: Moment) -> Result<NewLease, LockError> {
         // Without the wait queue: only the ticket's owner can have the lock.
-        let result = self.attempt(None, Some(from.clone()), start, false).await;
+        let result = self.attempt(None, Some(from.clone()), start, None).await;
         result.map_err(|failed| match failed.failure {
             AttemptFailure::Error(error) => error,
             AttemptFailure::Busy { holder, .. } => {
@@ -226,7 +228,10 @@ impl<'a> Acquirer<'a> {
         };
         let next = match entered {
             Entered::Head(head) if is_single || !head.is_claim_check_due(now) => {
-                match self.attempt(Some(head), None, now, !is_single).await {
+                match self
+                    .attempt(Some(head), None, now, (!is_single).then_some(start))
+                    .await
+                {
                     Ok(lease) => return Ok(lease),
                     Err(failed) => NextStep::Wait(failed),
                 }
@@ -268,7 +273,7 @@ impl<'a> Acquirer<'a> {
                     let is_new_head = ready_at.is_none();
                     let now = ready_at.take().unwrap_or_else(Moment::now);
                     if !is_new_head || !head.is_claim_check_due(now) {
-                        match self.attempt(Some(head), None, now, true).await {
+                        match self.attempt(Some(head), None, now, Some(start)).await {
                             Ok(lease) => {
                                 retries.outage.answered();
                                 return Ok(lease);

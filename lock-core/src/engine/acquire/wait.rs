@@ -8,8 +8,10 @@ use std::time::Duration;
 use super::Acquirer;
 use super::attempt::FailedAttempt;
 use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
+use super::pause::{Situation, WakeReason};
 use crate::engine::lease::{QueueHead, QueuedWaiter};
 use crate::engine::queue::{AttemptFailure, Turn};
+use crate::engine::refusal::Refusal;
 use crate::engine::store_handle::StoreHandle;
 use crate::engine::subscription::{StoreSession, Subscription};
 use crate::policy::{Delays, MIN_DELAY};
@@ -54,20 +56,8 @@ pub(super) struct RetryLoop<'a> {
     /// The last attempt followed a wake-up, and found the lock busy.
     woken_in_vain: bool,
     claimant: Claimant,
+    refusal: Refusal,
     pub(super) outage: Retrying<'a>,
-}
-
-/// What ends a pause, unless a wake-up comes first.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum WakeReason {
-    /// The time limit of the wait.
-    TimeLimit,
-    /// The delay of the retry policy.
-    RetryDelay,
-    /// The holder's entry should have ended.
-    Expiry,
-    /// A regular check, in case a wake-up was lost.
-    Recheck,
 }
 
 impl<'a> RetryLoop<'a> {
@@ -83,6 +73,7 @@ impl<'a> RetryLoop<'a> {
             last_attempt: start,
             woken_in_vain: false,
             claimant: Claimant::default(),
+            refusal: Refusal::default(),
             outage: acquirer.context.store.outages.retrying(),
         }
     }
@@ -148,7 +139,17 @@ impl<'a> RetryLoop<'a> {
     /// Gives up, unless the lock may have room for the waiter. Then it gets one attempt.
     fn give_up_in_queue(&self, waiter: &QueuedWaiter) -> Result<QueueHead, LockError> {
         let head = waiter.pass_group();
-        head.ok_or_else(|| self.give_up(waiter.last_failure()))
+        head.ok_or_else(|| match waiter.last_failure() {
+            // The lock may be free: no holder was seen.
+            AttemptFailure::Busy { holder, .. }
+                if holder == Holder::new() && self.store().slowness.is_slow() =>
+            {
+                let why =
+                    "the store is slow, and has not answered an earlier caller of this process";
+                LockError::from_backend(self.key(), BackendError::transient(why))
+            }
+            failure => self.give_up(failure),
+        })
     }
 
     /// Waits after a failed attempt until it is time for the next one, or gives up. Returns the
@@ -164,12 +165,7 @@ impl<'a> RetryLoop<'a> {
             released,
             head,
         } = failed;
-        if let AttemptFailure::Error(error) = &failure
-            && !error.is_retryable()
-        {
-            return Err(self.give_up(failure));
-        }
-        let Some(mut head) = head else {
+        let (Some(backoff), Some(mut head)) = (self.backoff_after(&failure), head) else {
             return Err(self.give_up(failure));
         };
         self.last_attempt = Moment::now();
@@ -178,7 +174,10 @@ impl<'a> RetryLoop<'a> {
             return Err(self.give_up(failure));
         }
         self.report(&failure);
-        let op_timeout = self.acquirer.resolved.op_timeout();
+        let op_timeout = self
+            .store()
+            .slowness
+            .timeout(self.acquirer.resolved.timeouts());
         // Enough for the release of the last attempt and for a subscription.
         let timeout = op_timeout.saturating_mul(2).saturating_add(MIN_DELAY);
         head.heartbeat(self.last_attempt, timeout, false);
@@ -199,36 +198,24 @@ impl<'a> RetryLoop<'a> {
             return Ok(head);
         }
         let has_wakeups = is_busy && matches!(session.subscription, Subscription::Active(..));
-        let mut next = if has_wakeups && !is_counted {
-            self.next_retry = None;
-            let recheck = with_jitter(self.acquirer.options.recheck());
-            (recheck, WakeReason::Recheck)
-        } else {
-            let Some(next_retry) = self.next_retry() else {
-                return Err(self.give_up(failure));
-            };
-            let delay = next_retry.saturating_sub(self.start.elapsed());
-            (delay, WakeReason::RetryDelay)
+        let Some((regular, reason)) = self.regular_pause(has_wakeups && !is_counted) else {
+            return Err(self.give_up(failure));
+        };
+        let mut situation = Situation {
+            backoff,
+            has_wakeups,
+            recheck,
+            time_left: self.time_left(),
+            ..Situation::default()
         };
         if let AttemptFailure::Busy { holder, .. } = &failure {
-            if !self.claim_turn(holder, has_wakeups) {
-                next.0 = self.preferred_pause(next.1).unwrap_or(next.0);
-            } else if has_wakeups {
-                next = earlier(next, (MAX_CLAIMANT_PAUSE, WakeReason::Recheck));
-            }
-            if let Some(recheck) = recheck {
-                next = earlier(next, (recheck, WakeReason::Recheck));
-            }
-            if let Some(remaining) = holder.remaining {
-                // The store may have rounded the remaining time down.
-                let expiry = remaining.saturating_add(MIN_DELAY).max(self.expiry_pause);
-                next = earlier(next, (expiry, WakeReason::Expiry));
-            }
+            situation.has_claim = self.claim_turn(holder, has_wakeups);
+            situation.preferred = self.preferred_pause(reason);
+            // The store may have rounded the remaining time down.
+            let expiry = holder.remaining.map(|it| it.saturating_add(MIN_DELAY));
+            situation.expiry = expiry.map(|it| it.max(self.expiry_pause));
         }
-        if let Some(left) = self.time_left() {
-            next = earlier(next, (left, WakeReason::TimeLimit));
-        }
-        let (pause, reason) = (next.0.max(MIN_DELAY), next.1);
+        let (pause, reason) = situation.pause(regular, reason);
         telemetry::waiting(self.key(), pause);
         head.heartbeat(Moment::now(), pause, !has_wakeups);
         let subscription = head
@@ -238,20 +225,43 @@ impl<'a> RetryLoop<'a> {
         let woken = self
             .pause(pause, subscription.filter(|_| has_wakeups))
             .await?;
-        self.woken_in_vain = woken;
-        if woken {
-            self.expiry_pause = MIN_DELAY;
-            return Ok(head);
+        self.end_pause(woken, reason);
+        Ok(head)
+    }
+
+    /// The minimum pause after `failure`. `None` if no retry can help.
+    fn backoff_after(&mut self, failure: &AttemptFailure) -> Option<Duration> {
+        let AttemptFailure::Error(error) = failure else {
+            self.refusal = Refusal::default();
+            return Some(Duration::ZERO);
+        };
+        self.refusal.pause_after(error, self.store().has_accepted())
+    }
+
+    /// The pause that the caller's options ask for. `None` if its retry policy gives up.
+    fn regular_pause(&mut self, relies_on_wakeups: bool) -> Option<(Duration, WakeReason)> {
+        if relies_on_wakeups {
+            self.next_retry = None;
+            return Some((
+                with_jitter(self.acquirer.options.recheck()),
+                WakeReason::Recheck,
+            ));
         }
+        let delay = self.next_retry()?.saturating_sub(self.start.elapsed());
+        Some((delay, WakeReason::RetryDelay))
+    }
+
+    /// An attempt follows each pause, also the last: the lock may have become free meanwhile.
+    fn end_pause(&mut self, woken: bool, reason: WakeReason) {
+        self.woken_in_vain = woken;
         match reason {
-            WakeReason::TimeLimit => return Err(self.give_up(failure)),
+            _ if woken => self.expiry_pause = MIN_DELAY,
             WakeReason::RetryDelay => self.next_retry = None,
             WakeReason::Expiry => {
                 self.expiry_pause = self.expiry_pause.saturating_mul(2).min(MAX_EXPIRY_PAUSE);
             }
-            WakeReason::Recheck => {}
+            WakeReason::Recheck | WakeReason::TimeLimit => {}
         }
-        Ok(head)
     }
 
     /// Tells the log whether the store works, after an attempt that will be repeated.
@@ -407,8 +417,4 @@ impl<'a> RetryLoop<'a> {
 
 fn with_jitter(pause: Duration) -> Duration {
     scale(pause, 1.0 - RECHECK_JITTER * fastrand::f64())
-}
-
-fn earlier(one: (Duration, WakeReason), other: (Duration, WakeReason)) -> (Duration, WakeReason) {
-    if other.0 < one.0 { other } else { one }
 }

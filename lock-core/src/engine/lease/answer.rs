@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Lease;
 use crate::backend::{Ownership, Renew, RenewRequest};
+use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{BackendError, BackendErrorKind, LossReason};
@@ -63,7 +64,9 @@ impl Lease {
         timeout: Duration,
     ) -> RenewalAnswer {
         let requests = [self.renew_request(ttl, how, timeout)];
+        let sent = Moment::now();
         let answers = timer::timeout(timeout, self.store().backend.renew(&requests)).await;
+        self.store().slowness.record(sent.elapsed());
         RenewalAnswer::record(&self.key, answers.into_iter().flatten().next())
     }
 }

@@ -81,13 +81,14 @@ impl Lease {
         last_try: Deadline,
     ) -> Result<(), LockError> {
         // Wait for a renewal in flight, because it could extend the entry after this request. After
-        // one operation timeout, go on without its answer.
-        let _permit = self.begin_update().await;
-        let timeout = self.options.op_timeout();
-        let pause = divide(timeout, 4);
+        // its timeout, go on without its answer.
+        let _permit = self.begin_update_within(self.adaptive_timeout()).await;
+        let pause = divide(self.options.op_timeout(), 4);
         let mut unknown = None;
         loop {
             let ttl = end.left(&Moment::now()).max(MIN_TTL);
+            let left = last_try.left(&Moment::now()).max(self.options.op_timeout());
+            let timeout = self.adaptive_timeout().min(left);
             let answer = self.send_renewal(ttl, Renew::Exactly, timeout).await;
             // The period is over, and an earlier unanswered request may have ended the entry as
             // intended. So a missing entry does not prove that the lock was lost.

@@ -161,6 +161,11 @@ impl Lease {
         &self.context.store
     }
 
+    /// The timeout of a request that is repeated if it fails.
+    fn adaptive_timeout(&self) -> Duration {
+        self.store().slowness.timeout(self.options.timeouts())
+    }
+
     fn state(&self) -> StateGuard<'_> {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         StateGuard::new(state, &self.changed)

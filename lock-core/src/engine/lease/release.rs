@@ -157,7 +157,10 @@ impl Lease {
         let timeout = self.options.op_timeout();
         let release = store.backend.release(&self.key, &self.owner);
         let answer = timer::request_timeout(now, timeout, release).await;
-        let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("release", timeout)));
+        let answer = answer.unwrap_or_else(|| {
+            store.slowness.record(timeout);
+            Err(BackendError::no_answer("release", timeout))
+        });
         store.released(&self.key, answer)
     }
 
@@ -211,7 +214,7 @@ impl Lease {
             schedule.releases(),
             &self.key,
             &self.owner,
-            self.options.op_timeout(),
+            self.options.timeouts(),
             latest_expiry,
             successor.map(|successor| (successor, Arc::clone(self))),
         )

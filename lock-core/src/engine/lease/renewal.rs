@@ -142,7 +142,7 @@ impl Lease {
         let spare = divide(ttl.saturating_sub(interval), 2);
         Some(RenewalPlan {
             ttl: options.ttl().max(state.entry_time_left(now)),
-            timeout: options.op_timeout().min(spare),
+            timeout: self.adaptive_timeout().min(spare),
             alone: std::mem::take(&mut state.renew_alone),
         })
     }

@@ -1,20 +1,32 @@
 //! Renews all leases that are due with as few requests as possible.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 
 use super::Lease;
 use super::answer::RenewalAnswer;
 use super::renewal::RenewalPlan;
-use crate::backend::Renew;
+use crate::backend::{Ownership, Renew};
 use crate::engine::schedule::{DueBatch, MAX_BATCH, Scheduled};
 use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock::Moment;
-use crate::runtime::timer;
+use crate::runtime::{threads, timer};
 use crate::telemetry::catch_panic;
+use crate::types::error::{BackendError, BackendErrorKind};
+
+/// A request that fails unsent after this time has waited for a connection. It was not refused.
+const SLOW_CONNECTION: Duration = Duration::from_millis(500);
+
+/// A runtime that does not start a task within this time counts as blocked.
+const BLOCKED_AFTER: Duration = Duration::from_millis(100);
+
+type Answers = Vec<Result<Ownership, BackendError>>;
 
 impl Scheduled for Lease {
     fn store(&self) -> &Arc<StoreHandle> {
@@ -73,6 +85,7 @@ struct RenewalBatch {
 }
 
 /// The renewal of one lease.
+#[derive(Clone)]
 struct Renewal {
     lease: Arc<Lease>,
     ttl: Duration,
@@ -89,15 +102,17 @@ impl RenewalBatch {
         if self.renewals.is_empty() {
             return;
         }
-        let answers = {
-            let requests = self
-                .renewals
-                .iter()
-                .map(|Renewal { lease, ttl }| lease.renew_request(*ttl, Renew::AtLeast, timeout));
-            let requests: Vec<_> = requests.collect();
-            timer::timeout_from(Some(sent), timeout, store.backend.renew(&requests)).await
-        };
-        let mut answers = answers.unwrap_or_default().into_iter();
+        let mut answers = request(store, &self.renewals, timeout).await;
+        let is_connecting = sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(was_not_sent);
+        if is_connecting && threads::is_here() {
+            let others = self.request_on_application_runtime().await;
+            for (answer, other) in answers.iter_mut().zip(others.unwrap_or_default()) {
+                if was_not_sent(answer) {
+                    *answer = other;
+                }
+            }
+        }
+        let mut answers = answers.into_iter();
         let now = Moment::now();
         for Renewal { lease, ttl } in self.renewals.drain(..) {
             let answer = RenewalAnswer::record(&lease.key, answers.next());
@@ -107,6 +122,49 @@ impl RenewalBatch {
         }
         store.losses.check();
     }
+
+    /// Sends the batch over the connection on which its locks were acquired. The renewal thread
+    /// may have connections of its own, and opening one takes several round trips. Returns `None`
+    /// if the application's runtime is blocked or has ended.
+    async fn request_on_application_runtime(&self) -> Option<Answers> {
+        let leases = || self.renewals.iter().map(|renewal| &renewal.lease);
+        let timeout = leases().map(|lease| lease.adaptive_timeout()).min()?;
+        let (store, renewals) = (Arc::clone(&self.store), self.renewals.clone());
+        let (started, has_started) = oneshot::channel();
+        let send = async move {
+            started.send(()).ok()?;
+            for Renewal { lease, ttl } in &renewals {
+                lease.state().record_request(Moment::now(), *ttl);
+            }
+            Some(request(&store, &renewals, timeout).await)
+        };
+        // Dropping the set aborts the task.
+        let mut task = JoinSet::new();
+        task.spawn_on(send, leases().next()?.schedule.runtime());
+        timer::timeout(BLOCKED_AFTER, has_started).await?.ok()?;
+        let answers = timer::timeout(timeout, pin!(task.join_next())).await;
+        let mut answers = answers.and_then(|it| it?.ok()?).unwrap_or_default();
+        answers.resize(
+            self.renewals.len(),
+            Err(BackendError::no_answer("renew", timeout)),
+        );
+        Some(answers)
+    }
+}
+
+/// Sends one request. After a timeout there are no answers.
+async fn request(store: &StoreHandle, renewals: &[Renewal], timeout: Duration) -> Answers {
+    let requests = renewals
+        .iter()
+        .map(|Renewal { lease, ttl }| lease.renew_request(*ttl, Renew::AtLeast, timeout));
+    let (requests, sent): (Vec<_>, _) = (requests.collect(), Moment::now());
+    let answers = timer::timeout_from(Some(sent), timeout, store.backend.renew(&requests)).await;
+    store.slowness.record(sent.elapsed());
+    answers.unwrap_or_default()
+}
+
+fn was_not_sent(answer: &Result<Ownership, BackendError>) -> bool {
+    matches!(answer, Err(error) if error.kind() == BackendErrorKind::Transient)
 }
 
 impl Drop for RenewalBatch {

@@ -126,13 +126,13 @@ impl Lease {
         }
         let (lease, call) = (Arc::clone(self), self.context.store.owned_call());
         self.schedule.runtime().spawn(async move {
-            if let Ok(permit) = lease.begin_update().await {
+            if let Ok(permit) = lease.begin_update_within(lease.adaptive_timeout()).await {
                 let start = Moment::now();
                 let request = UpdateRequest {
                     start,
                     target: end.left(&start).max(MIN_TTL),
                     how: Renew::Exactly,
-                    limit: lease.options.op_timeout(),
+                    limit: lease.adaptive_timeout(),
                     for_holder: false,
                 };
                 // After a failure the entry ends with the ttl that it has.
@@ -144,6 +144,13 @@ impl Lease {
 
     /// Waits until no update is in progress, at most for one operation timeout.
     pub(super) async fn begin_update(self: &Arc<Self>) -> Result<UpdatePermit, LockError> {
+        self.begin_update_within(self.options.op_timeout()).await
+    }
+
+    pub(super) async fn begin_update_within(
+        self: &Arc<Self>,
+        limit: Duration,
+    ) -> Result<UpdatePermit, LockError> {
         let first = UpdatePermit::try_new(self, &mut self.state());
         if let Some(permit) = first {
             return Ok(permit);
@@ -166,7 +173,7 @@ impl Lease {
                 }
             }
         });
-        let permit = timer::timeout(self.options.op_timeout(), permit).await;
+        let permit = timer::timeout(limit, permit).await;
         permit.ok_or_else(|| self.update_in_progress())
     }
 

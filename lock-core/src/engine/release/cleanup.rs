@@ -1,6 +1,7 @@
 //! Background releases: of attempts with an unknown outcome, of dropped guards, and of releases
 //! that failed.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::sync::oneshot;
 use crate::backend::Ownership;
 use crate::engine::release::limiter::ReleaseLimiter;
 use crate::engine::store_handle::{InFlightCall, StoreHandle};
+use crate::policy::Timeouts;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
@@ -32,7 +34,7 @@ pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
     releases: &'a Arc<ReleaseLimiter>,
     key: &'a LockKey,
     owner: &'a Owner,
-    op_timeout: Duration,
+    timeouts: Timeouts,
     latest_expiry: Deadline,
     may_appear_later: bool,
     /// Dropped when the first release was answered or has timed out.
@@ -46,14 +48,15 @@ struct BackgroundRelease<T> {
     releases: Arc<ReleaseLimiter>,
     key: LockKey,
     owner: Owner,
-    op_timeout: Duration,
+    timeouts: Timeouts,
     /// The entry has ended by then on its own.
     latest_expiry: Deadline,
     /// The request that creates the entry may still be on its way, so one release is not enough.
     may_appear_later: bool,
     /// Dropped when the first release was answered or has timed out.
     until_answered: Option<T>,
-    _call: InFlightCall,
+    /// Makes a shutdown wait. `None` once no entry is known to be left.
+    call: Option<InFlightCall>,
 }
 
 /// How one background release has ended.
@@ -80,11 +83,10 @@ impl<'a> CleanupGuard<'a> {
         releases: &'a Arc<ReleaseLimiter>,
         key: &'a LockKey,
         owner: &'a Owner,
-        op_timeout: Duration,
+        timeouts: Timeouts,
         latest_expiry: Deadline,
     ) -> Self {
-        let mut guard =
-            Self::for_entry(store, releases, key, owner, op_timeout, latest_expiry, None);
+        let mut guard = Self::for_entry(store, releases, key, owner, timeouts, latest_expiry, None);
         guard.may_appear_later = true;
         guard
     }
@@ -98,7 +100,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
         releases: &'a Arc<ReleaseLimiter>,
         key: &'a LockKey,
         owner: &'a Owner,
-        op_timeout: Duration,
+        timeouts: Timeouts,
         latest_expiry: Deadline,
         keep: Option<K>,
     ) -> Self {
@@ -107,7 +109,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             releases,
             key,
             owner,
-            op_timeout,
+            timeouts,
             latest_expiry,
             may_appear_later: false,
             keep,
@@ -143,11 +145,11 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             releases: Arc::clone(self.releases),
             key: self.key.clone(),
             owner: self.owner.clone(),
-            op_timeout: self.op_timeout,
+            timeouts: self.timeouts,
             latest_expiry: self.latest_expiry,
             may_appear_later: self.may_appear_later,
             until_answered: Some((first_done, self.keep.take())),
-            _call: self.store.owned_call(),
+            call: Some(self.store.owned_call()),
         };
         self.releases.spawner().spawn(release);
     }
@@ -163,6 +165,10 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
     type Output = ();
 
     async fn run(&mut self, delay: Option<EndDelay>) {
+        if self.call.is_none() {
+            // The runtime has ended during `watch_for_entry`, which does not delay the exit.
+            return;
+        }
         let mut last = match delay {
             Some(_) => self.release_before_exit().await,
             None => self.release().await,
@@ -171,18 +177,23 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
         if last.is_answered() && !self.may_appear_later {
             return;
         }
-        let mut pause = self.op_timeout;
+        let mut is_missing = self.may_appear_later && last != Outcome::Gone;
+        if is_missing {
+            self.store.abandoned.add(&self.key, &self.owner);
+        }
+        let mut pause = self.timeouts.usual;
         loop {
             timer::sleep(pause).await;
             let before = std::mem::replace(&mut last, self.release().await);
+            is_missing &= last != Outcome::Gone;
             // A store that wakes from a stall can handle the release before the waiting attempt.
             if self.may_appear_later && (before, last) == (Outcome::TimedOut, Outcome::NotFound) {
-                pause = self.op_timeout;
+                pause = self.timeouts.usual;
                 continue;
             }
             let left = self.time_left();
             if last.is_answered() || left.is_zero() {
-                return;
+                break;
             }
             if self.store.calls() > MAX_CALLS {
                 self.store.losses.left_to_expire(&self.key);
@@ -190,16 +201,37 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             }
             pause = pause.saturating_mul(2).min(left);
         }
+        self.call = None;
+        if is_missing && self.store.slowness.is_slow() {
+            self.store
+                .unless_closed(pin!(self.watch_for_entry(pause)))
+                .await;
+        }
     }
 }
 
 impl<T> BackgroundRelease<T> {
+    /// Repeats the release of an attempt that may be stalled, with pauses that double.
+    async fn watch_for_entry(&self, mut pause: Duration) {
+        loop {
+            pause = pause.saturating_mul(2);
+            if pause >= self.time_left() {
+                return;
+            }
+            timer::sleep(pause).await;
+            if !self.store.abandoned.contains(&self.owner) || self.release().await == Outcome::Gone
+            {
+                return;
+            }
+        }
+    }
+
     /// How long there may be an entry: until its latest expiry, and for another operation timeout,
     /// within which a request without an answer may have been applied.
     fn time_left(&self) -> Duration {
         let now = Moment::now();
         let past = self.latest_expiry.past(&now);
-        let extra = self.op_timeout.saturating_sub(past);
+        let extra = self.timeouts.usual.saturating_sub(past);
         self.latest_expiry.left(&now).saturating_add(extra)
     }
 
@@ -223,15 +255,16 @@ impl<T> BackgroundRelease<T> {
             return Outcome::Gone;
         }
         let release = self.store.backend.release(&self.key, &self.owner);
-        let answer = permit.run(self.op_timeout, release).await;
+        let (sent, timeout) = (Moment::now(), self.store.slowness.timeout(self.timeouts));
+        let answer = permit.run(timeout, release).await;
+        self.store.slowness.record(sent.elapsed());
         let outcome = match answer {
             Some(Ok(Ownership::Held)) => Outcome::Gone,
             Some(Ok(_)) => Outcome::NotFound,
             Some(Err(_)) => Outcome::Failed,
             None => Outcome::TimedOut,
         };
-        let answer =
-            answer.unwrap_or_else(|| Err(BackendError::no_answer("release", self.op_timeout)));
+        let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("release", timeout)));
         let answer = self.store.released(&self.key, answer);
         if !self.may_appear_later {
             telemetry::released(&self.key, &answer);

@@ -1,5 +1,6 @@
 //! Releases that no caller waits for.
 
+pub(crate) mod abandoned;
 pub(crate) mod cleanup;
 pub(crate) mod limiter;
 pub(crate) mod pending;

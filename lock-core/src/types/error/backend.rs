@@ -40,8 +40,9 @@ pub enum BackendErrorKind {
     /// Not applied, and may succeed later: connection refused, failover, a store that is loading.
     /// `acquire` retries.
     Transient,
-    /// Not applied, and needs a change first: wrong credentials, missing permission. `acquire` does
-    /// not retry. A held lock is renewed again until its deadline.
+    /// Not applied, and needs a change first: wrong credentials, missing permission. `acquire`
+    /// retries only if the store has accepted this client before, and for at most two minutes. A
+    /// held lock is renewed again until its deadline.
     Permanent,
     /// May have been applied: no answer, or a connection that broke after sending. `acquire`
     /// retries, and releases a grant that may exist.
@@ -77,7 +78,9 @@ impl BackendError {
 
     /// The error of a request that was not answered within `timeout`.
     pub(crate) fn no_answer(request: &str, timeout: Duration) -> Self {
-        Self::unknown(format!("no answer to {request} within {timeout:?}"))
+        Self::unknown(format!(
+            "no answer to {request} within {timeout:?} (the operation timeout)"
+        ))
     }
 
     /// An error of `kind`. `message` is one line for people, without secrets.

@@ -139,6 +139,7 @@ pub(crate) fn parse<S: Clone>(
         connect_timeout: settings.connect_timeout,
         connection_wait: settings.connection_wait,
         response_timeout: settings.response_timeout,
+        probe_timeout: settings.probe_timeout,
         library: settings.library.clone(),
     };
     let all = |endpoint: &Endpoint<S>, port| -> Result<Vec<_>, BackendError> {

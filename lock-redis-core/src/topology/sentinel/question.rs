@@ -41,7 +41,7 @@ impl<C: Client> Question<C> {
                 }
             };
             let question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name];
-            let Ok(reply) = timeout(sentinel.response_timeout, open.send(&question)).await else {
+            let Ok(reply) = timeout(sentinel.probe_timeout, open.send(&question)).await else {
                 return Ok(None);
             };
             let reply = reply?;

@@ -342,7 +342,7 @@ async fn wrong_credentials_and_invalid_urls_are_errors_without_secrets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_password_fails_at_once() {
+async fn a_changed_password_is_a_permanent_error() {
     let cluster = RedisCluster::start();
     for node in &cluster.nodes {
         node.add_user("locks", "pw", "~* &* +@all");
@@ -355,7 +355,9 @@ async fn a_changed_password_fails_at_once() {
         node.cli(&["ACL", "SETUSER", "locks", "resetpass", ">other"]);
         node.cli(&["CLIENT", "KILL", "USER", "locks"]);
     }
-    let error = soon("a refusal", lock.acquire()).await.unwrap_err();
+    let error = soon("a refusal", lock.with_wait(2 * SECOND).acquire())
+        .await
+        .unwrap_err();
     assert!(!error.is_retryable(), "{error:?}");
     assert!(error.to_string().contains("credentials"), "{error}");
 }

@@ -121,13 +121,15 @@ async fn what_a_server_says_instead_of_serving_is_classified_the_same_for_all_ca
         assert_eq!(error.is_retryable(), kind != Permanent, "{text}: {error}");
         assert_eq!(is_unknown(&error), kind == Unknown, "{text}: {error}");
         assert!(!error.is_busy() && !exists(&server, "k"), "{text}");
-        // A waiter tries again unless the error is permanent.
-        if kind == Permanent {
+        // A waiter tries again. It gets a permanent error at the end of its wait.
+        let wait = if kind == Permanent {
             always_says(Match::acquire().key("k"));
+            100 * MS
         } else {
             says(Match::acquire().key("k"));
-        }
-        match lock.acquire().await {
+            LASTING
+        };
+        match lock.clone().with_wait(wait).acquire().await {
             Ok(guard) => {
                 assert_ne!(kind, Permanent, "{text}");
                 always_says(release_of_holder(&server, "k"));

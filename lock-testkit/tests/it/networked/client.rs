@@ -1,11 +1,11 @@
 //! The client of the tiny store, with one flaw or none.
 
 use std::fmt;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::{BackendError, Moment};
+use lock_core::{BackendError, BackendErrorKind, Moment};
 use lock_testkit::deployment::Password;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
@@ -33,6 +33,8 @@ pub(super) enum ClientFlaw {
     PrintsThePassword,
     RepeatsRenewalsAfterAPause,
     WaitsBrieflyForAnswers,
+    WaitsForAnAbandonedLogin,
+    ClosesAfterARefusal,
 }
 use ClientFlaw::*;
 
@@ -44,6 +46,7 @@ pub(super) struct Client {
     ports: Vec<u16>,
     /// The index of the port that worked last.
     working: Arc<AtomicUsize>,
+    has_unfinished_login: Arc<AtomicBool>,
     password: Arc<dyn Fn() -> String + Send + Sync>,
     wire: Arc<AsyncMutex<Option<Wire>>>,
     pub(super) last_request: Arc<Mutex<Moment>>,
@@ -63,6 +66,7 @@ impl Client {
             flaw,
             ports: ports.to_vec(),
             working: Arc::default(),
+            has_unfinished_login: Arc::default(),
             password: Arc::new(move || password.as_ref().map_or(first.clone(), Password::get)),
             wire: Arc::default(),
             last_request: Arc::new(Mutex::new(Moment::now())),
@@ -73,6 +77,11 @@ impl Client {
 
     /// Logs in at the primary.
     async fn open(&self) -> Result<Wire, BackendError> {
+        if self.has_unfinished_login.swap(true, Ordering::SeqCst)
+            && self.flaw == WaitsForAnAbandonedLogin
+        {
+            std::future::pending::<()>().await;
+        }
         let (working, all) = (self.working.load(Ordering::SeqCst), self.ports.len());
         let (first, count, limit) = match self.flaw {
             TriesOneAddress => (0, 1, LIMIT),
@@ -91,11 +100,13 @@ impl Client {
                 && answer == "ok"
             {
                 self.working.store(index, Ordering::SeqCst);
+                self.has_unfinished_login.store(false, Ordering::SeqCst);
                 return Ok(wire);
             }
         }
         Err(match self.flaw {
             CallsUnsentRequestsUnknown => BackendError::unknown("no login"),
+            ClosesAfterARefusal => BackendError::new(BackendErrorKind::Closed, "no login"),
             PrintsThePassword => BackendError::transient(format!("{login} has failed")),
             _ => BackendError::transient("no login"),
         })

@@ -31,6 +31,8 @@ struct Tiny {
 
 impl Deployment for Tiny {
     type Backend = Client;
+    // After a timeout, the client logs in again.
+    const ROUND_TRIPS: u32 = 2;
 
     async fn start() -> Self {
         let (of_store, flaw) = FLAWS.get();
@@ -66,7 +68,8 @@ impl Deployment for Tiny {
 
 mod no_flaw {
     lock_testkit::deployment_cases!(
-        super::Tiny: connections, addresses, failover, passwords, late_copies, distance
+        super::Tiny: connections, addresses, failover, passwords, late_copies, distance, slowness,
+        refusals
     );
 }
 
@@ -97,7 +100,7 @@ macro_rules! rejections {
 
         #[test]
         fn every_case_rejects_some_flaw() {
-            for case in Case::all().map(|case| case.to_string()) {
+            for case in Case::all().chain(Case::opt_in()).map(|case| case.to_string()) {
                 assert!([$($case),+].contains(&case.as_str()), "{case}");
             }
         }
@@ -153,4 +156,10 @@ rejections! {
         "distance::near_and_distant_waiters_are_all_served", "all waiters are served";
     serving_the_fastest_waiter: IgnoresTheQueue Nothing,
         "distance::a_distant_waiter_is_served_in_its_turn", "not served in order";
+    a_time_limit_for_a_quick_server: Nothing WaitsBrieflyForAnswers,
+        "slowness::locks_outlast_slow_answers", "is not granted|the lock is lost";
+    one_login_at_a_time: Nothing WaitsForAnAbandonedLogin,
+        "slowness::a_held_lock_outlasts_logins_that_hang", "too late";
+    closing_after_a_refusal: Nothing ClosesAfterARefusal,
+        "refusals::a_waiter_outlasts_refused_logins", "has ended the wait";
 }

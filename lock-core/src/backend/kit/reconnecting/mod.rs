@@ -1,9 +1,14 @@
 //! A connection that is opened when it is needed, and replaced when it is of no use any more.
+//!
+//! A connection without replies may be dead, or its server may be slow. Then a login, with its
+//! several round trips, is slower still. So a silent connection is only *suspect*: another one is
+//! opened beside it, and requests use the suspect one if that takes long.
 
 use std::fmt::{self, Display};
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
@@ -18,6 +23,15 @@ use crate::runtime::threads::SharedRuntime;
 use crate::runtime::timer;
 use crate::types::error::BackendError;
 
+/// A suspect connection is closed if another request has waited this long in vain.
+const DEAD_AFTER: Duration = Duration::from_secs(5);
+
+/// It is also closed if callers with shorter timeouts have got no reply for this long.
+const LONGEST_SUSPICION: Duration = Duration::from_secs(30);
+
+/// How many attempts to open one connection run at the same time.
+const MAX_LOGINS: usize = 5;
+
 /// Opens the connections of a [`Reconnecting`]. It displays the server's address, without secrets.
 pub trait Connect: Display + Send + Sync + 'static {
     /// An open connection.
@@ -29,6 +43,12 @@ pub trait Connect: Display + Send + Sync + 'static {
     /// Whether `connection` may get another request: it is not known to be closed, or to lead to a
     /// former primary. Called before each request, under a mutex, so it does no I/O.
     fn is_usable(&self, connection: &Self::Connection) -> bool;
+
+    /// The time after which another attempt to connect starts beside one that may hang, up to five
+    /// in all. The first result counts. Default: `None`, for a single attempt.
+    fn hedge_after(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// A connection that is opened once for all callers, and replaced when it is closed, silent or
@@ -68,10 +88,12 @@ struct Slot<C: Connect> {
     state: Mutex<State<C::Connection>>,
 }
 
-enum State<T> {
-    Closed,
-    Opening(Opening<T>),
-    Open(Arc<Open<T>>),
+struct State<T> {
+    open: Option<Arc<Open<T>>>,
+    /// The task that opens the next connection.
+    opening: Option<Opening<T>>,
+    /// When a request began to wait for `opening` in place of a suspect connection.
+    replacing_since: Option<Moment>,
 }
 
 /// The result of the task that opens a connection. Several requests can wait for it.
@@ -82,6 +104,13 @@ type Opening<T> = watch::Receiver<Option<Result<Arc<Open<T>>, BackendError>>>;
 pub struct Open<T> {
     connection: T,
     silence: Silence,
+    is_suspect: AtomicBool,
+}
+
+impl<T> Open<T> {
+    fn is_suspect(&self) -> bool {
+        self.is_suspect.load(Ordering::Relaxed)
+    }
 }
 
 impl<T> Deref for Open<T> {
@@ -109,7 +138,11 @@ impl<C: Connect> Reconnecting<C> {
         Self(Arc::new(Slot {
             connector,
             runtime,
-            state: Mutex::new(State::Closed),
+            state: Mutex::new(State {
+                open: None,
+                opening: None,
+                replacing_since: None,
+            }),
         }))
     }
 
@@ -119,16 +152,22 @@ impl<C: Connect> Reconnecting<C> {
         &self.0.connector
     }
 
-    /// The connection, if one is open and usable.
+    /// The connection, if one is open, usable and not silent.
     #[must_use]
     pub fn current(&self) -> Option<Arc<Open<C::Connection>>> {
-        match &*lock(&self.0.state) {
-            State::Open(open) if self.0.connector.is_usable(open) => Some(Arc::clone(open)),
-            _ => None,
-        }
+        self.usable(&lock(&self.0.state))
+            .filter(|open| !open.is_suspect())
     }
 
-    /// The open connection, or a new one.
+    fn usable(&self, state: &State<C::Connection>) -> Option<Arc<Open<C::Connection>>> {
+        state
+            .open
+            .clone()
+            .filter(|open| self.0.connector.is_usable(open))
+    }
+
+    /// The open connection, or a new one. If a silent connection cannot be replaced quickly, it is
+    /// returned again, because the server may only be slow.
     ///
     /// # Errors
     ///
@@ -165,7 +204,31 @@ impl<C: Connect> Reconnecting<C> {
     }
 
     async fn opened(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
-        let mut opening = self.join_opening()?;
+        let opening = self.join_opening()?;
+        if let Some(grace) = self.time_to_replace() {
+            match timer::timeout(grace, pin!(self.result_of(opening.clone()))).await {
+                Some(result) if result.is_ok() || timer::is_last_poll() => return result,
+                _ => {}
+            }
+            if let Some(suspect) = self.usable(&lock(&self.0.state)) {
+                return Ok(suspect);
+            }
+        }
+        self.result_of(opening).await
+    }
+
+    /// How much longer requests wait for the successor of a suspect connection, if there is one.
+    fn time_to_replace(&self) -> Option<Duration> {
+        let (now, mut state) = (Moment::now(), lock(&self.0.state));
+        let suspect = self.usable(&state).filter(|open| open.is_suspect())?;
+        let since = state.replacing_since.get_or_insert(now);
+        Some(suspect.silence.limit().saturating_sub(since.until(&now)))
+    }
+
+    async fn result_of(
+        &self,
+        mut opening: Opening<C::Connection>,
+    ) -> Result<Arc<Open<C::Connection>>, BackendError> {
         let mut result = pin!(async {
             let result = opening.wait_for(Option::is_some).await;
             result.ok().and_then(|result| result.clone())
@@ -190,17 +253,17 @@ impl<C: Connect> Reconnecting<C> {
             None => current_runtime()?,
         };
         let mut state = lock(&self.0.state);
-        match &*state {
-            // Another task has opened it since the caller looked.
-            State::Open(open) if self.0.connector.is_usable(open) => {
-                return Ok(watch::channel(Some(Ok(Arc::clone(open)))).1);
-            }
-            // If the task was dropped unfinished, its sender is gone.
-            State::Opening(opening) if opening.has_changed().is_ok() => return Ok(opening.clone()),
-            _ => {}
+        // Another task has opened it since the caller looked.
+        if let Some(open) = self.usable(&state).filter(|open| !open.is_suspect()) {
+            return Ok(watch::channel(Some(Ok(open))).1);
+        }
+        // If the task was dropped unfinished, its sender is gone.
+        if let Some(opening) = state.opening.as_ref().filter(|it| it.has_changed().is_ok()) {
+            return Ok(opening.clone());
         }
         let (sender, opening) = watch::channel(None);
-        let old = std::mem::replace(&mut *state, State::Opening(opening.clone()));
+        (state.opening, state.replacing_since) = (Some(opening.clone()), None);
+        let old = state.open.take_if(|open| !self.0.connector.is_usable(open));
         drop(state);
         drop(old);
         let slot = Arc::clone(&self.0);
@@ -211,9 +274,7 @@ impl<C: Connect> Reconnecting<C> {
     /// Makes the next request open a new connection, unless `open` was replaced already.
     pub fn discard(&self, open: &Arc<Open<C::Connection>>) {
         let mut state = lock(&self.0.state);
-        if matches!(&*state, State::Open(current) if Arc::ptr_eq(current, open)) {
-            *state = State::Closed;
-        }
+        state.open.take_if(|current| Arc::ptr_eq(current, open));
     }
 
     /// Notes that a request goes over `open`, and was `sent` at this moment. If the result is
@@ -233,16 +294,44 @@ impl<C: Connect> Reconnecting<C> {
 
 impl<C: Connect> Slot<C> {
     async fn open(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
-        let start = Moment::now();
-        let result = self.connector.connect().await.map(|connection| {
-            let silence = Silence::after_opening(start.elapsed());
-            Arc::new(Open {
-                connection,
-                silence,
-            })
-        });
-        *lock(&self.state) = result.clone().map_or(State::Closed, State::Open);
+        let result = self.connect_hedged().await;
+        let mut state = lock(&self.state);
+        state.opening = None;
+        let old = result.clone().map(|open| state.open.replace(open));
+        drop(state);
+        drop(old);
         result
+    }
+
+    async fn connect_hedged(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
+        let mut attempts = Vec::new();
+        loop {
+            attempts.push(Box::pin(self.connect()));
+            let pause = self
+                .connector
+                .hedge_after()
+                .filter(|_| attempts.len() < MAX_LOGINS);
+            let first = poll_fn(|context| {
+                let mut polled = attempts.iter_mut().map(|it| it.as_mut().poll(context));
+                polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+            });
+            let Some(pause) = pause else {
+                return first.await;
+            };
+            if let Some(result) = timer::timeout(pause, first).await {
+                return result;
+            }
+        }
+    }
+
+    async fn connect(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
+        let start = Moment::now();
+        let connection = self.connector.connect().await?;
+        Ok(Arc::new(Open {
+            connection,
+            silence: Silence::after_opening(start.elapsed()),
+            is_suspect: AtomicBool::new(false),
+        }))
     }
 }
 
@@ -270,6 +359,9 @@ impl<C: Connect> PendingReply<'_, C> {
     /// The server has replied, perhaps with an error, or the connection has ended.
     pub fn finish(self) {
         self.open.silence.end();
+        if self.open.is_suspect() {
+            self.open.is_suspect.store(false, Ordering::Relaxed);
+        }
         self.ignore();
     }
 
@@ -282,7 +374,16 @@ impl<C: Connect> PendingReply<'_, C> {
 
 impl<C: Connect> Drop for PendingReply<'_, C> {
     fn drop(&mut self) {
-        if self.open.silence.continues(&self.sent) {
+        // The clock panics while a thread is being destroyed.
+        let is_dead = || {
+            current_runtime().is_ok()
+                && (self.sent.elapsed() >= DEAD_AFTER
+                    || self.open.silence.duration() >= LONGEST_SUSPICION)
+        };
+        if self.open.silence.continues(&self.sent)
+            && self.open.is_suspect.swap(true, Ordering::Relaxed)
+            && is_dead()
+        {
             self.reconnecting.discard(self.open);
         }
     }

@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 use super::*;
 use crate::types::error::BackendErrorKind;
 
+const SECOND: Duration = Duration::from_secs(1);
 const OPENING: Duration = Duration::from_millis(100);
 
 /// Its connections are numbered from 1.
@@ -14,6 +15,8 @@ const OPENING: Duration = Duration::from_millis(100);
 struct Server {
     attempts: AtomicU32,
     refuses: AtomicBool,
+    /// Whether a login that begins now never ends.
+    hangs: AtomicBool,
     /// The connections up to this one are closed.
     closed: AtomicU32,
 }
@@ -29,11 +32,18 @@ impl Connect for Server {
 
     async fn connect(&self) -> Result<u32, BackendError> {
         let number = self.attempts.fetch_add(1, Ordering::SeqCst) + 1;
+        if self.hangs.load(Ordering::SeqCst) {
+            std::future::pending::<()>().await;
+        }
         sleep(OPENING).await;
         if self.refuses.load(Ordering::SeqCst) {
             return Err(BackendError::transient("refused"));
         }
         Ok(number)
+    }
+
+    fn hedge_after(&self) -> Option<Duration> {
+        Some(3 * SECOND)
     }
 
     fn is_usable(&self, number: &u32) -> bool {
@@ -123,4 +133,38 @@ fn a_connection_on_the_thread_of_the_library_needs_no_timers_of_the_caller() {
     let connection = Reconnecting::on(SharedRuntime::get().unwrap(), Server::default());
     let bare = Builder::new_current_thread().build().unwrap();
     assert_eq!(bare.block_on(number(&connection)), 1);
+}
+
+/// Sends a request, and gives up after `time`. Returns the number of its connection.
+async fn give_up(connection: &Reconnecting<Server>, time: Duration) -> u32 {
+    let open = connection.get().await.unwrap();
+    let _pending = connection.pending_reply(&open, Moment::now());
+    sleep(time).await;
+    **open
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_connection_is_used_until_it_is_replaced_or_dead() {
+    let connection = Reconnecting::new(Server::default());
+    give_up(&connection, 2 * SECOND).await;
+    connection.connector().hangs.store(true, Ordering::SeqCst);
+    assert_eq!(give_up(&connection, 2 * SECOND).await, 1);
+    let open = connection.get().await.unwrap();
+    assert!(connection.current().is_none());
+    connection.pending_reply(&open, Moment::now()).finish();
+    assert!(connection.current().is_some(), "a reply ends the suspicion");
+    for _ in 0..2 {
+        assert_eq!(give_up(&connection, DEAD_AFTER).await, 1);
+    }
+    timeout(60 * SECOND, connection.get()).await.unwrap_err();
+    assert_eq!(connection.connector().attempts.load(Ordering::SeqCst), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_that_hangs_does_not_delay_the_next_one() {
+    let connection = Reconnecting::new(Server::default());
+    connection.connector().hangs.store(true, Ordering::SeqCst);
+    timeout(7 * SECOND, connection.get()).await.unwrap_err();
+    connection.connector().hangs.store(false, Ordering::SeqCst);
+    assert_eq!(timeout(3 * SECOND, number(&connection)).await, Ok(4));
 }

@@ -70,6 +70,30 @@ async fn old_and_new_clients_exclude_each_other_after_an_ordered_failover() {
     assert_eq!(old.cli(&["ROLE"]).array()[0].text(), "master");
 }
 
+#[tokio::test]
+async fn a_slow_reply_of_a_former_primary_does_not_count() {
+    let (sentinel, old, new) = (start(), RedisServer::start(), RedisServer::start());
+    let one = &sentinel.sentinels[0];
+    name(one, &old);
+    let (client, key, mine) = (client([one.url()], "other").await, key("k"), owner());
+    take(&client, &key, &mine).await;
+    let renewal = || renew(&client, &key, &mine, TTL, Renew::AtLeast);
+    still_held(renewal().await);
+    old.cli(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    let (renewed, ()) = tokio::join!(biased; renewal(), async {
+        name(one, &new);
+        new.cli(&["SET", "k", "x"]);
+        eventually("the client uses the new primary", async || {
+            matches!(timeout(100 * MS, client.inspect(&key)).await, Ok(Ok(Some(_))))
+        })
+        .await;
+        // The client may have reconnected before its regular question to the sentinels.
+        sleep(3 * SECOND).await;
+        old.cli(&["CLIENT", "UNPAUSE"]);
+    });
+    assert!(renewed.unwrap_err().may_have_been_applied());
+}
+
 /// The guide recommends this setting for the time until a client learns of the switch.
 #[tokio::test]
 async fn an_old_primary_that_needs_a_replica_grants_nothing_after_an_ordered_failover() {

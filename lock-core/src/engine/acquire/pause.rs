@@ -1,0 +1,104 @@
+//! How long the queue head pauses before its next attempt.
+
+use std::time::Duration;
+
+use super::claim::MAX_CLAIMANT_PAUSE;
+use crate::policy::MIN_DELAY;
+
+/// What ends a pause, unless a wake-up comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WakeReason {
+    /// The time limit of the wait.
+    TimeLimit,
+    /// The delay of the retry policy.
+    RetryDelay,
+    /// The holder's entry should have ended.
+    Expiry,
+    /// A regular check, in case a wake-up was lost.
+    Recheck,
+}
+
+/// Everything that changes the pause that the caller's options ask for.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Situation {
+    /// The minimum pause after a refusal.
+    pub(super) backoff: Duration,
+    /// The pause that the store prefers to a default of the options.
+    pub(super) preferred: Option<Duration>,
+    /// Whether the waiter has claimed the next turn. Its attempts keep the claim alive.
+    pub(super) has_claim: bool,
+    pub(super) has_wakeups: bool,
+    /// The time after which the store advises to try again.
+    pub(super) recheck: Option<Duration>,
+    /// The time after which the holder's entry should have ended.
+    pub(super) expiry: Option<Duration>,
+    /// The time left of the wait.
+    pub(super) time_left: Option<Duration>,
+}
+
+impl Situation {
+    /// The pause and its reason, if the options ask for `regular`.
+    pub(super) fn pause(&self, regular: Duration, reason: WakeReason) -> (Duration, WakeReason) {
+        let regular = self
+            .preferred
+            .filter(|_| !self.has_claim)
+            .unwrap_or(regular);
+        let for_claim = (self.has_claim && self.has_wakeups).then_some(MAX_CLAIMANT_PAUSE);
+        let mut first = (regular.max(self.backoff), reason);
+        for (pause, reason) in [
+            (for_claim, WakeReason::Recheck),
+            (self.recheck, WakeReason::Recheck),
+            (self.expiry, WakeReason::Expiry),
+            (self.time_left, WakeReason::TimeLimit),
+        ] {
+            if let Some(pause) = pause.filter(|pause| *pause < first.0) {
+                first = (pause, reason);
+            }
+        }
+        (first.0.max(MIN_DELAY), first.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::WakeReason::*;
+    use super::*;
+
+    const SHORT: Duration = Duration::from_secs(2);
+    const REGULAR: Duration = Duration::from_secs(5);
+    const LONG: Duration = Duration::from_secs(9);
+
+    #[test]
+    fn the_earliest_reason_ends_the_pause() {
+        let table: [(fn(&mut Situation), _); 10] = [
+            (|_| {}, (REGULAR, RetryDelay)),
+            (|it| it.backoff = LONG, (LONG, RetryDelay)),
+            (|it| it.preferred = Some(LONG), (LONG, RetryDelay)),
+            (
+                |it| (it.preferred, it.has_claim) = (Some(LONG), true),
+                (REGULAR, RetryDelay),
+            ),
+            (
+                |it| (it.has_claim, it.has_wakeups) = (true, true),
+                (MAX_CLAIMANT_PAUSE, Recheck),
+            ),
+            (|it| it.recheck = Some(SHORT), (SHORT, Recheck)),
+            (|it| it.recheck = Some(Duration::ZERO), (MIN_DELAY, Recheck)),
+            (|it| it.expiry = Some(SHORT), (SHORT, Expiry)),
+            (|it| it.expiry = Some(REGULAR), (REGULAR, RetryDelay)),
+            (
+                |it| (it.backoff, it.time_left) = (LONG, Some(SHORT)),
+                (SHORT, TimeLimit),
+            ),
+        ];
+        for (change, expected) in table {
+            let mut situation = Situation::default();
+            change(&mut situation);
+            assert_eq!(
+                situation.pause(REGULAR, RetryDelay),
+                expected,
+                "{situation:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The owners of attempts that the store may still apply.
+//!
+//! A release that finds no entry does not prove that there will be none: a read does not see a
+//! write that is stalled.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU32;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
+
+/// The oldest attempt beyond this number is forgotten. Its entry, if any, ends with its ttl.
+const MAX_ATTEMPTS: usize = 1024;
+
+/// The key, the owner, and the owner's [`Holder::id`].
+type Attempt = (LockKey, Owner, NonZeroU32);
+
+#[derive(Default)]
+pub(crate) struct AbandonedAttempts(Mutex<VecDeque<Attempt>>);
+
+impl AbandonedAttempts {
+    pub(crate) fn add(&self, key: &LockKey, owner: &Owner) {
+        let mut attempts = self.attempts();
+        if attempts.len() >= MAX_ATTEMPTS {
+            attempts.pop_front();
+        }
+        attempts.push_back((key.clone(), owner.clone(), Owner::id_of(owner.expose())));
+    }
+
+    pub(crate) fn contains(&self, owner: &Owner) -> bool {
+        self.attempts().iter().any(|(_, known, _)| known == owner)
+    }
+
+    /// Removes and returns the owner of the abandoned attempt that holds `key`, if there is one.
+    pub(crate) fn take_holder(&self, key: &LockKey, holder: &Holder) -> Option<Owner> {
+        let (wanted, mut attempts) = (holder.id?, self.attempts());
+        let is_holder = |(known, _, id): &Attempt| *id == wanted && known == key;
+        let position = attempts.iter().position(is_holder)?;
+        attempts.remove(position).map(|(_, owner, _)| owner)
+    }
+
+    fn attempts(&self) -> MutexGuard<'_, VecDeque<Attempt>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

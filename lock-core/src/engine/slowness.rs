@@ -1,0 +1,64 @@
+//! Adaptive timeouts: after a slow request, the next ones get more time, as in TCP.
+//!
+//! A request that times out is dropped, and only then sent again. Backends rely on that drop to
+//! find a silent connection, and some send one request at a time. It also means that no answer
+//! arrives after a later request for the same lock has begun.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::policy::Timeouts;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::telemetry;
+
+/// A request that takes this long is slow. It is half of the default operation timeout, so a store
+/// that slows down gradually causes no timeout.
+const SLOW_REQUEST: Duration = Duration::from_secs(1);
+
+/// How long a store counts as slow after a slow request. A quick answer proves nothing: it may be
+/// a read, or come from another node.
+const SLOW_PERIOD: Duration = Duration::from_secs(300);
+
+/// Whether one store was slow recently.
+#[derive(Default)]
+pub(crate) struct Slowness {
+    /// Whether `until` is set. On a quick store, requests read only this.
+    is_set: AtomicBool,
+    until: Mutex<Option<Deadline>>,
+}
+
+impl Slowness {
+    /// Records that a request has ended after `latency`, with or without an answer.
+    pub(crate) fn record(&self, latency: Duration) {
+        if latency < SLOW_REQUEST {
+            return;
+        }
+        let now = Moment::now();
+        let mut until = self.until.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = until.replace(now.after(SLOW_PERIOD));
+        self.is_set.store(true, Ordering::Relaxed);
+        drop(until);
+        telemetry::slow_request(latency, before.is_none_or(|it| it.left(&now).is_zero()));
+    }
+
+    pub(crate) fn is_slow(&self) -> bool {
+        if !self.is_set.load(Ordering::Relaxed) {
+            return false;
+        }
+        let now = Moment::now();
+        let mut until = self.until.lock().unwrap_or_else(PoisonError::into_inner);
+        until.take_if(|until| until.left(&now).is_zero());
+        self.is_set.store(until.is_some(), Ordering::Relaxed);
+        until.is_some()
+    }
+
+    /// The timeout of a request that is repeated if it fails.
+    pub(crate) fn timeout(&self, timeouts: Timeouts) -> Duration {
+        if self.is_slow() {
+            timeouts.extended
+        } else {
+            timeouts.usual
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! A slow store costs no lock. These cases have the default ttl and the default timeouts.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use lock_core::{LockBackend as _, Locks, RenewalPolicy};
+use tokio::time::sleep;
+
+use super::Servers;
+use super::steps::*;
+use crate::cases::steps::{SECOND, eventually_within, hold, scaled};
+use crate::tcp_proxy::TcpProxy;
+
+/// How long each operation takes.
+const LATENCY: Duration = Duration::from_secs(4);
+
+/// Each operation takes 4 s, for longer than a ttl; with `FENCELOCK_LONG`, for two minutes. A
+/// holder and a reader keep their locks, a caller that waits gets a free lock, and its release gets
+/// through. Each client has connected before.
+pub async fn locks_outlast_slow_answers(servers: Servers) {
+    let slow_down = |proxy: &TcpProxy| proxy.set_delay(LATENCY / 2 / servers.0.round_trips());
+    let other = servers.direct().await;
+    let holder = async |is_reader: bool| {
+        let (client, network) = servers.proxied().await;
+        let lock = new_lock(&Locks::new(client));
+        let guard = hold(&if is_reader { lock.shared() } else { lock }).await;
+        network.each(slow_down);
+        sleep(scaled(35, 120) * SECOND).await;
+        assert_entry_outlives(&other, &guard).await;
+    };
+    let waiter = async {
+        let (client, network) = servers.proxied().await;
+        let locks = Locks::new(client);
+        let _ = hold(&new_lock(&locks)).await.release().await;
+        network.each(slow_down);
+        // Only a release ends this entry.
+        let lock = new_lock(&locks).with_ttl(LASTING);
+        let guard = lock.acquire().await;
+        drop(guard.unwrap_or_else(|error| panic!("a free lock is not granted: {error}")));
+        eventually_within(RECOVERY, "the release gets through", async || {
+            remaining(&other, lock.key()).await.is_none()
+        })
+        .await;
+    };
+    tokio::join!(
+        Box::pin(holder(false)),
+        Box::pin(holder(other.capabilities().shared)),
+        Box::pin(waiter)
+    );
+}
+
+/// For 7 s a proxy accepts connections and does not answer, as in a failover. These logins hang for
+/// ever, and later ones work. A lock that is renewed ten times per ttl always has a third of it
+/// left, which `fencelock run` needs.
+pub async fn a_held_lock_outlasts_logins_that_hang(servers: Servers) {
+    let ((client, network), dead) = (servers.proxied().await, DeadPort::silent());
+    let lock = new_lock(&Locks::new(client)).with_renewal(RenewalPolicy::per_ttl(10));
+    let guard = hold(&lock).await;
+    is_renewed(&guard).await;
+    network.each(|proxy| {
+        proxy.redirect(dead.address());
+        proxy.silence();
+    });
+    sleep(7 * SECOND).await;
+    let (mut ports, before) = (servers.0.ports().into_iter(), guard.deadline());
+    network.each(|proxy| {
+        let port = ports.next().expect("each proxy has a port");
+        proxy.redirect((Ipv4Addr::LOCALHOST, port).into());
+    });
+    eventually_within(RECOVERY, "the lock is renewed", async || {
+        assert!(guard.remaining() > 10 * SECOND, "the renewal is too late");
+        guard.deadline() > before + SECOND
+    })
+    .await;
+}
