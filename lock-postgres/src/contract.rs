@@ -1,16 +1,20 @@
 //! The traits of lock-core, for [`PostgresBackend`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::Role;
+use lock_core::backend::SharedRuntime;
 use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
 };
+use tokio::time::sleep;
 
 use crate::backend::PostgresBackend;
+use crate::connections::Task;
 use crate::database::Transport;
 use crate::listener::Listener;
 use crate::locks::{Queueing, Store, read_place};
@@ -118,7 +122,7 @@ impl Wakeups for Waiters {
 #[async_trait]
 impl ForceRelease for PostgresBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
-        self.store.force(key).await
+        in_time(self.store.force(key)).await
     }
 
     async fn force_release_if(
@@ -126,11 +130,11 @@ impl ForceRelease for PostgresBackend {
         key: &LockKey,
         condition: &ForceCondition,
     ) -> Result<ForceOutcome, BackendError> {
-        self.store.force_if(key, condition).await
+        in_time(self.store.force_if(key, condition)).await
     }
 
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
-        self.store.details(key).await
+        in_time(self.store.details(key)).await
     }
 
     async fn diagnose(&self, _: &LockKey) -> Vec<Finding> {
@@ -138,7 +142,7 @@ impl ForceRelease for PostgresBackend {
     }
 
     async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
-        self.store.end_blockers(key).await
+        in_time(self.store.end_blockers(key)).await
     }
 
     async fn list(
@@ -146,6 +150,24 @@ impl ForceRelease for PostgresBackend {
         prefix: &str,
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
-        self.store.list(prefix, at_most).await
+        in_time(self.store.list(prefix, at_most)).await
+    }
+}
+
+/// Limits a call of an operator, which has no operation timeout.
+async fn in_time<T>(
+    call: impl Future<Output = Result<T, BackendError>>,
+) -> Result<T, BackendError> {
+    /// Enough for a login too.
+    const LIMIT: Duration = Duration::from_secs(20);
+    // The connections have a runtime of their own, so the caller may have none.
+    let Some(runtime) = SharedRuntime::get() else {
+        return call.await;
+    };
+    let mut timer = Task(runtime.handle().spawn(async { sleep(LIMIT).await }));
+    tokio::select! {
+        biased;
+        answer = call => answer,
+        _ = &mut timer.0 => Err(BackendError::unknown(format!("no answer within {LIMIT:?}"))),
     }
 }

@@ -13,6 +13,9 @@ use crate::statement::{Argument, Text};
 /// Gets the messages that a connection listens to: the sender's process, and the payload.
 pub(crate) type OnMessage = Box<dyn FnMut(i64, &str) + Send>;
 
+/// How long one address may take to accept a connection, unless the URL says otherwise.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How long opening a connection may take, unless the URL has a `connect_timeout`. A server that
 /// sleeps while it is not used needs several seconds.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -22,6 +25,11 @@ pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) trait Driver: Display + Send + Sync + 'static {
     /// Opens a connection on the current runtime, to a server that accepts writes.
     async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError>;
+
+    /// After this time, another login starts beside one that hangs, as at a proxy in a failover.
+    fn connect_timeout(&self) -> Duration {
+        CONNECT_TIMEOUT
+    }
 
     /// Whether the connections are encrypted, or need not be.
     fn diagnose_tls(&self) -> Finding {

@@ -18,7 +18,7 @@ use super::answers::{failure, query, rows};
 use super::pooler::announced_process;
 use crate::driver::{Connection, Direct, OnMessage, Row};
 use crate::error::Failure;
-use crate::statement::{Argument, Preamble, Text};
+use crate::statement::{Argument, Preamble, Text, tagged};
 
 /// How long a dropped connection waits for its last replies. It may be silent.
 const CLOSING: Duration = Duration::from_secs(3);
@@ -59,6 +59,7 @@ impl ClientConnection {
         // than the runs. No plan gains from the values of the arguments.
         let set_up = format!(
             "SELECT set_config('lock_timeout', '50ms', false), \
+               set_config('client_min_messages', 'warning', false), \
                set_config('plan_cache_mode', 'force_generic_plan', false), \
                set_config('default_transaction_isolation', 'read committed', false) \
              WHERE pg_backend_pid() = {}",
@@ -107,7 +108,7 @@ impl ClientConnection {
                     .await?,
             );
         }
-        let whole = text.with_preamble(Preamble::None);
+        let whole = tagged(&text.with_preamble(Preamble::None));
         let typed: Vec<_> = arguments.iter().zip(types.iter().cloned()).collect();
         let run = async {
             client

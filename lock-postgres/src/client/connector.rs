@@ -21,12 +21,9 @@ use tokio_postgres::{Client, Config, Error, NoTls, Socket};
 use super::answers::{cause, connect_failed};
 use super::connection::{ClientConnection, Messages};
 use super::{hosts, tls};
-use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage};
+use crate::driver::{CONNECT_TIMEOUT, Connection, Driver, LOGIN_TIMEOUT, OnMessage};
 use crate::error::code;
 use crate::url::{Mode, PasswordFile, Settings};
-
-/// How long one address may take to accept a connection, unless the URL says otherwise.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a connection can be idle before TCP checks it, unless the URL says otherwise.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -35,8 +32,8 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const CLIENT_KEEPALIVE: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// A connection on which nothing arrives for so long is lost, unless the URL says otherwise. A
-/// server that is only slow still confirms what it gets.
-const LOST_AFTER: Duration = Duration::from_secs(3);
+/// server that is only slow still confirms what it gets, but a congested network may need seconds.
+const LOST_AFTER: Duration = Duration::from_secs(10);
 
 /// How to turn TLS on.
 const ENCRYPTION: &str = "add sslmode=require to the URL";
@@ -243,11 +240,6 @@ impl Connector {
         tokio::time::timeout(limit, step).await.map_err(timed_out)?
     }
 
-    fn connect_timeout(&self) -> Duration {
-        let timeout = self.config.get_connect_timeout();
-        timeout.copied().unwrap_or(CONNECT_TIMEOUT)
-    }
-
     fn cannot_connect(&self, why: &dyn fmt::Display) -> BackendError {
         BackendError::transient(format!("cannot connect to {self}: {why}"))
     }
@@ -255,6 +247,11 @@ impl Connector {
 
 #[async_trait]
 impl Driver for Connector {
+    fn connect_timeout(&self) -> Duration {
+        let timeout = self.config.get_connect_timeout();
+        timeout.copied().unwrap_or(CONNECT_TIMEOUT)
+    }
+
     fn diagnose_tls(&self) -> Finding {
         let hosts = hosts::names(&self.config);
         // The server has no TLS on a Unix socket.

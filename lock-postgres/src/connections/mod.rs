@@ -4,6 +4,7 @@
 //! One connection is enough. If requests have to wait for each other, further ones are opened in
 //! the background, and closed when they are idle. No request waits for them, or fails without them.
 
+mod abandoned;
 mod session;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

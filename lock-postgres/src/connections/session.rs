@@ -6,7 +6,9 @@
 
 use std::collections::HashSet;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use lock_core::BackendError;
 use lock_core::backend::force::Finding;
@@ -14,9 +16,10 @@ use lock_core::backend::kit::Connect;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::abandoned::AbandonedSessions;
 use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage, Row};
 use crate::error::{Failure, code};
-use crate::statement::{Argument, Preamble, Text};
+use crate::statement::{Argument, Preamble, Text, tagged};
 
 /// Counts how often the primary was found to be demoted. A connection belongs to one epoch.
 pub(crate) type Epoch = u64;
@@ -30,6 +33,7 @@ struct Shared {
     epoch: watch::Sender<Epoch>,
     /// Some poolers refuse `PREPARE`, or close the connection then.
     accepts_prepare: OnceLock<bool>,
+    abandoned: AbandonedSessions,
 }
 
 /// An open connection of our own.
@@ -39,7 +43,20 @@ pub(crate) struct Session {
     /// The hashes of the statements that had their first use. The server may still lack them: the
     /// request may have been dropped, or a pooler may have changed the session.
     used: Mutex<HashSet<u64>>,
+    /// Whether a statement was dropped since the last answer.
+    is_abandoned: AtomicBool,
     server: Server,
+}
+
+/// Counts its session as abandoned if it is dropped.
+struct Unanswered<'a>(&'a Session);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if !self.0.is_abandoned.swap(true, Ordering::Relaxed) {
+            self.0.server.0.abandoned.add();
+        }
+    }
 }
 
 impl Server {
@@ -48,6 +65,7 @@ impl Server {
             driver: Box::new(driver),
             epoch: watch::Sender::new(0),
             accepts_prepare: OnceLock::new(),
+            abandoned: AbandonedSessions::default(),
         }))
     }
 
@@ -61,6 +79,7 @@ impl Server {
         Ok(Session {
             epoch,
             used: Mutex::default(),
+            is_abandoned: AtomicBool::new(false),
             connection: self.0.driver.open(on_message).await?,
             server: self.clone(),
         })
@@ -90,6 +109,8 @@ impl Connect for Server {
 
     async fn connect(&self) -> Result<Session, BackendError> {
         let session = self.open_for_requests().await?;
+        self.in_time(self.0.abandoned.admit(&*session.connection))
+            .await?;
         let accepts_prepare = &self.0.accepts_prepare;
         if session.connection.as_direct().is_some() || accepts_prepare.get().is_some() {
             return Ok(session);
@@ -103,6 +124,10 @@ impl Connect for Server {
         }
         drop(session);
         self.open_for_requests().await
+    }
+
+    fn hedge_after(&self) -> Option<Duration> {
+        Some(self.0.driver.connect_timeout())
     }
 
     fn is_usable(&self, session: &Session) -> bool {
@@ -122,10 +147,13 @@ impl Session {
         text: &Text,
         arguments: &[Argument],
     ) -> Result<Vec<Row>, Failure> {
+        let unanswered = Unanswered(self);
         let rows = match self.connection.as_direct() {
             Some(direct) => direct.run(text, arguments).await,
             None => self.run_by_name(text, arguments).await,
         };
+        std::mem::forget(unanswered);
+        self.is_abandoned.store(false, Ordering::Relaxed);
         if rows.as_ref().is_err_and(|it| it.has_code(code::READ_ONLY)) {
             self.end_epoch();
         }
@@ -134,16 +162,16 @@ impl Session {
 
     async fn run_by_name(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure> {
         let (connection, preamble) = (&self.connection, Preamble::LimitWaits);
-        let whole = || text.with_arguments(preamble, arguments);
+        let whole = || tagged(&text.with_arguments(preamble, arguments));
         // The statements without arguments are rare.
         if self.server.0.accepts_prepare.get() != Some(&true) || arguments.is_empty() {
             return connection.query(&whole()).await;
         }
-        let call = text.execute(preamble, arguments);
+        let call = tagged(&text.execute(preamble, arguments));
         // sqlx sends one request at a time, so the steps below would take three round trips. With a
         // short timeout, each caller would give up before the statement is prepared.
         if connection.joins_statements() && self.is_first_use(text) {
-            let both = format!("{}; {call}", text.prepare(preamble));
+            let both = format!("{}; {call}", tagged(&text.prepare(preamble)));
             match connection.query(&both).await {
                 // Another client of a pooler has prepared the statement. Nothing has run.
                 Err(failure) if failure.has_code(code::DUPLICATE_STATEMENT) => {}
@@ -156,7 +184,7 @@ impl Session {
             answer => return answer,
         }
         // Behind a pooler, another session may get the statement, or have it already.
-        let (whole, prepare) = (whole(), text.prepare(preamble));
+        let (whole, prepare) = (whole(), tagged(&text.prepare(preamble)));
         tokio::join!(biased; connection.query(&whole), connection.execute(&prepare)).0
     }
 

@@ -129,7 +129,7 @@ impl Store {
         ];
         // A lock with several holders can have room, so its locked row does not make it busy.
         let is_exclusive = request.at_most == 1 && request.from.is_none();
-        let waits = if is_exclusive {
+        let mut waits = if is_exclusive {
             WAITS_OF_ATTEMPT
         } else {
             WAITS
@@ -141,7 +141,15 @@ impl Store {
             let row = match rows.await {
                 Err(failure) if failure.is_conflict() && is_exclusive => {
                     // This fails if the whole table is locked, which does not make a lock busy.
-                    let holder = self.inspect(request.key).await?.unwrap_or_default();
+                    let holder = match self.inspect(request.key).await? {
+                        Some(holder) => holder,
+                        None if waits == WAITS => break,
+                        // The other transaction may not be a grant, or may never commit.
+                        None => {
+                            waits = WAITS;
+                            continue;
+                        }
+                    };
                     let mut busy = Busy::new(holder).with_recheck(RECHECK_LOCKED);
                     busy.place = request.place.cloned();
                     return Ok(Attempt::Busy(busy));

@@ -21,6 +21,9 @@
 mod argument;
 mod table_name;
 
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::LazyLock;
+
 use tokio_postgres::types::Type;
 
 pub(crate) use self::argument::Argument;
@@ -119,14 +122,17 @@ pub(crate) enum Layout {
 }
 
 /// What a statement does before it changes anything. That depends on its connection.
+///
+/// The number is part of the name of a prepared statement. Behind a pooler, older processes have
+/// another text under the number 1.
 #[derive(Clone, Copy)]
 pub(crate) enum Preamble {
     /// The session limits all waits for a row.
     None,
     /// The statement limits its own waits.
-    LimitWaits,
+    LimitWaits = 3,
     /// The statement also does nothing in a transaction of the application.
-    AvoidTransaction,
+    AvoidTransaction = 2,
 }
 
 /// The text of a statement for one table.
@@ -196,7 +202,10 @@ impl Text {
         let limit_waits = "set_config('lock_timeout', '50ms', true) IS NOT NULL";
         let is_ready = match preamble {
             Preamble::None => "true",
-            Preamble::LimitWaits => limit_waits,
+            // The warning of a cancelled wait for the standby must reach the client.
+            Preamble::LimitWaits => &format!(
+                "({limit_waits} AND set_config('client_min_messages', 'warning', true) IS NOT NULL)"
+            ),
             Preamble::AvoidTransaction => &format!(
                 "CASE WHEN current_setting('fencelock.marker', true) = 'on' THEN false \
                  ELSE {limit_waits} END"
@@ -231,6 +240,14 @@ impl Text {
         let (name, hash) = (self.statement.name, self.hash);
         format!("fencelock_{name}_{}_{hash:016x}", preamble as u8)
     }
+}
+
+/// A comment by which this process finds its own statements in `pg_stat_activity`.
+pub(crate) static PROCESS_TAG: LazyLock<String> =
+    LazyLock::new(|| format!("/* fencelock {:016x} */", RandomState::new().hash_one(())));
+
+pub(crate) fn tagged(text: &str) -> String {
+    format!("{} {text}", *PROCESS_TAG)
 }
 
 /// FNV-1a. Processes of all versions must agree on it, because it names the messages for waiters.

@@ -1,5 +1,6 @@
 //! Through a pooler, with clients of the application's, and with TLS.
 
+mod stalls;
 #[cfg(feature = "tls-ring")]
 mod tls;
 
@@ -24,7 +25,7 @@ mod sqlx_0_9 {
     mod tests;
 
     // A pool has one host, and the application changes its password.
-    lock_testkit::deployment_cases!(tests::OneServer: connections, late_copies, distance);
+    lock_testkit::deployment_cases!(tests::OneServer: connections, late_copies, distance, slowness);
 }
 
 use std::sync::Arc;

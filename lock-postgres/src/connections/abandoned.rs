@@ -1,0 +1,64 @@
+//! Bounds the sessions that this process leaves on the server.
+//!
+//! A server process that waits, for a standby or for the table, does not notice that its client has
+//! gone. So each replaced connection can leave one behind. Cancelling it would commit a grant that
+//! no standby has. Instead, the client counts them, and keeps no new connection while there are
+//! too many.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use lock_core::BackendError;
+use tokio::time::sleep;
+
+use crate::driver::Connection;
+use crate::error::Failure;
+use crate::statement::PROCESS_TAG;
+
+/// With this many stuck sessions, a new connection is closed again.
+const MAX_STUCK: u64 = 4;
+
+/// The time between two logins that only count the stuck sessions.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// How many sessions may still run a statement whose caller has given up.
+#[derive(Default)]
+pub(super) struct AbandonedSessions(AtomicU64);
+
+impl AbandonedSessions {
+    pub(super) fn add(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Fails if the new `connection` must not be used. Usually this needs no request.
+    pub(super) async fn admit(&self, connection: &dyn Connection) -> Result<(), Failure> {
+        let suspected = self.0.load(Ordering::Relaxed);
+        if suspected < MAX_STUCK {
+            return Ok(());
+        }
+        let count = format!(
+            "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
+             AND state = 'active' AND query_start < now() - interval '0.5 s' \
+             AND strpos(query, '{}') = 1",
+            *PROCESS_TAG
+        );
+        let stuck = match connection.query(&count).await {
+            // The user may lack the permission.
+            Err(Failure::Refused(_)) => 0,
+            rows => rows?.first().map_or(0, |row| row.unsigned(0)),
+        };
+        if stuck < MAX_STUCK {
+            // If another session was abandoned meanwhile, the next login counts again.
+            let _ = self
+                .0
+                .compare_exchange(suspected, stuck, Ordering::Relaxed, Ordering::Relaxed);
+            return Ok(());
+        }
+        sleep(PAUSE).await;
+        let why = format!(
+            "{stuck} sessions of this process are stuck on the server: \
+             check its synchronous standby, and for a lock on the table"
+        );
+        Err(BackendError::transient(why).into())
+    }
+}

@@ -1,0 +1,122 @@
+//! A server that blocks commits or the table, and still answers everything else.
+
+use lock_core::{ForceRelease as _, Locks};
+use lock_postgres::PostgresBackend;
+use lock_testkit::server::{PgBouncer, PostgresServer};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::support::*;
+
+const WAITING: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+
+/// A server whose commits wait for a standby that does not exist. The lock `held` is held.
+async fn server_without_its_standby() -> PostgresServer {
+    let settings = [
+        "synchronous_standby_names=missing",
+        "client_min_messages=error",
+    ];
+    let server = PostgresServer::start_with(&settings);
+    let local = server.url() + "?options=-c%20synchronous_commit%3Dlocal";
+    take(&client_of(&local).await, &key("held"), &owner()).await;
+    server
+}
+
+/// Tries five new locks a second, for 20 s, or for a minute with `FENCELOCK_LONG`. The short ttl of
+/// the usual run makes connections time out three times as often.
+async fn assert_sessions_are_bounded(server: &PostgresServer, backend: &PostgresBackend) {
+    let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
+    let (ttl, count) = if is_long { (30, 300) } else { (3, 100) };
+    let (observer, mut callers) = (connect(&server.url()).await, JoinSet::new());
+    let locks = Locks::new(backend.clone()).with_ttl(ttl * SECOND);
+    let sessions = "SELECT count(*) - 1 FROM pg_stat_activity \
+                    WHERE backend_type = 'client backend' AND state <> 'idle in transaction'";
+    for number in 0..count {
+        let lock = locks.lock(("order", number));
+        callers.spawn(async move { lock.try_acquire().await.unwrap_err() });
+        sleep(SECOND / 5).await;
+        let sessions: i64 = observer.query_one(sessions, &[]).await.unwrap().get(0);
+        assert!(sessions <= 12, "{sessions} sessions after {number} locks");
+    }
+    for error in callers.join_all().await {
+        assert!(error.is_retryable() && !error.is_busy(), "{error}");
+    }
+}
+
+async fn outlasts_a_missing_standby(server: &PostgresServer, backend: PostgresBackend) {
+    assert_sessions_are_bounded(server, &backend).await;
+    server.sql(&format!("SELECT pg_terminate_backend(pid) {WAITING}"));
+    let is_served = async || lock(&backend).status().await.is_ok();
+    lock_testkit::eventually("the client connects again", is_served).await;
+}
+
+async fn outlasts_a_locked_table(server: &PostgresServer, backend: PostgresBackend) {
+    round_trip(&backend).await;
+    let blocker = connect(&server.url()).await;
+    blocker
+        .batch_execute("BEGIN; LOCK fencelock")
+        .await
+        .unwrap();
+    assert_sessions_are_bounded(server, &backend).await;
+    drop(blocker);
+    assert!(lock(&backend).acquire().await.unwrap().is_held());
+}
+
+#[tokio::test]
+async fn sessions_are_bounded_while_the_standby_is_away() {
+    let server = server_without_its_standby().await;
+    outlasts_a_missing_standby(&server, client_of(&server.url()).await).await;
+}
+
+#[tokio::test]
+async fn sessions_behind_a_pooler_are_bounded_while_the_table_is_locked() {
+    let (server, _) = server_and_client().await;
+    let pooler = PgBouncer::start(&server);
+    outlasts_a_locked_table(&server, client_of(&pooler.url()).await).await;
+}
+
+#[cfg(feature = "sqlx-0_9")]
+#[tokio::test]
+async fn sessions_of_sqlx_are_bounded_while_the_table_is_locked() {
+    let (server, _) = server_and_client().await;
+    let pool = sqlx_0_9::PgPool::connect_lazy(&server.url()).unwrap();
+    outlasts_a_locked_table(&server, PostgresBackend::from_sqlx(&pool).unwrap()).await;
+}
+
+#[tokio::test]
+async fn a_grant_that_waits_for_the_standby_is_no_holder() {
+    let server = server_without_its_standby().await;
+    let (first, second) = (
+        client_of(&server.url()).await,
+        client_of(&server.url()).await,
+    );
+    let (key, owners) = (key("k"), [owner(), owner()]);
+    let later = async {
+        until(&server, &format!("SELECT count(*) {WAITING}"), "1").await;
+        attempt(&second, &key, &owners[1]).await
+    };
+    tokio::select! {
+        answer = attempt(&first, &key, &owners[0]) => panic!("{answer:?}"),
+        answer = later => assert_says(&answer.unwrap_err(), "another transaction"),
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_wait_for_the_standby_is_unknown_if_the_server_hides_warnings() {
+    let server = server_without_its_standby().await;
+    let pooler = PgBouncer::start(&server);
+    let cancel = format!("SELECT pg_cancel_backend(pid) {WAITING}");
+    for (name, url) in [("direct", server.url()), ("pooled", pooler.url())] {
+        let (backend, key, me) = (client_of(&url).await, key(name), owner());
+        let (answer, ()) = tokio::join!(attempt(&backend, &key, &me), until(&server, &cancel, "t"));
+        assert!(answer.unwrap_err().may_have_been_applied(), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_forced_release_ends_while_the_standby_is_away() {
+    let server = server_without_its_standby().await;
+    let backend = client_of(&server.url()).await;
+    let forced = timeout(40 * SECOND, backend.force_release(&key("held"))).await;
+    assert!(forced.unwrap().unwrap_err().may_have_been_applied());
+}
