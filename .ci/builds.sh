@@ -7,7 +7,13 @@ clippy() {
     cargo clippy --quiet --locked "$@" -- -D warnings </dev/null
 }
 
-lints() { clippy --workspace --all-features --all-targets --test gate --test full; }
+# `--all-targets` lacks those with `test = false`.
+lint_workspace() {
+    clippy --workspace "$@" --all-targets
+    clippy --workspace "$@" --test gate --test full
+}
+
+lints() { lint_workspace --all-features; }
 
 documentation() {
     RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --workspace --no-deps --all-features --document-private-items
@@ -15,7 +21,7 @@ documentation() {
 
 no_features() {
     # Without kube and tonic a second time. The command with each store alone checks these two.
-    clippy --workspace --no-default-features --all-targets --test gate --test full --exclude=lock-{kubernetes,etcd}
+    lint_workspace --no-default-features --exclude=lock-{kubernetes,etcd}
     RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --package fencelock --no-deps --no-default-features
 }
 

@@ -8,7 +8,12 @@
     reason = "a test"
 )]
 
-#[allow(dead_code, unreachable_pub, reason = "it is a part of `support`")]
+#[allow(
+    dead_code,
+    unused_imports,
+    unreachable_pub,
+    reason = "it is a part of `support`"
+)]
 mod client;
 #[allow(
     dead_code,

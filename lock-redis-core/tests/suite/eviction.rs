@@ -4,6 +4,9 @@ use crate::suite::support::*;
 
 #[tokio::test]
 async fn a_server_says_whether_it_may_evict_locks() {
+    if !has_redis_7() {
+        return;
+    }
     for (limit, policy, evicts) in [
         ("100mb", "noeviction", false),
         ("100mb", "allkeys-lru", true),

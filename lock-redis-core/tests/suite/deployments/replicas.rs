@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lock_testkit::server::RedisReplicas;
 
 use crate::suite::setups::replicas::{Replicated, builder};
-use crate::suite::support::fixture::{Deployment, shared};
+use crate::suite::support::fixture::shared;
 use crate::suite::support::*;
 
 async fn careful(pair: &RedisReplicas, least: u16) -> Backend {

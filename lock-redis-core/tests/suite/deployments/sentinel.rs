@@ -8,7 +8,7 @@ use lock_testkit::server::RedisSentinel;
 
 use super::steps::*;
 use crate::suite::setups::sentinel::*;
-use crate::suite::support::fixture::{Deployment, shared};
+use crate::suite::support::fixture::shared;
 use crate::suite::support::*;
 
 #[tokio::test]

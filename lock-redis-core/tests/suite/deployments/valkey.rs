@@ -8,9 +8,6 @@ use crate::suite::support::*;
 
 #[tokio::test]
 async fn a_server_says_whether_it_may_evict_locks() {
-    if !has_redis_7() {
-        return;
-    }
     if !Program::Valkey.is_here() {
         return;
     }
