@@ -1,8 +1,10 @@
 //! Renews all leases that are due with as few requests as possible.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -105,10 +107,11 @@ impl RenewalBatch {
         let mut answers = request(store, &self.renewals, timeout).await;
         let is_connecting = sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(was_not_sent);
         if is_connecting && threads::is_here() {
-            let others = self.request_on_application_runtime().await;
+            let others = self.request_on_both_runtimes().await;
             for (answer, other) in answers.iter_mut().zip(others.unwrap_or_default()) {
                 if was_not_sent(answer) {
-                    *answer = other;
+                    // The request on the other runtime may have been applied.
+                    *answer = other.map_err(|error| BackendError::unknown(error.to_string()));
                 }
             }
         }
@@ -123,24 +126,41 @@ impl RenewalBatch {
         store.losses.check();
     }
 
+    /// Uses the connection that answers first. That of the application may be dead, so this thread
+    /// goes on waiting for its own.
+    async fn request_on_both_runtimes(&self) -> Option<Answers> {
+        let timeouts = self.renewals.iter().map(|it| it.lease.adaptive_timeout());
+        let timeout = timeouts.min()?;
+        let mut there = pin!(self.request_on_application_runtime(timeout));
+        let mut here = pin!(async {
+            loop {
+                timer::sleep(SLOW_CONNECTION).await;
+                let answers = request_again(&self.store, &self.renewals, timeout).await;
+                if !answers.is_empty() && !answers.iter().any(was_not_sent) {
+                    return Some(answers);
+                }
+            }
+        });
+        poll_fn(|context| match there.as_mut().poll(context) {
+            Poll::Pending => here.as_mut().poll(context),
+            ready => ready,
+        })
+        .await
+    }
+
     /// Sends the batch over the connection on which its locks were acquired. The renewal thread
     /// may have connections of its own, and opening one takes several round trips. Returns `None`
     /// if the application's runtime is blocked or has ended.
-    async fn request_on_application_runtime(&self) -> Option<Answers> {
-        let leases = || self.renewals.iter().map(|renewal| &renewal.lease);
-        let timeout = leases().map(|lease| lease.adaptive_timeout()).min()?;
+    async fn request_on_application_runtime(&self, timeout: Duration) -> Option<Answers> {
         let (store, renewals) = (Arc::clone(&self.store), self.renewals.clone());
         let (started, has_started) = oneshot::channel();
         let send = async move {
             started.send(()).ok()?;
-            for Renewal { lease, ttl } in &renewals {
-                lease.state().record_request(Moment::now(), *ttl);
-            }
-            Some(request(&store, &renewals, timeout).await)
+            Some(request_again(&store, &renewals, timeout).await)
         };
         // Dropping the set aborts the task.
         let mut task = JoinSet::new();
-        task.spawn_on(send, leases().next()?.schedule.runtime());
+        task.spawn_on(send, self.renewals.first()?.lease.schedule.runtime());
         timer::timeout(BLOCKED_AFTER, has_started).await?.ok()?;
         let answers = timer::timeout(timeout, pin!(task.join_next())).await;
         let mut answers = answers.and_then(|it| it?.ok()?).unwrap_or_default();
@@ -161,6 +181,13 @@ async fn request(store: &StoreHandle, renewals: &[Renewal], timeout: Duration) -
     let answers = timer::timeout_from(Some(sent), timeout, store.backend.renew(&requests)).await;
     store.slowness.record(sent.elapsed());
     answers.unwrap_or_default()
+}
+
+async fn request_again(store: &StoreHandle, renewals: &[Renewal], timeout: Duration) -> Answers {
+    for Renewal { lease, ttl } in renewals {
+        lease.state().record_request(Moment::now(), *ttl);
+    }
+    request(store, renewals, timeout).await
 }
 
 fn was_not_sent(answer: &Result<Ownership, BackendError>) -> bool {

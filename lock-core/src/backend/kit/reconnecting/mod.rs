@@ -5,7 +5,7 @@
 //! opened beside it, and requests use the suspect one if that takes long.
 
 use std::fmt::{self, Display};
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::ops::Deref;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,7 +45,8 @@ pub trait Connect: Display + Send + Sync + 'static {
     fn is_usable(&self, connection: &Self::Connection) -> bool;
 
     /// The time after which another attempt to connect starts beside one that may hang, up to five
-    /// in all. The first result counts. Default: `None`, for a single attempt.
+    /// in all. The first success counts, or the error of the first attempt. Default: `None`, for a
+    /// single attempt.
     fn hedge_after(&self) -> Option<Duration> {
         None
     }
@@ -306,7 +307,14 @@ impl<C: Connect> Slot<C> {
     async fn connect_hedged(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
         let mut attempts = Vec::new();
         loop {
-            attempts.push(Box::pin(self.connect()));
+            let is_first = attempts.is_empty();
+            attempts.push(Box::pin(async move {
+                match self.connect().await {
+                    // An earlier attempt may have taken the last connection that the server allows.
+                    Err(_) if !is_first => pending().await,
+                    result => result,
+                }
+            }));
             let pause = self
                 .connector
                 .hedge_after()

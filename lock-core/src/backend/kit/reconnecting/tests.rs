@@ -168,3 +168,14 @@ async fn a_login_that_hangs_does_not_delay_the_next_one() {
     connection.connector().hangs.store(false, Ordering::SeqCst);
     assert_eq!(timeout(3 * SECOND, number(&connection)).await, Ok(4));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_login_that_is_refused_does_not_end_an_earlier_one() {
+    let connection = Reconnecting::new(Server::default());
+    let Server { hangs, refuses, .. } = connection.connector();
+    hangs.store(true, Ordering::SeqCst);
+    timeout(SECOND, connection.get()).await.unwrap_err();
+    hangs.store(false, Ordering::SeqCst);
+    refuses.store(true, Ordering::SeqCst);
+    timeout(10 * SECOND, connection.get()).await.unwrap_err();
+}
