@@ -20,7 +20,8 @@ nemesis() {
 # batches always | never: each request to Redis is in a batch, or none.
 batches() {
     export FENCELOCK_BATCHES=$1 FENCELOCK_NEMESIS_SECONDS=20
-    scripts/test --all --only=lock-redis,lock-fred,tools -- suite::{conformance,proxied::soak} stores::redis_keeps
+    scripts/test --all --only=lock-redis,lock-fred --test it -- suite::{conformance,proxied::soak}
+    scripts/test --all --only=tools --test gate stores::redis_keeps
 }
 
 # The packages that no store's part has.

@@ -48,6 +48,7 @@ jobs:
           # The programs of the released commits are compiled too.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
+      - uses: taiki-e/install-action@nextest
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.part }}

@@ -103,3 +103,16 @@ fn an_ignored_test_counts_as_skipped_and_fails_in_ci() {
         assert_eq!(is_ok, !is_ci);
     }
 }
+
+#[test]
+fn a_program_that_is_killed_or_does_not_compile_counts_as_failed() {
+    let killed = "  process didn't exit successfully: `it` (signal: 6, SIGABRT)";
+    for line in [killed, "error: could not compile `lock-redis`"] {
+        let (lines, is_ok) = summary(line, false);
+        assert_eq!(
+            lines,
+            [&format!("FAILED: {line}"), "0 passed, 1 failed, 0 skipped"]
+        );
+        assert!(!is_ok);
+    }
+}
