@@ -239,3 +239,16 @@ async fn a_standby_stops_writing_one_ttl_after_a_change_of_leader() {
     assert_eq!(backend.entries().len(), 1);
     assert_eq!(backend.calls_of(Op::Renew).len(), renewals);
 }
+
+#[tokio::test(start_paused = true)]
+async fn longer_timeouts_cost_no_lock_in_an_outage_of_17_s() {
+    let backend = Scripted::honest();
+    let guard = lock(&backend).acquire().await.unwrap();
+    for phase in 0..100 {
+        backend.on(Op::Renew).always(Effect::HangBefore);
+        sleep(17 * SECOND).await;
+        backend.on(Op::Renew).clear();
+        sleep(TTL + phase * 100 * MS).await;
+        assert!(guard.is_held(), "phase {phase}");
+    }
+}

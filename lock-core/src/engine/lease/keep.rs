@@ -87,8 +87,8 @@ impl Lease {
         let mut unknown = None;
         loop {
             let ttl = end.left(&Moment::now()).max(MIN_TTL);
-            let left = last_try.left(&Moment::now()).max(self.options.op_timeout());
-            let timeout = self.adaptive_timeout().min(left);
+            let left = last_try.left(&Moment::now());
+            let timeout = self.renewal_timeout(left);
             let answer = self.send_renewal(ttl, Renew::Exactly, timeout).await;
             // The period is over, and an earlier unanswered request may have ended the entry as
             // intended. So a missing entry does not prove that the lock was lost.

@@ -142,9 +142,19 @@ impl Lease {
         let spare = divide(ttl.saturating_sub(interval), 2);
         Some(RenewalPlan {
             ttl: options.ttl().max(state.entry_time_left(now)),
-            timeout: self.adaptive_timeout().min(spare),
+            timeout: self
+                .renewal_timeout(state.remaining(options, now))
+                .min(spare),
             alone: std::mem::take(&mut state.renew_alone),
         })
+    }
+
+    /// An extended timeout leaves a third of the `remaining` time: the request may be lost in an
+    /// outage that ends before the deadline.
+    pub(super) fn renewal_timeout(&self, remaining: Duration) -> Duration {
+        let affordable = remaining.saturating_sub(divide(remaining, 3));
+        self.adaptive_timeout()
+            .min(affordable.max(self.options.op_timeout()))
     }
 
     // The automatic renewal that `plan_renewal` began

@@ -129,7 +129,10 @@ impl RenewalBatch {
     /// Uses the connection that answers first. That of the application may be dead, so this thread
     /// goes on waiting for its own.
     async fn request_on_both_runtimes(&self) -> Option<Answers> {
-        let timeouts = self.renewals.iter().map(|it| it.lease.adaptive_timeout());
+        let timeouts = self
+            .renewals
+            .iter()
+            .map(|it| it.lease.renewal_timeout(it.lease.remaining()));
         let timeout = timeouts.min()?;
         let mut there = pin!(self.request_on_application_runtime(timeout));
         let mut here = pin!(async {
