@@ -19,6 +19,7 @@
 //! `tests/wire` pins the stored formats. `command.txt` pins the command, in a test of lock-cli.
 //!
 //! To check one feature: `cargo check -p released --no-default-features --features redis`.
+#![allow(clippy::type_complexity, reason = "the released signatures")]
 #![allow(dead_code, reason = "compiling it is the test")]
 
 /// `functions! { Type { name: fn(..) -> .., } }`: each function exists and has this type.
