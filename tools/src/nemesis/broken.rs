@@ -22,10 +22,11 @@ pub(super) enum Broken {
     Shortening,
     Progress,
     Leak,
+    Timeout,
 }
 
 impl Broken {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Lock,
         Self::Clock,
         Self::Token,
@@ -36,6 +37,7 @@ impl Broken {
         Self::Shortening,
         Self::Progress,
         Self::Leak,
+        Self::Timeout,
     ];
 
     /// Whether a store with these capabilities has the rule.
@@ -44,7 +46,9 @@ impl Broken {
             Self::Token | Self::Leader => store.fencing,
             Self::Limit => store.shared,
             Self::Keep | Self::Shortening => store.any_ttl,
-            Self::Lock | Self::Clock | Self::Set | Self::Progress | Self::Leak => true,
+            Self::Lock | Self::Clock | Self::Set | Self::Progress | Self::Leak | Self::Timeout => {
+                true
+            }
         }
     }
 }

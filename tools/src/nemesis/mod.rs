@@ -15,10 +15,11 @@
 //! | storms: faults of processes and of their networks | no lock has too many holders, tokens grow, no stale write is accepted | `storm.rs`, `link_faults.rs` |
 //! | a quiet period after each storm | each process is served on each kind of lock | `progress.rs` |
 //! | a late copy of each kind of request, also after an idle time | no lock has two holders | `late_copies.rs` |
+//! | slow phases, in which an operation takes up to 4 s | no lock is lost | `slow_phases.rs` |
 //! | the end | no lock stays busy | `last_locks.rs` |
 //!
 //! Of a store, the nemesis knows only its capabilities and the addresses in its URL (`links.rs`),
-//! and the least ttl of etcd (`plan.rs`).
+//! the minimum ttl of etcd (`plan.rs`), and the round trips of an operation (`slow_phases.rs`).
 //!
 //! Without a URL it starts Redis or etcd, and then the servers have faults too (`servers/`).
 
@@ -34,6 +35,7 @@ mod plan;
 mod progress;
 mod run;
 mod servers;
+mod slow_phases;
 mod storm;
 mod task;
 mod worker;

@@ -41,6 +41,7 @@ Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
                    shortening  holders ignore that they have shortened a lock
                    progress    one process never gets a set
                    leak        one process leaves a lock behind
+                   timeout     holders give up on slow answers
   --schedule     only prints the faults and their times
   -h, --help     this text
 

@@ -21,6 +21,7 @@ use super::outcome::{Events, Outcome, count_refused};
 use super::plan::Repertoire;
 use super::progress::Progress;
 use super::servers::Servers;
+use super::slow_phases::{self, SLOW_PHASE};
 use super::storm::{Injected, Storm};
 use super::worker::Worker;
 use super::{first_lock, last_locks};
@@ -98,7 +99,17 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
         history: &history,
         broken: options.broken,
     };
-    match late_copies.run(options.seed).await {
+    let urls = servers.urls(0);
+    // Both mostly wait, and have clients and locks of their own.
+    let (copies, phases) = tokio::join!(
+        Box::pin(late_copies.run(options.seed)),
+        Box::pin(slow_phases::run(&urls, &prefix, options))
+    );
+    match phases {
+        Ok(count) => injected.kinds.extend(repeat_n(SLOW_PHASE, count)),
+        Err(error) => flaws.push(format!("in a slow phase: {error}")),
+    }
+    match copies {
         Ok(count) => injected.kinds.extend(repeat_n(LATE_COPY, count)),
         Err(error) => flaws.push(format!("before a late copy: {error}")),
     }

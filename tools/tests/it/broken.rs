@@ -75,3 +75,8 @@ fn a_lock_that_is_left_behind_is_found() {
     let server = RedisServer::start();
     find("leak", &[server.url()]).assert(1, "the lock \"a\" stays busy");
 }
+
+#[test]
+fn a_lock_that_is_lost_on_a_slow_store_is_found() {
+    find("timeout", &[]).assert(1, "in a slow phase: at a latency of");
+}

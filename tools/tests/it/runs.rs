@@ -45,7 +45,7 @@ pub(crate) fn assert_sound(mut command: Command, kinds: &[&str]) -> Output {
     let faults: &[&str] = if is_local {
         &["process"]
     } else {
-        &["process silenced", "late copy"]
+        &["process silenced", "late copy", "slow phase"]
     };
     for fault in faults {
         assert!(output.after("\nfaults: ").contains(fault), "{output}");
