@@ -146,6 +146,15 @@ impl TcpProxy {
         copy
     }
 
+    /// Like [`keep_next`](Self::keep_next), but the client's connection stays open and silent.
+    #[must_use = "dropping the late copy cancels the fault"]
+    pub fn stall_next(&self, needle: impl AsRef<[u8]>) -> LateCopy {
+        let (mut trap, copy) = late_copy::new(needle.as_ref());
+        trap.cuts = false;
+        self.network.traps().push(trap);
+        copy
+    }
+
     /// The number of client connections since the start.
     #[must_use]
     pub fn connections(&self) -> usize {

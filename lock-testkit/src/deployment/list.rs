@@ -73,6 +73,7 @@ macro_rules! __deployment_topic {
     ([$($callback:tt)+] slowness) => {
         $($callback)+! { slowness:
             locks_outlast_slow_answers
+            a_stalled_write_does_not_block_its_own_process
             a_held_lock_outlasts_logins_that_hang
         }
     };

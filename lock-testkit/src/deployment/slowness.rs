@@ -8,8 +8,9 @@ use tokio::time::sleep;
 
 use super::Servers;
 use super::steps::*;
-use crate::cases::steps::{SECOND, eventually_within, hold, scaled};
-use crate::tcp_proxy::TcpProxy;
+use crate::cases::steps::{SECOND, eventually_within, hold, scaled, with_all};
+use crate::skip::skip;
+use crate::tcp_proxy::{LateCopy, TcpProxy};
 
 /// How long each operation takes.
 const LATENCY: Duration = Duration::from_secs(4);
@@ -47,6 +48,38 @@ pub async fn locks_outlast_slow_answers(servers: Servers) {
         Box::pin(holder(other.capabilities().shared)),
         Box::pin(waiter)
     );
+}
+
+/// The write of an attempt stalls for 20 s, while reads and releases find no entry. Then it lands,
+/// with a ttl of 10 minutes. The same process gets the lock within 10 s.
+pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
+    const LABEL: &str = "stalled-owner";
+    let (client, network) = servers.proxied().await;
+    let lock = new_lock(&Locks::new(client))
+        .with_label(LABEL)
+        .with_ttl(600 * SECOND);
+    // The server learns scripts and statements, and the client the lock's version.
+    let _ = hold(&lock).await.release().await;
+    // TLS hides the label. The first request of the attempt stalls then.
+    for needle in [LABEL, ""] {
+        let mut writes = Vec::new();
+        network.each(|proxy| writes.push(proxy.stall_next(needle)));
+        let attempt = lock.try_acquire().await;
+        writes.retain(LateCopy::is_kept);
+        if let Ok(guard) = attempt {
+            let _ = guard.release().await;
+        } else if !writes.is_empty() {
+            sleep(18 * SECOND).await;
+            with_all(&mut writes, LateCopy::deliver).await;
+            // The server's first answer can come before it has applied the write.
+            sleep(SECOND).await;
+            let guard = lock.with_wait(9 * SECOND).acquire().await;
+            return drop(
+                guard.unwrap_or_else(|error| panic!("the process blocks itself: {error}")),
+            );
+        }
+    }
+    skip("the client has repeated its attempt");
 }
 
 /// For 7 s a proxy accepts connections and does not answer, as in a failover. These logins hang for

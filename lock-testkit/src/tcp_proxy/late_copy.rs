@@ -20,6 +20,8 @@ pub struct LateCopy {
 /// The proxy's side of a [`LateCopy`].
 pub(super) struct Trap {
     needle: Vec<u8>,
+    /// Otherwise the client's connection stays open and silent.
+    pub(super) cuts: bool,
     stage: watch::Sender<Stage>,
     deliver: oneshot::Receiver<()>,
 }
@@ -36,6 +38,7 @@ pub(super) fn new(needle: &[u8]) -> (Trap, LateCopy) {
     let (deliver_sender, deliver) = oneshot::channel();
     let trap = Trap {
         needle: needle.to_vec(),
+        cuts: true,
         stage: stage_sender,
         deliver,
     };
@@ -92,10 +95,10 @@ impl Trap {
         needle.is_empty() || contains(needle) || contains(hex.as_bytes())
     }
 
-    /// Cuts the client off, and keeps `data` until the test delivers it to `server`.
+    /// Keeps `data` until the test delivers it to `server`.
     pub(super) async fn keep(mut self, data: &[u8], client: TcpStream, mut server: TcpStream) {
         self.stage.send_replace(Stage::Kept);
-        drop(client);
+        let _client = (!self.cuts).then_some(client);
         // Replies to earlier requests must not count as the answer to the copy.
         let mut ignored = [0; 4096];
         let is_wanted = loop {

@@ -35,6 +35,7 @@ pub(super) enum ClientFlaw {
     WaitsBrieflyForAnswers,
     WaitsForAnAbandonedLogin,
     ClosesAfterARefusal,
+    CallsUnansweredRequestsUnapplied,
 }
 use ClientFlaw::*;
 
@@ -158,12 +159,17 @@ impl Client {
                 *slot = wire.take();
                 (&mut *slot, Duration::MAX)
             }
-            WaitsBrieflyForAnswers => (&mut wire, Duration::from_millis(700)),
+            WaitsBrieflyForAnswers | CallsUnansweredRequestsUnapplied => {
+                (&mut wire, Duration::from_millis(700))
+            }
             _ => (&mut wire, Duration::MAX),
         };
         let answer = timeout(limit, place.as_mut().unwrap().ask(request)).await;
         let answer = answer.ok().flatten();
-        let answer = answer.ok_or_else(|| BackendError::unknown("no answer"))?;
+        let answer = answer.ok_or_else(|| match self.flaw {
+            CallsUnansweredRequestsUnapplied => BackendError::transient("no answer"),
+            _ => BackendError::unknown("no answer"),
+        })?;
         let wire = place.take();
         *slot = wire.filter(|_| answer == "ok" || self.flaw == StaysAtADemotedServer);
         match answer.as_str() {

@@ -158,6 +158,8 @@ rejections! {
         "distance::a_distant_waiter_is_served_in_its_turn", "not served in order";
     a_time_limit_for_a_quick_server: Nothing WaitsBrieflyForAnswers,
         "slowness::locks_outlast_slow_answers", "is not granted|the lock is lost";
+    giving_up_a_write_that_may_land: Nothing CallsUnansweredRequestsUnapplied,
+        "slowness::a_stalled_write_does_not_block_its_own_process", "blocks itself";
     one_login_at_a_time: Nothing WaitsForAnAbandonedLogin,
         "slowness::a_held_lock_outlasts_logins_that_hang", "too late";
     closing_after_a_refusal: Nothing ClosesAfterARefusal,
