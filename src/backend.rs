@@ -17,7 +17,7 @@ pub use lock_core::backend::force::{
     WaiterDetails,
 };
 #[doc(inline)]
-pub use lock_core::backend::{Role, SharedRuntime, UNLIMITED, kit};
+pub use lock_core::backend::{BackendErrorCause, Role, SharedRuntime, UNLIMITED, kit};
 #[doc(inline)]
 pub use lock_core::{
     AcquireRequest, Attempt, BackendCall, BackendError, BackendErrorKind, BlockingBackend, Busy,

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::args::Check;
 use crate::exit;
-use crate::failure::{Failure, message};
+use crate::failure::{Failure, explain};
 use crate::inspect::print_line;
 use crate::store::{Connecting, open};
 
@@ -15,7 +15,7 @@ pub(crate) async fn check(check: &Check) -> Result<u8, Failure> {
         Ok(store) => store.check(&check.store.prefix).await?,
         // Such as a directory that cannot be opened.
         Err(failure) if failure.code == exit::UNAVAILABLE => {
-            let error = BackendError::permanent(failure.to_string());
+            let error = BackendError::permanent(failure.message).with_cause(failure.cause);
             vec![Finding::not_connected(&error)]
         }
         Err(failure) => return Err(failure),
@@ -41,10 +41,10 @@ fn as_text(findings: &[Finding]) -> Vec<String> {
         let (verdict, topic) = (finding.verdict, finding.topic);
         lines.push(format!(
             "{verdict:<8} {topic:<11} {}",
-            message(&finding.text)
+            explain(&finding.text, finding.cause)
         ));
         if let Some(advice) = &finding.advice {
-            lines.push(format!("{:<8} {:<11} {}", "", "to do:", message(advice)));
+            lines.push(format!("{:<8} {:<11} {advice}", "", "to do:"));
         }
     }
     lines
@@ -54,8 +54,8 @@ fn as_json(finding: &Finding) -> String {
     let json = json!({
         "topic": finding.topic,
         "verdict": finding.verdict.to_string(),
-        "text": message(&finding.text),
-        "advice": finding.advice.as_ref().map(message),
+        "text": explain(&finding.text, finding.cause),
+        "advice": finding.advice,
         "server": finding.member,
     });
     json.to_string()

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 
+use fencelock::backend::BackendErrorCause;
 use fencelock::{BackendError, BackendErrorKind, LockError};
 
 use crate::exit;
@@ -12,7 +13,8 @@ use crate::password::PasswordFile;
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) code: u8,
-    message: String,
+    pub(crate) message: String,
+    pub(crate) cause: Option<BackendErrorCause>,
 }
 
 impl Failure {
@@ -28,6 +30,7 @@ impl Failure {
         Self {
             code,
             message: message.into(),
+            cause: None,
         }
     }
 }
@@ -38,36 +41,17 @@ const TABLE: &str = fencelock::PostgresBackend::TABLE;
 #[cfg(not(feature = "postgres"))]
 const TABLE: &str = "";
 
-/// How the stores say that a password is wrong.
-const REFUSALS: [&str; 2] = ["refused the credentials", "authentication failed"];
-
-/// The text of an error of the library. Its advice names functions, in place of which this command
-/// has options and a statement.
-pub(crate) fn message(error: &impl fmt::Display) -> String {
-    let mut text = error.to_string();
-    if let Some(file) = PasswordFile::opened()
-        && REFUSALS.iter().any(|refusal| text.contains(refusal))
-    {
-        text = format!("{text}; the password is from {}", file.path.display());
+/// The text of an error of the library, with what only this command knows about its cause.
+pub(crate) fn explain(text: &str, cause: Option<BackendErrorCause>) -> String {
+    match (cause, PasswordFile::opened()) {
+        (Some(BackendErrorCause::Credentials), Some(file)) => {
+            format!("{text}; the password is from {}", file.path.display())
+        }
+        (Some(BackendErrorCause::MissingTable), _) => {
+            format!("{text}, or with this statement:\n{TABLE}")
+        }
+        _ => text.to_owned(),
     }
-    if let Some((what, advice)) = text.split_once("such a URL: enable the feature `")
-        && let Some((feature, _)) = advice.split_once('`')
-    {
-        return format!("{what}such a URL: install lock-cli with `--features {feature}`");
-    }
-    text.replace("`without_server_clock`", "`--without-server-clock`")
-        .replace("`without_wakeups`", "`--without-wakeups`")
-        .replace(
-            "`PostgresBackend::TABLE` or `create_table`",
-            &format!("`fencelock init`, or with this statement:\n{TABLE}"),
-        )
-        .replace(
-            "`PostgresBackend::MIGRATION` or `migrate`",
-            "`fencelock init`",
-        )
-        .replace("`PostgresBackend::MIGRATION`", "`fencelock init`")
-        .replace("`PostgresBackend::TABLE`", "`fencelock init`")
-        .replace(", or with `with_schema` if sqlx reads the URL", "")
 }
 
 impl From<LockError> for Failure {
@@ -82,7 +66,17 @@ impl From<LockError> for Failure {
             // Late, Backend, Unknown, Closed: the store failed or was too slow.
             _ => exit::UNAVAILABLE,
         };
-        Self::new(code, message(&error))
+        let cause = match &error {
+            LockError::Backend { source, .. } | LockError::Unknown { source, .. } => {
+                source.known_cause()
+            }
+            _ => None,
+        };
+        Self {
+            code,
+            message: error.to_string(),
+            cause,
+        }
     }
 }
 
@@ -92,25 +86,16 @@ impl From<BackendError> for Failure {
             BackendErrorKind::Invalid | BackendErrorKind::Conflict => exit::USAGE,
             _ => exit::UNAVAILABLE,
         };
-        Self::new(code, message(&error))
+        Self {
+            code,
+            message: error.to_string(),
+            cause: error.known_cause(),
+        }
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_missing_store_is_a_feature_of_the_command() {
-        let what = "this build has no client for such a URL";
-        let error = format!("{what}: enable the feature `fred` of fencelock");
-        let expected = format!("{what}: install lock-cli with `--features fred`");
-        assert_eq!(message(&error), expected);
+        f.write_str(&explain(&self.message, self.cause))
     }
 }

@@ -13,7 +13,7 @@ use crate::args::Run;
 use crate::duration::for_people;
 use crate::environment::runs_under;
 use crate::exit;
-use crate::failure::{Failure, message};
+use crate::failure::Failure;
 use crate::log::{self, print_error};
 use crate::store::Store;
 use crate::times::divide;
@@ -137,7 +137,7 @@ pub(crate) async fn acquire(
             ),
         )),
         (Err(busy), None, Some(period)) => Err(busy_job(store, run, period, &busy).await),
-        (Err(busy), None, None) => Err(Failure::new(run.busy_code, message(&busy))),
+        (Err(busy), None, None) => Err(Failure::new(run.busy_code, busy.to_string())),
     }
 }
 
@@ -198,7 +198,7 @@ async fn busy_job(store: &Store, run: &Run, period: &Period, busy: &LockError) -
     let is_covered = runs
         .iter()
         .any(|it| it.is_of(period) && it.state != JobState::Failed);
-    let busy = message(busy);
+
     let message = match runs.iter().find(|it| it.state == JobState::Running) {
         _ if is_covered => format!("the job for {period} is running: {busy}"),
         Some(other) => format!(

@@ -4,7 +4,7 @@ use fencelock::backend::kit::Quoted;
 use fencelock::{DistributedLock, JobRun, JobState, LockError};
 use serde_json::{Value, json};
 
-use crate::failure::message;
+use crate::failure::Failure;
 use crate::log;
 
 /// The notes about a job. Most locks have none.
@@ -24,7 +24,7 @@ impl Job {
             Ok::<_, LockError>(Self { runs, is_only_kept })
         };
         read.await.unwrap_or_else(|error| {
-            let cause = message(&error);
+            let cause = Failure::from(error);
             log::say(&format_args!("the runs of a job are unknown: {cause}"));
             Self::default()
         })

@@ -15,8 +15,6 @@ use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
-use crate::failure::message;
-
 /// How many lines wait for the reader. Further ones are lost.
 const MAX_WAITING: usize = 1000;
 
@@ -116,7 +114,7 @@ impl Subscriber for Printer {
         event.record(&mut line);
         let is_warning = *event.metadata().level() <= Level::WARN;
         let kind = if is_warning { "warning: " } else { "" };
-        say(&format_args!("{kind}{}", message(&line)));
+        say(&format_args!("{kind}{line}"));
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fencelock::backend::{ForceCondition, ForceOutcome, ForcedHolders};
+use fencelock::backend::{BackendErrorCause, ForceCondition, ForceOutcome, ForcedHolders};
 use fencelock::{BackendError, BackendErrorKind, FencingToken, ForceRelease, Holder, LockKey};
 use tokio::task::JoinSet;
 
@@ -182,14 +182,13 @@ fn failure(key: &LockKey, error: BackendError) -> Failure {
     if !is_conflict(&error) {
         return error.into();
     }
-    let found = error.to_string();
-    let insisting = if found.starts_with("a string") {
+    let insisting = if error.known_cause() == Some(BackendErrorCause::Data) {
         ". If it is a lock all the same, add --delete-data"
     } else {
         ""
     };
     Failure::usage(format!(
-        "the key {key} holds {found}, which was taken for data and not deleted: \
+        "the key {key} holds {error}, which was taken for data and not deleted: \
          check --key and --prefix{insisting}"
     ))
 }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::args::Run;
 use crate::command::{Plan, Running};
 use crate::environment::environment;
-use crate::failure::{Failure, message};
+use crate::failure::Failure;
 use crate::held::{self, Held};
 use crate::log::{self, print_error};
 use crate::signals::Signals;
@@ -232,7 +232,10 @@ async fn hold(
     // Printed only now, because a slow reader of standard error blocks this process.
     print_error(&format_args!("lost the lock: {reason}; {result}"));
     if let Some(error) = last_error {
-        print_error(&format_args!("the store's last error: {}", message(&error)));
+        print_error(&format_args!(
+            "the store's last error: {}",
+            Failure::from(error)
+        ));
     }
     // The store may still have the entry. Dropping the guard releases it. If the store works, the
     // loss of a job is noted.

@@ -3,24 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fencelock::{BackendError, BackendErrorKind, Connector, ForceRelease, Locks, Moment};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use fencelock::backend::kit::hedged;
+use fencelock::{BackendErrorKind, Connector, ForceRelease, Locks};
+use tokio::time::timeout;
 
 use crate::args::StoreArgs;
-use crate::exit;
 use crate::failure::Failure;
 use crate::local;
 use crate::log;
 use crate::password::PasswordFile;
 use crate::recorder::Recorder;
 
-/// When attempts to connect start, in seconds, while none has an answer. After 5 s without an
-/// answer, the system asks the next name server.
-const STARTS: [u64; 4] = [0, 2, 4, 6];
-
-/// An attempt to connect that fails earlier was refused.
-const SHORTEST_SILENCE: Duration = Duration::from_millis(500);
+/// How often connecting starts again while it gets no answer, and after which time.
+const MAX_ATTEMPTS: usize = 3;
+const HEDGE_AFTER: Duration = Duration::from_secs(3);
 
 /// How long [`Connecting::NowOrLater`] tries it now.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
@@ -91,7 +87,7 @@ async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store,
     }
     let now = || connector.clone().connect();
     match when {
-        Connecting::Now => connect_patiently(now).await,
+        Connecting::Now => Ok(hedged(HEDGE_AFTER, MAX_ATTEMPTS, now).await?),
         Connecting::Later => Ok(connector.connect_lazy()?),
         Connecting::NowOrLater => match timeout(FIRST_ATTEMPT, now()).await {
             Ok(Ok(store)) => Ok(store),
@@ -132,69 +128,4 @@ async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
         connector = connector.with_wakeup_url(url);
     }
     Ok(connector)
-}
-
-/// Calls `connect` again while it gets no answer, without giving up the earlier attempts: a distant
-/// server needs longer than the pause between them.
-async fn connect_patiently<T, F>(connect: impl Fn() -> F) -> Result<T, Failure>
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T, BackendError>> + Send + 'static,
-{
-    let (start, starts) = (Moment::now(), STARTS.map(Duration::from_secs));
-    let mut attempts = JoinSet::new();
-    for delay in starts {
-        let attempt = connect();
-        attempts.spawn(async move {
-            sleep(delay).await;
-            (attempt.await, start.elapsed().saturating_sub(delay))
-        });
-    }
-    while let Some(Ok((result, took))) = attempts.join_next().await {
-        let is_transient = |error: &BackendError| error.kind() == BackendErrorKind::Transient;
-        let was_silent = result.as_ref().is_err_and(is_transient) && took >= SHORTEST_SILENCE;
-        let all_have_started = starts.iter().all(|delay| *delay <= start.elapsed());
-        if !was_silent || all_have_started {
-            return Ok(result?);
-        }
-    }
-    Err(Failure::new(exit::SYSTEM, "connecting has panicked"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    /// Connects to a server that takes `time` for each attempt, and accepts it if it starts at
-    /// `from` or later. Returns whether that has worked, and after how many seconds.
-    async fn connect(time: Duration, from: Duration) -> (bool, u64) {
-        let start = Moment::now();
-        let connect = || async move {
-            let is_there = start.elapsed() >= from;
-            sleep(if is_there {
-                time.min(Duration::from_secs(3))
-            } else {
-                time
-            })
-            .await;
-            let error = || BackendError::transient("no answer");
-            is_there.then_some(()).ok_or_else(error)
-        };
-        let is_connected = connect_patiently(connect).await.is_ok();
-        (is_connected, start.elapsed().as_secs())
-    }
-
-    /// The clock is virtual.
-    #[tokio::test(start_paused = true)]
-    async fn connecting_is_repeated_after_silence_and_not_after_a_refusal() {
-        let never = Duration::MAX;
-        assert_eq!(connect(SECOND, 5 * SECOND).await, (true, 7), "slow lookup");
-        assert_eq!(connect(10 * SECOND, SECOND).await, (true, 5), "lost once");
-        assert_eq!(connect(3 * SECOND, Duration::ZERO).await, (true, 3), "far");
-        assert_eq!(connect(SECOND, never).await, (false, 7), "silent");
-        assert_eq!(connect(10 * SECOND, never).await, (false, 10), "silent");
-        assert_eq!(connect(Duration::ZERO, never).await, (false, 0), "refused");
-    }
 }

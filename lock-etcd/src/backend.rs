@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::kit::{OPERATOR_TIMEOUT, within};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -101,7 +102,8 @@ impl LockBackend for EtcdBackend {
 #[async_trait]
 impl ForceRelease for EtcdBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
-        let ForceOutcome::Released(forced) = self.store.force(key, &ForceCondition::new()).await?
+        let ForceOutcome::Released(forced) =
+            self.force_release_if(key, &ForceCondition::new()).await?
         else {
             return Ok(None);
         };
@@ -113,11 +115,11 @@ impl ForceRelease for EtcdBackend {
         key: &LockKey,
         condition: &ForceCondition,
     ) -> Result<ForceOutcome, BackendError> {
-        self.store.force(key, condition).await
+        within(OPERATOR_TIMEOUT, self.store.force(key, condition)).await
     }
 
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
-        self.store.details(key).await
+        within(OPERATOR_TIMEOUT, self.store.details(key)).await
     }
 
     async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
@@ -129,7 +131,7 @@ impl ForceRelease for EtcdBackend {
         prefix: &str,
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
-        self.store.list(prefix, at_most).await
+        within(OPERATOR_TIMEOUT, self.store.list(prefix, at_most)).await
     }
 }
 

@@ -8,7 +8,7 @@ use crate::locks::Store;
 pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
     let connector = store.client.connector();
     if let Err(error) = store.client.connect().await {
-        return vec![not_connected(&error, connector.uses_tls())];
+        return vec![not_connected(&error)];
     }
     let answers = format!("etcd at {connector} answers, and has a leader");
     // This release changes nothing, but etcd checks the rights to read and to write.
@@ -30,11 +30,12 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
     ]
 }
 
-fn not_connected(error: &BackendError, uses_tls: bool) -> Finding {
-    let usual = Finding::not_connected(error);
+fn not_connected(error: &BackendError) -> Finding {
+    if error.known_cause().is_some() {
+        return Finding::not_connected(error);
+    }
     let advice = match error.kind() {
         BackendErrorKind::Permanent => "check the user and the password, or the client certificate",
-        _ if uses_tls && usual.topic == "tls" => return usual,
         _ => {
             "check that a majority of the members runs, that the URL has their client ports and a \
              valid user, that no firewall is between, and that both sides use TLS or neither does"

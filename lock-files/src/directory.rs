@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 
 use crate::error::{failed, of_kind};
@@ -37,6 +38,11 @@ impl Directory {
 
     /// Creates the directory if it is missing, and checks that it can hold locks.
     pub(crate) fn prepare(&self) -> Result<Metadata, BackendError> {
+        self.create_and_check()
+            .map_err(|error| error.with_cause(BackendErrorCause::Directory))
+    }
+
+    fn create_and_check(&self) -> Result<Metadata, BackendError> {
         let (path, name) = (&self.path, self.path.display());
         let created = os::create_private_directory(path);
         created.map_err(|error| failed("create the directory", path, error))?;

@@ -170,9 +170,9 @@ impl Api for OwnClient {
         let this = Arc::clone(&self);
         let request = send_over(&self.pool, &self.runtime, |open| async move {
             let _turn = this.turns.acquire().await;
-            let answer = Answer::of(open.send(call)).await.map_err(|error| {
-                BackendError::new(error.kind(), format!("{}: {error}", open.server))
-            })?;
+            let answer = Answer::of(open.send(call))
+                .await
+                .map_err(|error| error.with_prefix(&open.server))?;
             if answer.status == StatusCode::UNAUTHORIZED {
                 // The kubeconfig file may have new credentials by now.
                 this.pool.discard(&open);

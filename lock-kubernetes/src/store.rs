@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
+use futures_util::future::join;
 use http::{Method, StatusCode};
 use lock_core::backend::force::Finding;
 use lock_core::{BackendError, Capabilities, LockKey, Wakeups};
@@ -112,7 +113,13 @@ impl RecordStore for Leases {
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {
         let probe = lease::empty(&json!({"generateName": "fencelock-clock-"}));
         let call = Call::with_lease(Method::POST, "?dryRun=All".to_owned(), &probe);
-        let probe = self.fetch(call).await?;
+        // A new Lease needs both dry runs, and each waits for the admission webhooks. If the check
+        // fails here, the write repeats it.
+        let name = "fencelock-clock";
+        let lease = lease::empty(&json!({"name": name}));
+        let probe = join(self.fetch(call), self.check_update(name, &lease))
+            .await
+            .0?;
         Ok(lease::stamp(at(&probe, "/metadata/creationTimestamp")))
     }
 

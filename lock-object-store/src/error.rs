@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::io::{self, ErrorKind};
 use std::iter::successors;
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::{BackendError, BackendErrorKind};
 use object_store::Error;
 
@@ -20,19 +21,24 @@ pub(crate) fn failed(place: &str, error: &Error, effect: Effect) -> BackendError
     let (kind, advice) = match error {
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => (
             BackendErrorKind::Permanent,
-            ": check the credentials, and the rights to get, put and list objects",
+            "check the credentials, and the rights to get, put and list objects",
         ),
-        Error::NotFound { .. } => (BackendErrorKind::Permanent, ": create the bucket"),
+        Error::NotFound { .. } => (BackendErrorKind::Permanent, "create the bucket"),
         Error::NotImplemented { .. } | Error::NotSupported { .. } => (
             BackendErrorKind::Unsupported,
-            ": locks need conditional writes",
+            "locks need conditional writes",
         ),
         _ if is_refusal => (BackendErrorKind::Permanent, ""),
         // The client repeats requests, so even after a refused connection a copy may be applied.
         _ if effect == Effect::Write => (BackendErrorKind::Unknown, ""),
         _ => (BackendErrorKind::Transient, ""),
     };
-    BackendError::new(kind, format!("{place}: {cause}{advice}"))
+    let mut sources = successors(error.source(), |&error| error.source());
+    // rustls reports through I/O errors, and is no dependency with the application's client.
+    let is_about_tls = sources.any(|it| it.to_string().starts_with("invalid peer certificate"));
+    BackendError::new(kind, format!("{place}: {cause}"))
+        .with_advice(advice)
+        .with_cause(is_about_tls.then_some(BackendErrorCause::Tls))
 }
 
 /// Whether the server has ended the connection of the request without an answer.

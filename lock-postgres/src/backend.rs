@@ -6,6 +6,7 @@ use std::sync::Arc;
 use lock_core::BackendError;
 use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::CredentialsSource;
+use lock_core::backend::kit::within;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Socket};
 
@@ -210,14 +211,17 @@ impl PostgresBackend {
     ///
     /// # Errors
     ///
-    /// If the server refuses it or does not answer. Also if no schema is named, and the table is in
-    /// one that the `search_path` does not find: a second table would not exclude its locks.
+    /// If the server refuses it or does not answer within 45 s. Also if no schema is named, and the
+    /// table is in one that the `search_path` does not find: a second table would not exclude its
+    /// locks.
     ///
     /// # Cancel safety
     ///
     /// The table may or may not have been created.
     pub async fn create_table(&self) -> Result<(), BackendError> {
-        self.store.database.create_table().await.map(drop)
+        within(table::CHANGE_TIMEOUT, self.store.database.create_table())
+            .await
+            .map(drop)
     }
 
     /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
@@ -232,7 +236,7 @@ impl PostgresBackend {
     ///
     /// The table may or may not have been changed. You may call it again.
     pub async fn migrate(&self) -> Result<(), BackendError> {
-        self.store.database.migrate().await
+        within(table::CHANGE_TIMEOUT, self.store.database.migrate()).await
     }
 }
 

@@ -1,20 +1,17 @@
 //! The traits of lock-core, for [`PostgresBackend`].
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::Role;
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::kit::{OPERATOR_TIMEOUT, within};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
 };
-use tokio::time::sleep;
 
 use crate::backend::PostgresBackend;
-use crate::connections::Task;
 use crate::database::Transport;
 use crate::listener::Listener;
 use crate::locks::{Queueing, Store, read_place};
@@ -122,7 +119,7 @@ impl Wakeups for Waiters {
 #[async_trait]
 impl ForceRelease for PostgresBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
-        in_time(self.store.force(key)).await
+        within(OPERATOR_TIMEOUT, self.store.force(key)).await
     }
 
     async fn force_release_if(
@@ -130,11 +127,11 @@ impl ForceRelease for PostgresBackend {
         key: &LockKey,
         condition: &ForceCondition,
     ) -> Result<ForceOutcome, BackendError> {
-        in_time(self.store.force_if(key, condition)).await
+        within(OPERATOR_TIMEOUT, self.store.force_if(key, condition)).await
     }
 
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
-        in_time(self.store.details(key)).await
+        within(OPERATOR_TIMEOUT, self.store.details(key)).await
     }
 
     async fn diagnose(&self, _: &LockKey) -> Vec<Finding> {
@@ -142,7 +139,7 @@ impl ForceRelease for PostgresBackend {
     }
 
     async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
-        in_time(self.store.end_blockers(key)).await
+        within(OPERATOR_TIMEOUT, self.store.end_blockers(key)).await
     }
 
     async fn list(
@@ -150,24 +147,6 @@ impl ForceRelease for PostgresBackend {
         prefix: &str,
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
-        in_time(self.store.list(prefix, at_most)).await
-    }
-}
-
-/// Limits a call of an operator, which has no operation timeout.
-async fn in_time<T>(
-    call: impl Future<Output = Result<T, BackendError>>,
-) -> Result<T, BackendError> {
-    /// Enough for a login too.
-    const LIMIT: Duration = Duration::from_secs(20);
-    // The connections have a runtime of their own, so the caller may have none.
-    let Some(runtime) = SharedRuntime::get() else {
-        return call.await;
-    };
-    let mut timer = Task(runtime.handle().spawn(async { sleep(LIMIT).await }));
-    tokio::select! {
-        biased;
-        answer = call => answer,
-        _ = &mut timer.0 => Err(BackendError::unknown(format!("no answer within {LIMIT:?}"))),
+        within(OPERATOR_TIMEOUT, self.store.list(prefix, at_most)).await
     }
 }

@@ -5,7 +5,7 @@ use lock_core::backend::force::{Finding, Verdict};
 
 use crate::connections::Route;
 use crate::database::{Database, Transport};
-use crate::error::{CREATE_IT, unexpected_answer};
+use crate::error::unexpected_answer;
 use crate::statement::{self, Layout};
 
 impl Database {
@@ -64,18 +64,14 @@ fn migration(layout: Layout) -> Finding {
             "migration",
             Verdict::Warning,
             "the table is not migrated, so waiters have no order, and locks cannot be shared",
-            "as the table's owner, run `PostgresBackend::MIGRATION`",
+            "as the table's owner, run `fencelock init` or `PostgresBackend::MIGRATION`",
         ),
     }
 }
 
-/// The errors of [`Database::examine`] about the table have their advice after a colon.
 fn unusable_table(error: &BackendError) -> Finding {
-    let text = error.to_string();
-    let (text, advice) = match text.split_once(": ") {
-        Some((text, CREATE_IT)) => (text, "create it with `PostgresBackend::TABLE`"),
-        Some(parts) if text.contains("table fencelock") => parts,
-        _ => (&*text, "check the database and the schema in the URL"),
-    };
-    Finding::new("table", Verdict::Failed, text, advice)
+    let advice = error
+        .advice()
+        .unwrap_or("check the database and the schema in the URL");
+    Finding::new("table", Verdict::Failed, error.summary(), advice)
 }

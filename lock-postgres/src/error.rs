@@ -1,5 +1,6 @@
 //! What an error of the server means for a request.
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::{BackendError, BackendErrorKind};
 
 /// The SQLSTATE codes that this crate reacts to.
@@ -18,9 +19,6 @@ pub(crate) mod code {
     /// A lock timeout, a serialization failure and a deadlock.
     pub(super) const CONFLICTS: [&str; 3] = ["55P03", "40001", "40P01"];
 }
-
-/// The command replaces the end of this text.
-pub(crate) const CREATE_IT: &str = "create it with `PostgresBackend::TABLE` or `create_table`";
 
 /// How PgBouncer's refusals of a login begin or end. It has one code for all its errors.
 const REFUSALS_OF_POOLER: [&str; 5] = [
@@ -77,6 +75,12 @@ pub(crate) fn row_is_locked() -> BackendError {
     BackendError::transient("another transaction has locked the row of this lock, or its table")
 }
 
+pub(crate) fn missing_table(message: impl Into<String>) -> BackendError {
+    BackendError::permanent(message)
+        .with_cause(BackendErrorCause::MissingTable)
+        .with_advice("create it with `fencelock init`, `PostgresBackend::TABLE` or `create_table`")
+}
+
 pub(crate) fn unexpected_answer() -> BackendError {
     BackendError::unknown("the server's answer does not fit the statement")
 }
@@ -91,20 +95,19 @@ impl Refusal {
             return row_is_locked();
         }
         let message = &self.message;
-        let text = match self.code.as_str() {
-            code::UNDEFINED_TABLE => format!("{message}: {CREATE_IT}"),
+        let error = BackendError::new(self.remedy(), message);
+        let error = match self.code.as_str() {
+            code::UNDEFINED_TABLE => missing_table(message),
             code::INSUFFICIENT_PRIVILEGE if message.ends_with(" fencelock") => {
-                format!(
-                    "{message}: the user needs SELECT, INSERT and UPDATE on the table fencelock"
-                )
+                error.with_advice("the user needs SELECT, INSERT and UPDATE on the table fencelock")
             }
-            _ => message.clone(),
+            _ => error,
         };
         // A session can end after its commit, and a pooler can lose its own connection.
         if self.is_fatal || self.code == "40003" || self.code.starts_with("08") {
-            return BackendError::unknown(text);
+            return error.with_kind(BackendErrorKind::Unknown);
         }
-        BackendError::new(self.remedy(), text)
+        error
     }
 
     /// Whether waiting may help.
@@ -115,6 +118,12 @@ impl Refusal {
             "08" | "25" | "40" | "53" | "55" | "57" | "58" | "XX" => BackendErrorKind::Transient,
             _ => BackendErrorKind::Permanent,
         }
+    }
+
+    pub(crate) fn cause_at_login(&self) -> Option<BackendErrorCause> {
+        let is_of_pooler = self.code == "08P01" && self.message.ends_with("authentication failed");
+        (self.code == code::INVALID_PASSWORD || is_of_pooler)
+            .then_some(BackendErrorCause::Credentials)
     }
 
     /// The kind of a refused login. With `has_new_credentials`, the next attempt may have others.

@@ -4,13 +4,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lock_core::BackendError;
+use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::warn;
 use tokio::time::{sleep, timeout};
 
 use crate::connections::{Route, Task};
 use crate::database::{Database, Transport};
 use crate::driver::{LOGIN_TIMEOUT, Row};
-use crate::error::{CREATE_IT, Failure, code};
+use crate::error::{Failure, code, missing_table};
 use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout};
 
 pub(crate) const TABLE: &str = include_str!("sql/table.sql");
@@ -19,7 +20,10 @@ pub(crate) const MIGRATION: &str = include_str!("sql/migration.sql");
 /// The longest pause between two searches for old rows.
 pub(crate) const CLEANING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// How to name a schema. The command removes the end of this text.
+/// The time limit for creating or migrating the table: a login, and half a minute of waiting.
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// How to name a schema.
 const NAMING: &str = "`?schema=` in the URL, or with `with_schema` if sqlx reads the URL";
 
 /// How many rows `sql/clean.sql` deletes at most.
@@ -103,23 +107,25 @@ impl Database {
         let others: Vec<_> = others.map(|it| format!("{:?}", it.schema)).collect();
         let (has_others, others) = (!others.is_empty(), others.join(" and "));
         let Some(ours) = tables.iter().find(|table| table.is_ours) else {
-            return Err(BackendError::permanent(match self.table.schema() {
+            return Err(match self.table.schema() {
                 Some(schema) => {
-                    format!("the schema {schema:?} has no table fencelock: {CREATE_IT}")
+                    missing_table(format!("the schema {schema:?} has no table fencelock"))
                 }
-                None if has_others => format!(
+                None if has_others => BackendError::permanent(format!(
                     "the table fencelock is in the schema {others}, where the search_path of this \
-                     user does not find it: grant USAGE on that schema, and name it with \
-                     {NAMING}. A second table would not exclude its locks"
-                ),
-                None => format!("relation \"fencelock\" does not exist: {CREATE_IT}"),
-            }));
+                     user does not find it"
+                ))
+                .with_advice(format!(
+                    "grant USAGE on that schema, and name it with {NAMING}. A second table would \
+                     not exclude its locks"
+                )),
+                None => missing_table("relation \"fencelock\" does not exist"),
+            });
         };
         if ours.is_hidden {
-            return Err(BackendError::permanent(
-                "row-level security hides the rows of the table fencelock from this user: add a \
-                 policy, or run `ALTER TABLE fencelock DISABLE ROW LEVEL SECURITY`",
-            ));
+            let text = "row-level security hides the rows of the table fencelock from this user";
+            let advice = "add a policy, or run `ALTER TABLE fencelock DISABLE ROW LEVEL SECURITY`";
+            return Err(BackendError::permanent(text).with_advice(advice));
         }
         if has_others {
             warn(&format!(
@@ -138,7 +144,7 @@ impl Database {
     /// Creates a migrated table, unless there is one that processes may use.
     pub(crate) async fn create_table(&self) -> Result<Layout, BackendError> {
         match self.examine().await {
-            Err(error) if error.to_string().ends_with(CREATE_IT) => {}
+            Err(error) if error.known_cause() == Some(BackendErrorCause::MissingTable) => {}
             found => return found,
         }
         // The advisory lock keeps two users with different schemas from creating a table each.
@@ -172,25 +178,26 @@ impl Database {
         if let Some(path) = self.table.search_path() {
             text = format!("{text}SELECT set_config('search_path', {path}, true); ");
         }
-        let cure = match self.execute(text + statement).await {
+        let (message, advice) = match self.execute(text + statement).await {
             Ok(()) => return self.examine().await,
             Err(Failure::Refused(refusal)) if refusal.code == code::INSUFFICIENT_PRIVILEGE => {
-                let message = refusal.message;
-                format!("{message}: run `PostgresBackend::{constant}` as a user with this right")
-            }
-            Err(Failure::Refused(refusal)) if refusal.code == code::INVALID_SCHEMA => {
-                format!(
-                    "{}: create the schema, and grant USAGE on it",
-                    refusal.message
+                let step = format!("`fencelock init` or `PostgresBackend::{constant}`");
+                (
+                    refusal.message,
+                    format!("run {step} as a user with this right"),
                 )
             }
+            Err(Failure::Refused(refusal)) if refusal.code == code::INVALID_SCHEMA => (
+                refusal.message,
+                "create the schema, and grant USAGE on it".to_owned(),
+            ),
             // Another client may have created the table at the same time.
             Err(failure) if constant == "TABLE" => {
                 return self.examine().await.or(Err(failure.into()));
             }
             Err(failure) => return Err(failure.into()),
         };
-        Err(BackendError::permanent(cure))
+        Err(BackendError::permanent(message).with_advice(advice))
     }
 
     /// Starts the task that looks for old rows at least once in each `interval`.

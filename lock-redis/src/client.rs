@@ -18,6 +18,7 @@ use redis::{
     PushInfo, PushKind, RedisConnectionInfo, RedisFuture, RedisResult,
 };
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 use crate::connection::{Multiplexed, failure};
 use crate::io_task::RunningIo;
@@ -58,18 +59,21 @@ impl Client for RedisRs {
         // database. A server that is full or busy says something else.
         let sends_password = server.protocol == Protocol::Resp2;
         let has_ended = Arc::new(AtomicBool::new(false));
-        let mut config = config(server);
+        let (mut config, (alive, end)) = (config(server), watch::channel(()));
         if server.protocol == Protocol::Resp3 {
-            let has_ended = Arc::clone(&has_ended);
+            let (has_ended, alive) = (Arc::clone(&has_ended), alive.clone());
             config = config.set_push_sender(move |push: PushInfo| -> Result<(), ()> {
+                // redis-rs drops this function when the connection ends.
+                let _alive = &alive;
                 has_ended.fetch_or(push.kind == PushKind::Disconnection, Ordering::Relaxed);
                 Ok(())
             });
         }
-        let opened = connect(server, !sends_password, config).await;
+        let opened = connect(server, !sends_password, config, alive).await;
         let (connection, _io) = opened.map_err(|error| failure(&error))?;
         let connection = Multiplexed {
             connection,
+            end: (_io.is_some() || server.protocol == Protocol::Resp3).then_some(end),
             _io,
             has_ended,
         };
@@ -152,6 +156,7 @@ async fn connect(
     server: &Endpoint<Settings>,
     with_credentials: bool,
     config: AsyncConnectionConfig,
+    alive: watch::Sender<()>,
 ) -> RedisResult<(MultiplexedConnection, Option<RunningIo>)> {
     let client = open(server, with_credentials)?;
     let info = client.get_connection_info();
@@ -164,6 +169,10 @@ async fn connect(
     SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_KEEPALIVE))?;
     let (connection, io) =
         MultiplexedConnection::new_with_config(info.redis_settings(), socket, config).await?;
+    let io = async move {
+        io.await;
+        drop(alive);
+    };
     Ok((connection, Some(RunningIo::start(io))))
 }
 

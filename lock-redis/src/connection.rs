@@ -1,12 +1,15 @@
 //! Sending commands with redis-rs, and what its errors mean.
 
 use std::io;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::{Either, FutureExt as _, select};
 use lock_redis_core::{Connection, Failure, FailureKind, Reply};
 use redis::aio::MultiplexedConnection;
-use redis::{Cmd, ErrorKind, RedisError, Value};
+use redis::{Cmd, ErrorKind, RedisError, RedisResult, Value};
+use tokio::sync::watch;
 
 use crate::io_task::RunningIo;
 
@@ -17,6 +20,9 @@ pub(crate) struct Multiplexed {
     pub(crate) _io: Option<RunningIo>,
     /// Set once redis-rs reports the end of the connection, which it does over RESP3.
     pub(crate) has_ended: Arc<AtomicBool>,
+    /// Its senders are dropped when the connection ends. `None` if redis-rs hides that: over RESP2
+    /// in a task of its own.
+    pub(crate) end: Option<watch::Receiver<()>>,
 }
 
 impl Multiplexed {
@@ -27,12 +33,32 @@ impl Multiplexed {
         }
         Ok(self.connection.clone())
     }
+
+    /// Also ends with the connection. A request that one thread queues while another one ends the
+    /// connection would otherwise wait for its timeout.
+    async fn reply_to<T>(
+        &self,
+        request: Pin<&mut impl Future<Output = RedisResult<T>>>,
+    ) -> Result<T, Failure> {
+        let reply = match self.end.clone() {
+            None => request.await,
+            Some(mut end) => match select(request, pin!(end.changed())).await {
+                Either::Left((reply, _)) => reply,
+                // The reply may have come just before the end.
+                Either::Right((_, request)) => request
+                    .now_or_never()
+                    .unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::BrokenPipe).into())),
+            },
+        };
+        reply.map_err(|error| failure(&error))
+    }
 }
 
 impl Connection for Multiplexed {
     async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
-        let value = self.open()?.send_packed_command(&to_cmd(command)).await;
-        to_result(value.map_err(|error| failure(&error))?)
+        let (mut connection, command) = (self.open()?, to_cmd(command));
+        let sent = pin!(connection.send_packed_command(&command));
+        to_result(self.reply_to(sent).await?)
     }
 
     async fn send_all(
@@ -41,16 +67,17 @@ impl Connection for Multiplexed {
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
         // A pipeline costs several allocations more.
         if let [command] = commands {
-            let value = self.open()?.send_packed_command(&to_cmd(command)).await;
-            return Ok(vec![to_result(value.map_err(|error| failure(&error))?)]);
+            let (mut connection, command) = (self.open()?, to_cmd(command));
+            let sent = pin!(connection.send_packed_command(&command));
+            return Ok(vec![to_result(self.reply_to(sent).await?)]);
         }
         let mut pipeline = redis::pipe();
         for command in commands {
             pipeline.add_command(to_cmd(command));
         }
         let mut connection = self.open()?;
-        let sent = connection.send_packed_commands(&pipeline, 0, commands.len());
-        let values = sent.await.map_err(|error| failure(&error))?;
+        let sent = pin!(connection.send_packed_commands(&pipeline, 0, commands.len()));
+        let values = self.reply_to(sent).await?;
         Ok(values.into_iter().map(to_result).collect())
     }
 }
@@ -125,6 +152,22 @@ mod tests {
     use redis::make_extension_error;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_stays_in_the_queue_fails_when_the_connection_ends() {
+        let settings = redis::RedisConnectionInfo::default().set_skip_set_lib_name();
+        let ((socket, _server), (alive, end)) = (tokio::io::duplex(64), watch::channel(()));
+        let (connection, _never_polled) =
+            MultiplexedConnection::new(&settings, socket).await.unwrap();
+        let connection = Multiplexed {
+            connection,
+            _io: None,
+            has_ended: Arc::default(),
+            end: Some(end),
+        };
+        let (reply, ()) = tokio::join!(biased; connection.send(&["PING"]), async { drop(alive) });
+        assert_eq!(reply.unwrap_err().kind(), FailureKind::Disconnected);
+    }
 
     #[test]
     fn an_error_of_the_connection_says_whether_the_request_was_sent() {

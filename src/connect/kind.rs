@@ -169,7 +169,8 @@ impl<'a> Target<'a> {
         let Some(client) = &kind.client else {
             return Err(invalid(format!(
                 "this build has no client for such a URL: \
-                 enable the feature `{feature}` of fencelock"
+                 enable the feature `{feature}` of fencelock, or install lock-cli with \
+                 `--features {feature}`"
             )));
         };
         // In `fred+redis://`, the first word only chooses the client library.
@@ -257,7 +258,8 @@ mod tests {
         let settings = Settings::default();
         let error = Target::new("paper://secret", &settings, kinds).err();
         let expected = "this build has no client for such a URL: \
-                        enable the feature `paper` of fencelock";
+                        enable the feature `paper` of fencelock, or install lock-cli with \
+                        `--features paper`";
         assert_eq!(error.unwrap().to_string(), expected);
     }
 }

@@ -228,7 +228,7 @@ fn for_each_url<'a, U, T>(
     let results = urls.iter().zip(1_usize..).map(|(url, number)| {
         step(url).map_err(|error| match urls.len() {
             1 => error,
-            count => BackendError::new(error.kind(), format!("URL {number} of {count}: {error}")),
+            count => error.with_prefix(format_args!("URL {number} of {count}")),
         })
     });
     results.collect()
@@ -275,7 +275,8 @@ async fn connect_majority(
     let causes: Vec<_> = errors.iter().map(ToString::to_string).collect();
     let (count, causes) = (targets.len(), causes.join("; "));
     let message = format!("cannot connect to a majority of {count} stores: {causes}");
-    Err(BackendError::new(kind, message))
+    Err(BackendError::new(kind, message)
+        .with_cause(errors.iter().find_map(BackendError::known_cause)))
 }
 
 fn invalid(message: impl Into<String>) -> BackendError {

@@ -112,3 +112,22 @@ async fn a_slow_store_is_reported_once_while_its_locks_are_held() {
     let counter = all.find(|(key, ..)| key.key().name() == "fencelock_slow_requests_total");
     assert_eq!(counter.unwrap().3, DebugValue::Counter(2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_release_reports_no_loss() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, store) = (Log::default(), Scripted::honest());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::DEBUG));
+    for is_awaited in [true, false] {
+        let guard = Locks::new(store.clone()).lock("k").acquire().await.unwrap();
+        store.on(Op::Release).next(Effect::DelayAfter(TTL));
+        if is_awaited {
+            guard.release().await.unwrap_err();
+        } else {
+            drop(guard);
+        }
+        sleep(TTL).await;
+    }
+    let text = log.text();
+    assert_eq!(text.matches("outcome=\"released\"").count(), 2, "{text}");
+}

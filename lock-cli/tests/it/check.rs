@@ -173,6 +173,16 @@ fn each_server_of_a_quorum_is_checked() {
 }
 
 #[test]
+fn a_word_in_the_address_does_not_change_the_finding() {
+    for scheme in ["redis+unix://", "postgres://app@/shop?host="] {
+        let operator =
+            Operator::on(|stage| format!("{scheme}{}", stage.path("certificates-db").display()));
+        let text = checked(&operator, "", 69, "connection:failed");
+        assert!(text.contains("check that the server runs"), "{text}");
+    }
+}
+
+#[test]
 fn an_invalid_url_is_no_finding() {
     Operator::on(|_| "paper://".to_owned()).sees("check", 64, &["invalid URL"]);
 }

@@ -46,3 +46,46 @@ fn a_job_outlasts_dead_connections_and_logins_that_hang_for_13_s() {
     let output = tool.output();
     assert_eq!(output.status.code(), Some(5), "{output:?}");
 }
+
+#[test]
+fn at_a_round_trip_of_4_s_a_leader_keeps_its_term() {
+    let stage = Stage::new();
+    let proxy = TcpProxy::start(stage.server.port());
+    let script = "[ -e term ] && exit 6; echo first > term; sleep 24; exit 5";
+    let mut command = stage.tool(["lead", "--key", "k", "--", "sh", "-c", script]);
+    command.env("LOCK_URL", format!("redis://{}", proxy.address()));
+    let tool = Tool::start(command);
+    stage.read("term");
+    proxy.set_delay(2 * SECOND);
+    assert_eq!(tool.code(), 5);
+    assert!(!stage.is_held());
+}
+
+#[test]
+#[cfg(feature = "files")]
+fn a_slow_disk_delays_a_long_lock_and_the_record_of_a_success() {
+    let (stage, program) = (Stage::new(), env!("CARGO_BIN_EXE_fencelock"));
+    let on_slow_disk = |arguments: &str| {
+        let mut strace = std::process::Command::new("strace");
+        strace.args("-fqq -o /dev/null -e inject=fdatasync:delay_enter=2500000".split(' '));
+        strace.env(
+            "LOCK_URL",
+            format!("file://{}", stage.path("locks").display()),
+        );
+        strace
+            .arg(program)
+            .args(arguments.split(' '))
+            .output()
+            .ok()?
+            .status
+            .code()
+    };
+    if on_slow_disk("--version") != Some(0) {
+        return lock_testkit::skip("strace does not work here");
+    }
+    assert_eq!(on_slow_disk("run --key long --ttl 1h -- true"), Some(0));
+    for expected in [0, 7] {
+        let job = "run --key k --once-per month --done-code 7 -- true";
+        assert_eq!(on_slow_disk(job), Some(expected));
+    }
+}

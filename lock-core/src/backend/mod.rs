@@ -23,7 +23,7 @@ pub(crate) use self::messages::{MAX_SILENCE, USUAL_SILENCE};
 pub use self::role::Role;
 pub use crate::runtime::clock::{Deadline, Moment};
 pub use crate::runtime::threads::SharedRuntime;
-pub use crate::types::error::{BackendError, BackendErrorKind};
+pub use crate::types::error::{BackendError, BackendErrorCause, BackendErrorKind};
 use crate::types::holder::Holder;
 pub use crate::types::key::{KeyHasher, LockKey, MAX_KEY_BYTES};
 pub use crate::types::owner::{MAX_LABEL_BYTES, Owner};

@@ -103,7 +103,9 @@ pub(super) fn with_causes(
     }
     let error = BackendError::new(kind, message);
     match causes.first() {
-        Some(first) => error.with_source(first.clone()),
+        Some(first) => error
+            .with_cause(causes.iter().find_map(BackendError::known_cause))
+            .with_source(first.clone()),
         None => error,
     }
 }

@@ -62,6 +62,23 @@ pub(super) struct Renewal {
     pub(super) patience: Option<Duration>,
 }
 
+/// An attempt that may create an entry. If its owner is released when it ends, with an answer or
+/// at its time limit, the member gets another release. That has a time limit of its own.
+struct PendingEntry<'a> {
+    member: &'a Arc<Member>,
+    owner: &'a ActiveOwner,
+}
+
+impl Drop for PendingEntry<'_> {
+    fn drop(&mut self) {
+        let Self { member, owner } = *self;
+        if owner.is_released() {
+            let (key, owner) = (owner.key().clone(), owner.owner().clone());
+            member.finish_later(Arc::clone(member).release(key, owner));
+        }
+    }
+}
+
 impl Renewal {
     pub(super) fn request(&self) -> RenewRequest<'_> {
         RenewRequest::new(self.owner.key(), self.owner.owner(), self.ttl, self.how)
@@ -106,10 +123,13 @@ impl Member {
         if let Some(waiter) = &waiter {
             (request.place, request.max_silence) = (waiter.place.as_ref(), waiter.max_silence);
         }
+        let pending = PendingEntry {
+            member: &self,
+            owner: &owner,
+        };
         let answer = self.send(self.backend.try_acquire(request)).await;
-        if owner.is_released() && self.may_have_entry(&answer) {
-            // Boxed, because it is rare.
-            drop(Box::pin(self.release(owner.key().clone(), owner.owner().clone())).await);
+        if !self.may_have_entry(&answer) {
+            std::mem::forget(pending);
         }
         answer
     }

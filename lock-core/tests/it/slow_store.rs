@@ -252,3 +252,25 @@ async fn longer_timeouts_cost_no_lock_in_an_outage_of_17_s() {
         assert!(guard.is_held(), "phase {phase}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_that_succeeds_leaves_no_entry_at_the_slow_member_of_a_quorum() {
+    // The first release overtakes the attempt. Together, the attempt and the second release take
+    // longer than one background request may.
+    for (attempt, release) in [(4, 2), (6, 2)] {
+        let stores = [(); 3].map(|()| Scripted::honest());
+        let members = stores
+            .clone()
+            .map(|it| Arc::new(it) as Arc<dyn LockBackend>);
+        let (locks, slow) = (Locks::new(Quorum::new(members).unwrap()), &stores[2]);
+        slow.on(Op::Acquire)
+            .always(Effect::DelayBeforeDetached(attempt * SECOND));
+        slow.on(Op::Release)
+            .always(Effect::DelayBefore(release * SECOND));
+        drop(locks.lock("k").acquire().await.unwrap());
+        sleep(3 * SECOND).await;
+        assert!(locks.shutdown().await);
+        sleep(2 * SECOND).await;
+        assert!(is_free(slow), "an attempt of {attempt} s");
+    }
+}

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Connect, CredentialsSource, Resolver, first_to_answer};
 use lock_core::backend::plaintext_password;
@@ -62,7 +63,7 @@ impl Connector {
         })
     }
 
-    pub(crate) const fn uses_tls(&self) -> bool {
+    const fn uses_tls(&self) -> bool {
         self.url.tls.is_some()
     }
 
@@ -96,8 +97,7 @@ impl Connector {
         let addresses = resolver.resolve(&member.host, member.port, PACE).await;
         let addresses = addresses.map_err(|error| cannot_connect(member, &error))?;
         let open = |address| async move {
-            let connection = dial(member, address, login.tls.as_ref()).await;
-            let mut connection = connection.map_err(|error| cannot_connect(member, &*error))?;
+            let mut connection = dial(member, address, login.tls.as_ref()).await?;
             let greeted = self.greet(&mut connection, login.user.clone()).await;
             greeted.map_err(|status| self.refusal(&status, member))?;
             Ok(connection)
@@ -135,15 +135,15 @@ impl Connector {
                 None => "check that the member runs. If it uses TLS, write etcds://",
                 Some(_) => "the server may need a client certificate, or refuse this one",
             };
-            let cause = root_cause(source);
-            return BackendError::transient(format!(
-                "cannot connect to {member}: {cause}; {advice}"
-            ));
+            let cause = self.uses_tls().then_some(BackendErrorCause::Tls);
+            return cannot_connect(member, source)
+                .with_cause(cause)
+                .with_advice(advice);
         }
         let error = classify(status, Effect::None, member);
         match self.credentials {
             // The next credentials may be right.
-            Some(_) => BackendError::transient(error.to_string()),
+            Some(_) => error.with_kind(BackendErrorKind::Transient),
             None => error,
         }
     }
@@ -158,16 +158,23 @@ async fn dial(
     member: &Member,
     address: SocketAddr,
     tls: Option<&Tls>,
-) -> Result<Connection, Box<dyn Error + Send + Sync>> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    match tls {
-        Some(tls) => {
-            let stream = tls.wrap(&member.host, stream).await?;
-            Connection::over(stream, "https", member.clone()).await
+) -> Result<Connection, BackendError> {
+    let stream = TcpStream::connect(address).await;
+    let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
+    let stream = stream.map_err(|error| cannot_connect(member, &error))?;
+    let opened = async {
+        match tls {
+            Some(tls) => {
+                let stream = tls.wrap(&member.host, stream).await?;
+                Connection::over(stream, "https", member.clone()).await
+            }
+            None => Connection::over(stream, "http", member.clone()).await,
         }
-        None => Connection::over(stream, "http", member.clone()).await,
-    }
+    };
+    let cause = tls.map(|_| BackendErrorCause::Tls);
+    opened
+        .await
+        .map_err(|error| cannot_connect(member, &*error).with_cause(cause))
 }
 
 fn cannot_connect(member: &Member, error: &(dyn Error + 'static)) -> BackendError {
@@ -203,7 +210,7 @@ impl Connect for Connector {
             Err(Some(error)) if is_final(&error) => Err(error),
             Err(Some(error)) => {
                 let all: Vec<_> = failures().values().cloned().collect();
-                Err(BackendError::new(error.kind(), all.join("; ")))
+                Err(BackendError::new(error.kind(), all.join("; ")).with_cause(error.known_cause()))
             }
             Err(None) => Err(self.no_answer()),
         }

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::{BackendError, BackendErrorKind};
 use tonic::{Code, Status};
 
@@ -39,14 +40,14 @@ pub(super) fn classify(status: &Status, effect: Effect, member: &Member) -> Back
     let (kind, advice) = match status.code() {
         Code::InvalidArgument if message.ends_with("user name is empty") => (
             BackendErrorKind::Permanent,
-            ": add user and password, or a client certificate, to the URL",
+            "add user and password, or a client certificate, to the URL",
         ),
         _ if is_refused || needs_login(status) => (BackendErrorKind::Transient, ""),
         // A lease has ended before its key was written.
         Code::NotFound => (BackendErrorKind::Transient, ""),
         Code::PermissionDenied => (
             BackendErrorKind::Permanent,
-            ": the user needs a role with readwrite on the folder of the locks",
+            "the user needs a role with readwrite on the folder of the locks",
         ),
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => {
             (BackendErrorKind::Permanent, "")
@@ -56,7 +57,10 @@ pub(super) fn classify(status: &Status, effect: Effect, member: &Member) -> Back
         _ => (BackendErrorKind::Unknown, ""),
     };
     let cause = status.source().map_or_else(|| message.into(), root_cause);
-    BackendError::new(kind, format!("etcd at {member}: {cause}{advice}"))
+    let is_login = message.starts_with("etcdserver: authentication failed");
+    BackendError::new(kind, format!("etcd at {member}: {cause}"))
+        .with_advice(advice)
+        .with_cause(is_login.then_some(BackendErrorCause::Credentials))
 }
 
 pub(super) fn root_cause(mut error: &(dyn Error + 'static)) -> String {

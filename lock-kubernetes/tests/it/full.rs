@@ -1,4 +1,4 @@
-//! The conformance suite with its heavy cases.
+//! The conformance suite with its heavy cases, and a restart of the server.
 #![cfg(all(unix, feature = "client"))]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -11,5 +11,6 @@
 
 mod conformance;
 mod server;
+mod upgrade;
 
 const SKIPS_HEAVY_CASES: bool = false;

@@ -13,11 +13,13 @@ use serde_json::{Value, json};
 const KUBERNETES: &str = "FENCELOCK_KUBERNETES_BIN";
 const ETCD: &str = "FENCELOCK_KUBERNETES_ETCD_BIN";
 
-/// The token of each user is its name. Only `app` has no rights.
+/// The token of each user is its name. The last three have no permissions.
 const USERS: &str = "admin,admin,1,system:masters
 leader,leader,2,system:masters
 standby,standby,3,system:masters
 app,app,4
+right,right,5
+other,other,6
 ";
 
 pub(crate) fn is_here() -> bool {
@@ -144,6 +146,23 @@ impl ApiServer {
         let namespace = json!({"metadata": {"name": name}});
         self.admin("POST", "/api/v1/namespaces", &namespace.to_string());
         name
+    }
+
+    /// Makes `user` the one whom RBAC allows everything in `namespace`.
+    pub(crate) fn allow_only(&self, user: &str, namespace: &str) {
+        let binding = json!({
+            "metadata": {"name": "only"},
+            "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+            "subjects": [{"kind": "User", "name": user}],
+        });
+        let rbac = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}");
+        self.admin(
+            "PUT",
+            &format!("{rbac}/rolebindings/only"),
+            &binding.to_string(),
+        );
+        let is_allowed = || self.call(user, "GET", &leases(namespace), "").0 == 200;
+        lock_testkit::eventually_blocking("the server knows the binding", is_allowed);
     }
 
     /// Writes a kubeconfig file for `user`, who reaches the server at `port`.

@@ -7,6 +7,7 @@ use lock_core::{BackendError, BackendErrorKind};
 use object_store::ObjectStore;
 
 use super::http::{Connector, RETRIES};
+use super::tokens::{Provider, Tokens};
 use super::{Bucket, is_endpoint, is_name};
 
 type Client = Result<Arc<dyn ObjectStore>, BackendError>;
@@ -42,12 +43,9 @@ pub(super) fn s3(bucket: &Bucket) -> Client {
     bucket.check_endpoint(endpoint.or(builder.get_config_value(&Key::Endpoint)))?;
     let authorities = variables.get("AWS_CA_BUNDLE").map(str::to_owned);
     let builder = builder.with_http_connector(Connector { authorities });
-    bucket.built(
-        builder
-            .with_retry(RETRIES)
-            .with_bucket_name(&url.name)
-            .build(),
-    )
+    let builder = builder.with_retry(RETRIES).with_bucket_name(&url.name);
+    let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
+    bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()))
 }
 
 #[cfg(feature = "gcs")]
@@ -65,12 +63,9 @@ pub(super) fn gcs(bucket: &Bucket) -> Client {
     }
     bucket.check_endpoint(builder.get_config_value(&Key::BaseUrl))?;
     let builder = builder.with_http_connector(Connector::default());
-    bucket.built(
-        builder
-            .with_retry(RETRIES)
-            .with_bucket_name(&url.name)
-            .build(),
-    )
+    let builder = builder.with_retry(RETRIES).with_bucket_name(&url.name);
+    let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
+    bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()))
 }
 
 #[cfg(feature = "azure")]
@@ -114,15 +109,24 @@ pub(super) fn azure(bucket: &Bucket) -> Client {
     }
     bucket.check_endpoint(builder.get_config_value(&Key::Endpoint))?;
     let builder = builder.with_http_connector(Connector::default());
-    bucket.built(
-        builder
-            .with_retry(RETRIES)
-            .with_container_name(&url.name)
-            .build(),
-    )
+    let builder = builder.with_retry(RETRIES).with_container_name(&url.name);
+    let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
+    bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()))
 }
 
 impl Bucket {
+    /// The tokens of an earlier client, or those that `create` returns. object_store finds the
+    /// source of the credentials only when it builds a client.
+    fn tokens<T: 'static>(
+        &self,
+        create: impl FnOnce() -> object_store::Result<Provider<T>>,
+    ) -> object_store::Result<Provider<T>> {
+        match self.tokens.get().and_then(|tokens| tokens.downcast_ref()) {
+            Some(tokens) => Ok(Arc::clone(tokens)),
+            None => create().inspect(|tokens| drop(self.tokens.set(Box::new(Arc::clone(tokens))))),
+        }
+    }
+
     fn check_variables(&self, prefix: &str) -> Result<(), BackendError> {
         match self.variables.with_line_break(prefix) {
             Some(name) => Err(self.invalid(format!("{name} has a control character"))),

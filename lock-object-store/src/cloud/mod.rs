@@ -6,8 +6,10 @@
 
 mod clients;
 mod http;
+mod tokens;
 mod variables;
 
+use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -34,6 +36,8 @@ pub(crate) struct Bucket {
     check: OnceCell<bool>,
     /// That of the URL or of a variable, once a client is built. The clouds themselves need none.
     endpoint: OnceLock<String>,
+    /// The `tokens::Provider` of all clients. Its type depends on the cloud.
+    tokens: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl Bucket {
@@ -71,6 +75,7 @@ impl Bucket {
             new_client,
             check: OnceCell::new(),
             endpoint: OnceLock::new(),
+            tokens: OnceLock::new(),
         })
     }
 

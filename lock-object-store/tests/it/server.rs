@@ -50,6 +50,8 @@ pub(crate) struct Server {
     kind: Kind,
     directory: Directory,
     port: Port,
+    /// The secret key of MinIO, from its next start on.
+    pub(crate) secret: String,
 }
 
 impl Server {
@@ -59,6 +61,7 @@ impl Server {
             kind,
             directory: Directory::new(),
             port: Port::free(),
+            secret: "dummy-secret".to_owned(),
         };
         server.restart();
         server
@@ -78,7 +81,7 @@ impl Server {
         let mut command = Command::new(Path::new(&std::env::var_os(variable).unwrap()).join(name));
         command.args(arguments.split_whitespace()).envs([
             ("MINIO_ROOT_USER", "dummy-id"),
-            ("MINIO_ROOT_PASSWORD", "dummy-secret"),
+            ("MINIO_ROOT_PASSWORD", &self.secret),
             ("MINIO_UPDATE", "off"),
             ("MINIO_BROWSER", "off"),
             ("MINIO_API_ODIRECT", "off"),
@@ -129,7 +132,7 @@ impl Server {
             curl.arg(format!("{server}/test/locks{path}?{kind}{SAS}"));
         } else {
             curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3"]);
-            curl.args(["-u", "dummy-id:dummy-secret"]);
+            curl.args(["-u", &format!("dummy-id:{}", self.secret)]);
             curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
             curl.arg(format!("{server}/locks{path}"));
         }

@@ -1,12 +1,18 @@
 //! The deployment cases, on MinIO. They have the default timeouts. By the name of
 //! this module they run last, when the servers have started and the suite has ended.
 
-use lock_core::BackendError;
-use lock_object_store::ObjectStoreBackend;
-use lock_testkit::deployment::Deployment;
+use std::sync::Mutex;
 
-use crate::connect;
-use crate::server::{Kind, new_folder};
+use lock_core::{BackendError, Locks};
+use lock_object_store::ObjectStoreBackend;
+use lock_testkit::deployment::{Deployment, Password};
+use lock_testkit::server::Directory;
+use lock_testkit::tcp_proxy::TcpProxy;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+use crate::server::{KEYS, Kind, Server, new_folder};
+use crate::{SECOND, connect};
 
 /// A folder on the shared MinIO.
 struct OneServer(String);
@@ -32,7 +38,100 @@ impl Deployment for OneServer {
     }
 }
 
-// A bucket has one address and no password.
+/// A MinIO that restarts with another secret key.
+struct Rotated(Mutex<Server>);
+
+impl Deployment for Rotated {
+    type Backend = ObjectStoreBackend;
+
+    fn is_here() -> bool {
+        Kind::Minio.is_here()
+    }
+
+    async fn start() -> Self {
+        Self(Mutex::new(Server::start(Kind::Minio)))
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![self.0.lock().unwrap().port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<ObjectStoreBackend, BackendError> {
+        let url = self.0.lock().unwrap().url(ports[0], "folder");
+        let secret = self.0.lock().unwrap().secret.clone();
+        let keys = [KEYS[0], ("AWS_SECRET_ACCESS_KEY", &secret)];
+        ObjectStoreBackend::builder(url)
+            .with_variables(keys)
+            .connect()
+            .await
+    }
+
+    async fn set_password(&self, password: &str) {
+        let mut server = self.0.lock().unwrap();
+        server.secret = format!("dummy-{password}");
+        server.restart();
+    }
+
+    /// A client reads its key once.
+    async fn client_with_password(
+        &self,
+        ports: &[u16],
+        _: Password,
+    ) -> Result<ObjectStoreBackend, BackendError> {
+        self.client(ports).await
+    }
+}
+
+mod rotated {
+    lock_testkit::deployment_cases!(super::Rotated: refusals);
+}
+
+#[tokio::test]
+async fn a_client_that_replaces_a_silent_one_needs_no_new_token() {
+    let Some(server) = Kind::Minio.is_here().then(|| Kind::Minio.shared()) else {
+        return;
+    };
+    let (proxy, directory) = (TcpProxy::start(server.port()), Directory::new());
+    let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, file) = (
+        format!("http://{}", service.local_addr().unwrap()),
+        directory.path().join("token"),
+    );
+    std::fs::write(&file, "dummy").unwrap();
+    let builder = ObjectStoreBackend::builder(server.url(proxy.port(), &new_folder()))
+        .with_variables([
+            ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*address),
+            (
+                "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+                file.to_str().unwrap(),
+            ),
+            // A client that overlooked those would ask this address.
+            ("AWS_METADATA_ENDPOINT", &*address),
+        ]);
+    let answer_once = async {
+        let (mut client, _) = service.accept().await.unwrap();
+        assert!(client.read(&mut [0; 4096]).await.unwrap() > 0);
+        let body = r#"{"AccessKeyId": "dummy-id", "SecretAccessKey": "dummy-secret", "Token": "",
+            "Expiration": "2099-01-01T00:00:00Z"}"#;
+        let answer = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}");
+        client.write_all(answer.as_bytes()).await.unwrap();
+    };
+    let (backend, ()) = tokio::join!(builder.connect(), answer_once);
+    let guard = Locks::new(backend.unwrap())
+        .lock("k")
+        .acquire()
+        .await
+        .unwrap();
+    proxy.silence();
+    let before = guard.deadline();
+    lock_testkit::eventually("the lock is renewed", async || {
+        assert!(guard.is_held());
+        guard.deadline() > before + SECOND
+    })
+    .await;
+}
+
+// A bucket has one address.
 mod deployment {
     lock_testkit::deployment_cases!(super::OneServer: connections, distance, slowness);
 

@@ -3,6 +3,7 @@
 use std::error::Error as _;
 use std::io;
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::{BackendError, BackendErrorKind};
 use tokio_postgres::error::{DbError, Severity};
 use tokio_postgres::types::Type;
@@ -105,5 +106,20 @@ pub(super) fn connect_failed(
         }
         (None, _) => BackendErrorKind::Transient,
     };
-    BackendError::new(kind, format!("cannot connect to {servers}: {cause}")).with_source(error)
+    let known_cause = match (error.as_db_error(), error.source()) {
+        (Some(answer), _) => refusal(answer).cause_at_login(),
+        _ if is_about_tls(&error) => Some(BackendErrorCause::Tls),
+        (_, Some(it)) if it.to_string() == "password missing" => {
+            Some(BackendErrorCause::Credentials)
+        }
+        _ => None,
+    };
+    BackendError::new(kind, format!("cannot connect to {servers}: {cause}"))
+        .with_cause(known_cause)
+        .with_source(error)
+}
+
+/// The client shows the kind of its error only as a fixed text.
+pub(super) fn is_about_tls(error: &Error) -> bool {
+    error.to_string().contains("TLS handshake")
 }

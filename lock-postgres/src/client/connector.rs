@@ -18,7 +18,7 @@ use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Error, NoTls, Socket};
 
-use super::answers::{cause, connect_failed};
+use super::answers::{cause, connect_failed, is_about_tls};
 use super::connection::{ClientConnection, Messages};
 use super::{hosts, tls};
 use crate::driver::{CONNECT_TIMEOUT, Connection, Driver, LOGIN_TIMEOUT, OnMessage};
@@ -199,7 +199,7 @@ impl Connector {
                 Err(error) => error,
             };
             let mut why = cause(&error);
-            let is_about_tls = error.to_string().contains("TLS handshake")
+            let is_about_tls = is_about_tls(&error)
                 || error
                     .code()
                     .is_some_and(|it| it.code() == code::INVALID_AUTHORIZATION);

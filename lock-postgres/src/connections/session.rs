@@ -157,6 +157,12 @@ impl Session {
         if rows.as_ref().is_err_and(|it| it.has_code(code::READ_ONLY)) {
             self.end_epoch();
         }
+        // The new primary may lack the change.
+        if rows.is_ok() && self.epoch != *self.server.0.epoch.borrow() {
+            return Err(
+                BackendError::unknown("the server was demoted before its answer came").into(),
+            );
+        }
         rows
     }
 
@@ -207,5 +213,28 @@ impl Session {
         let mut epoch = self.server.0.epoch.subscribe();
         // The server has the sender, so there is no error.
         let _ = epoch.wait_for(|current| *current != self.epoch).await;
+    }
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use lock_testkit::server::PostgresServer;
+
+    use super::*;
+    use crate::client::Connector;
+    use crate::statement::{Layout, TABLES, TableName};
+
+    #[tokio::test]
+    async fn an_answer_of_a_server_that_was_left_does_not_count() {
+        let postgres = PostgresServer::start();
+        let url = crate::url::parse(&postgres.url()).unwrap();
+        let server = Server::new(Connector::from_url(url, None).unwrap());
+        let session = server.connect().await.unwrap();
+        let text = TABLES.text(&TableName::default(), Layout::Migrated);
+        assert!(session.run(&text, &[]).await.is_ok());
+        let (answer, ()) =
+            tokio::join!(biased; session.run(&text, &[]), async { session.end_epoch() });
+        assert!(BackendError::from(answer.err().unwrap()).may_have_been_applied());
     }
 }

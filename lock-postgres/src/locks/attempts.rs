@@ -73,9 +73,9 @@ impl Store {
         if layout == Layout::Unmigrated && request.at_most > 1 && request.from.is_none() {
             return Err(BackendError::new(
                 BackendErrorKind::Unsupported,
-                "shared locks and semaphores before its table is migrated: \
-                 run `PostgresBackend::MIGRATION` or `migrate`",
-            ));
+                "shared locks and semaphores before its table is migrated",
+            )
+            .with_advice("run `fencelock init`, `PostgresBackend::MIGRATION` or `migrate`"));
         }
         if is_exclusive && request.place.is_none() {
             let one = Request(request.key.clone(), request.owner.clone(), request.ttl);

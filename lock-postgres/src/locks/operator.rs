@@ -7,11 +7,11 @@ use lock_core::backend::force::{
 };
 use lock_core::{BackendError, FencingToken, Forced, Holder, LockKey};
 
-use super::releases::{message, waking};
 use super::{Found, Store};
 use crate::connections::Route;
 use crate::database::WAITS;
 use crate::driver::Row;
+use crate::listener::payload;
 use crate::statement::Argument::{Bytes, Number, Word};
 use crate::statement::{self, Layout};
 
@@ -19,12 +19,13 @@ impl Store {
     pub(crate) async fn force(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
         // A table with hidden rows would look as if all locks were free.
         self.database.examine().await?;
-        let rows = waking(|wakes| {
-            let arguments = vec![key.into(), message(key, wakes)];
-            self.database
-                .run_on_row(&statement::FORCE, arguments, WAITS)
-        });
-        let rows = rows.await?;
+        let rows = self
+            .database
+            .run_on_row(&statement::FORCE, vec![key.into()], WAITS)
+            .await?;
+        if !rows.is_empty() {
+            self.wake(key).await;
+        }
         // The row has the new token already.
         Ok(rows.first().map(Found::read).and_then(|found| {
             let holder = found.holder()?.with_fencing(None);
@@ -40,21 +41,15 @@ impl Store {
         self.database.examine().await?;
         let label = condition.label.as_ref().map(|label| format!(":{label}"));
         let token = condition.token.map(|token| token.to_string());
-        let (label, token) = (
+        let arguments = vec![
+            key.into(),
             Bytes(label.unwrap_or_default()),
             Word(token.unwrap_or_default()),
-        );
-        let rows = waking(|wakes| {
-            let arguments = vec![
-                key.into(),
-                message(key, wakes),
-                label.clone(),
-                token.clone(),
-            ];
-            self.database
-                .run_on_row(&statement::FORCE_IF, arguments, WAITS)
-        });
-        let rows = rows.await?;
+        ];
+        let rows = self
+            .database
+            .run_on_row(&statement::FORCE_IF, arguments, WAITS)
+            .await?;
         let holders = |is_ended| {
             let rows = rows.iter().filter(move |row| row.is_true(4) == is_ended);
             rows.filter_map(|row| Found::read(row).holder())
@@ -66,11 +61,22 @@ impl Store {
             let longest = longest.map(|holder| holder.with_others(more));
             return Ok(longest.map_or(ForceOutcome::Free, ForceOutcome::NoMatch));
         }
+        self.wake(key).await;
         let reserved = rows.first().filter(|_| others == 0);
         let reserved = reserved.map(|row| FencingToken::new(row.unsigned(5)));
         Ok(ForceOutcome::Released(ForcedHolders::new(
             ended, others, reserved,
         )))
+    }
+
+    /// In a transaction of its own, which writes nothing. One that waits for a standby would block
+    /// each `NOTIFY` on the server. If this fails, waiters find the lock free at their next poll.
+    async fn wake(&self, key: &LockKey) {
+        let arguments = vec![Word(payload(key))];
+        let _ = self
+            .database
+            .run(Route::Any, &statement::WAKE, arguments)
+            .await;
     }
 
     pub(crate) async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {

@@ -84,12 +84,12 @@ fn arguments(requests: &[Request], wakes: bool) -> Vec<Argument> {
 }
 
 /// The payload of the message for the waiters of `key`.
-pub(super) fn message(key: &LockKey, wakes: bool) -> Argument {
+fn message(key: &LockKey, wakes: bool) -> Argument {
     Word(if wakes { payload(key) } else { String::new() })
 }
 
 /// Runs a statement that wakes waiters. If the server's queue of messages is full, runs it without.
-pub(super) async fn waking<F>(run: impl Fn(bool) -> F) -> Result<Vec<Row>, Failure>
+async fn waking<F>(run: impl Fn(bool) -> F) -> Result<Vec<Row>, Failure>
 where
     F: Future<Output = Result<Vec<Row>, Failure>>,
 {

@@ -1,4 +1,4 @@
--- Ends all entries of a lock. $1: key, $2: payload of the message, or empty to wake no waiter.
+-- Ends all entries of a lock. $1: key.
 -- Returns the former holder with a new token, or nothing for a free lock.
 WITH asked AS MATERIALIZED (
   SELECT $1 AS key WHERE :is_ready
@@ -7,4 +7,4 @@ WITH asked AS MATERIALIZED (
 )
 UPDATE :table SET owner = NULL, ends = t, token = greatest(token + 1, :microseconds)
 FROM held WHERE key = $1
-RETURNING token, id, remaining, others, CASE WHEN $2 <> '' THEN pg_notify('fencelock', $2) END
+RETURNING token, id, remaining, others

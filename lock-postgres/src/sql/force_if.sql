@@ -1,5 +1,5 @@
--- Ends the entries of a lock that match. $1: key, $2: payload of the message, or empty to wake no
--- waiter, $3: a colon and the label, or empty, $4: the fencing token in digits, or empty.
+-- Ends the entries of a lock that match. $1: key, $2: a colon and the label, or empty, $3: the
+-- fencing token in digits, or empty.
 -- Returns each former and present holder, whether it was ended, and the row's token afterwards.
 WITH asked AS MATERIALIZED (
   SELECT $1 AS key WHERE :is_ready
@@ -7,9 +7,9 @@ WITH asked AS MATERIALIZED (
   SELECT l.* FROM asked, LATERAL (:locked_row) AS l
 ), held AS MATERIALIZED (
   SELECT entry.*, to_jsonb(entry) AS stored,
-    ($3 = '' OR substring(id FROM 33) = $3
+    ($2 = '' OR substring(id FROM 33) = $2
       AND encode(substring(id FOR 32), 'escape') !~ '[^0-9a-f]')
-    AND ($4 = '' OR l.token::text = $4) AS is_ended
+    AND ($3 = '' OR l.token::text = $3) AS is_ended
   FROM l, LATERAL (:entries) AS entry
 ), rest AS MATERIALIZED (
   SELECT count(*) > 0 AS is_held, max(ends) AS ends, jsonb_agg(stored) AS entries
@@ -21,7 +21,7 @@ WITH asked AS MATERIALIZED (
     ends = coalesce(rest.ends, l.t),
     token = CASE WHEN is_held THEN l.token ELSE greatest(l.token + 1, :microseconds) END
   FROM l, rest WHERE changed.key = $1 AND EXISTS (SELECT FROM held WHERE is_ended)
-  RETURNING changed.token, CASE WHEN $2 <> '' THEN pg_notify('fencelock', $2) END
+  RETURNING changed.token
 )
 SELECT l.token, id, (date_part('epoch', held.ends - l.t) * 1e6)::bigint, 0, is_ended,
   (SELECT token FROM written)

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::fmt;
 
 use async_trait::async_trait;
+use lock_core::backend::BackendErrorCause;
 use lock_core::{BackendError, BackendErrorKind};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot};
@@ -81,9 +82,13 @@ impl Driver for Sibling {
             .connect()
             .await
             .map_err(|error| match (refusal(&error), error) {
-                (Some(it), _) => self.cannot_connect(it.kind_at_login(false), &it.message),
+                (Some(it), _) => self
+                    .cannot_connect(it.kind_at_login(false), &it.message)
+                    .with_cause(it.cause_at_login()),
                 (_, error @ (Error::Configuration(_) | Error::Tls(_))) => {
+                    let cause = matches!(error, Error::Tls(_)).then_some(BackendErrorCause::Tls);
                     self.cannot_connect(BackendErrorKind::Permanent, &error)
+                        .with_cause(cause)
                 }
                 // sqlx tries again while the server refuses connections, and keeps the cause to
                 // itself.

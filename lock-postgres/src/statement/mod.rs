@@ -69,9 +69,9 @@ pub(crate) static RELEASE: Statement = statement!("release", RELEASES);
 pub(crate) static RELEASE_UNLOCKED: Statement =
     statement!("release", RELEASES).skipping_locked_rows();
 pub(crate) static INSPECT: Statement = statement!("inspect", &[BYTES]);
-pub(crate) static FORCE: Statement = statement!("force", &[BYTES, Type::TEXT]);
-pub(crate) static FORCE_IF: Statement =
-    statement!("force_if", &[BYTES, Type::TEXT, BYTES, Type::TEXT]);
+pub(crate) static FORCE: Statement = statement!("force", &[BYTES]);
+pub(crate) static WAKE: Statement = statement!("wake", &[Type::TEXT]);
+pub(crate) static FORCE_IF: Statement = statement!("force_if", &[BYTES, BYTES, Type::TEXT]);
 pub(crate) static DETAILS: Statement = statement!("details", &[BYTES]);
 pub(crate) static RIGHTS: Statement = statement!("rights", &[]);
 pub(crate) static LIST: Statement = statement!("list", &[BYTES, NUMBER]);

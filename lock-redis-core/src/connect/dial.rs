@@ -1,11 +1,15 @@
 //! Opening one connection to a server whose host is known.
 
-use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt};
+use futures_util::stream::BoxStream;
+use lock_core::backend::kit::hedged;
 
 use crate::connect::addresses::connect_to_any;
 use crate::connect::endpoint::Endpoint;
 use crate::driver::{ChannelKind, Client, Event};
 use crate::errors::failure::Failure;
+
+/// One login a second, for the default connect timeout.
+const MAX_LOGINS: usize = 10;
 
 /// A connection for subscriptions, and what comes over it.
 pub(crate) type Subscription<C> = (<C as Client>::Subscriber, BoxStream<'static, Event>);
@@ -53,19 +57,14 @@ where
             opened => opened.map(|connection| (connection, server)),
         }
     };
-    // An attempt that takes long may be distant, or may hang. So it goes on, and another one starts
-    // beside it, with a new lookup of the name.
-    let mut attempts = FuturesUnordered::new();
-    let opened = loop {
-        attempts.push(connect_to_any(endpoint, open_one));
-        if endpoint.connection_wait >= endpoint.connect_timeout {
-            break attempts.select_next_some().await;
-        }
-        let next = attempts.select_next_some();
-        if let Ok(opened) = tokio::time::timeout(endpoint.connection_wait, next).await {
-            break opened;
-        }
+    let pause = endpoint.connection_wait;
+    let logins = if pause < endpoint.connect_timeout {
+        MAX_LOGINS
+    } else {
+        1
     };
+    // Each login looks the name up again.
+    let opened = hedged(pause, logins, || connect_to_any(endpoint, open_one)).await;
     if endpoint.credentials.is_some() {
         opened.map_err(Failure::with_new_credentials)
     } else {

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::Quoted;
 
 use crate::errors::server_error::{self, code};
@@ -16,6 +17,7 @@ pub struct Failure {
     source: Option<Arc<dyn Error + Send + Sync>>,
     may_be_resent: bool,
     has_new_credentials: bool,
+    cause: Option<BackendErrorCause>,
 }
 
 /// What a [`Failure`] says about the request and the connection.
@@ -49,6 +51,7 @@ impl Failure {
             source: None,
             may_be_resent: false,
             has_new_credentials: false,
+            cause: None,
         }
     }
 
@@ -72,6 +75,29 @@ impl Failure {
     pub(crate) const fn with_new_credentials(mut self) -> Self {
         self.has_new_credentials = true;
         self
+    }
+
+    /// Keeps the cause of the error that this failure is made from.
+    pub(crate) const fn with_cause(mut self, cause: Option<BackendErrorCause>) -> Self {
+        self.cause = cause;
+        self
+    }
+
+    pub(crate) fn cause(&self) -> Option<BackendErrorCause> {
+        // Both clients pass the errors of rustls on as text only.
+        let alerts = [
+            "received fatal alert",
+            "tls handshake eof",
+            "AlertReceived(",
+        ];
+        if self.is_about_credentials() {
+            Some(BackendErrorCause::Credentials)
+        } else if self.kind == FailureKind::Config || alerts.iter().any(|it| self.text.contains(it))
+        {
+            Some(BackendErrorCause::Tls)
+        } else {
+            self.cause
+        }
     }
 
     /// Adds the names that the request was about if the user may not access one of them: the server

@@ -31,11 +31,11 @@ pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
             } else {
                 BackendErrorKind::Permanent
             };
-            let text = format!(
-                "{address} refused the credentials: check user and password (in a URL, a password \
-                 without a user is written `:password@`)"
-            );
-            return BackendError::new(kind, text);
+            let advice = "check user and password (in a URL, a password without a user is written \
+                          `:password@`)";
+            return BackendError::new(kind, format!("{address} refused the credentials"))
+                .with_cause(failure.cause())
+                .with_advice(advice);
         }
         FailureKind::ServerError => kind_if_not_applied(failure.text()),
         FailureKind::Config | FailureKind::Rejected => BackendErrorKind::Permanent,
@@ -142,20 +142,17 @@ pub(crate) fn refused_in_script(command: &str, text: &str) -> BackendError {
     let kind = kind_if_not_applied(text);
     let advice = match command {
         _ if kind != BackendErrorKind::Permanent => "",
-        "TIME" => "; allow it, or use `without_server_clock`",
+        "TIME" => "allow it, or use `without_server_clock` or `--without-server-clock`",
         _ if ["PING", "PUBLISH", "SUBSCRIBE"]
             .iter()
             .any(|name| command.ends_with(*name)) =>
         {
-            "; allow it, or use `without_wakeups`"
+            "allow it, or use `without_wakeups` or `--without-wakeups`"
         }
         _ => "",
     };
     let text = sanitize(text);
-    BackendError::new(
-        kind,
-        format!("the server refused {command}: {text}{advice}"),
-    )
+    BackendError::new(kind, format!("the server refused {command}: {text}")).with_advice(advice)
 }
 
 /// The server's reply is none that the script or command returns.
@@ -195,6 +192,7 @@ pub fn reports_demotion(reply: &Reply) -> bool {
 }
 
 fn with_source(error: BackendError, failure: &Failure) -> BackendError {
+    let error = error.with_cause(failure.cause());
     match failure.source() {
         Some(source) => error.with_shared_source(Arc::clone(source)),
         None => error,

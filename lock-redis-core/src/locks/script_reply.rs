@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::Quoted;
 use lock_core::{
     BackendError, BackendErrorKind, FencingRange, FencingToken, Holder, Owner, Ownership,
@@ -66,10 +67,13 @@ impl ScriptReply {
             "held" => Ok(Self::Owner(Ownership::Held)),
             "absent" => Ok(Self::Owner(Ownership::Absent)),
             "taken" => Ok(Self::Owner(Ownership::Taken)),
-            "conflict" => Err(BackendError::new(
-                BackendErrorKind::Conflict,
-                format!("a {}", text(1)),
-            )),
+            "conflict" => {
+                // The first word is the value's type, as `TYPE` returns it.
+                let found = text(1);
+                let is_string = found.split(' ').next() == Some("string");
+                let error = BackendError::new(BackendErrorKind::Conflict, format!("a {found}"));
+                Err(error.with_cause(is_string.then_some(BackendErrorCause::Data)))
+            }
             "counter" => Err(BackendError::permanent(format!(
                 "the fencing counter {} holds {}; remove it",
                 Quoted(fence),

@@ -5,15 +5,16 @@
 //! the command that it is for. With that, a held lock could be granted again while its slot moves.
 
 mod discovery;
+mod node;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use lock_core::{BackendError, Moment};
+use lock_core::Moment;
 
-use super::opening::open_for_request;
+use self::node::{Node, PendingNode, Wait};
 use super::resent::stop_repeated_release;
 use super::server::Server;
 use super::slots::{self, Redirection, SlotMap};
@@ -56,25 +57,6 @@ pub(crate) struct Cluster<C: Client> {
 struct State<C: Client> {
     nodes: HashMap<Address, Arc<Node<C>>>,
     refreshed: Option<Moment>,
-}
-
-/// A node, and what the last requests have shown.
-struct Node<C: Client> {
-    address: Address,
-    connection: Arc<ManagedConnection<C>>,
-    /// Whether the last attempt to connect worked and no request has failed since.
-    connected: AtomicBool,
-    /// Whether the last request has no answer. Another node may have its slots then.
-    suspect: AtomicBool,
-}
-
-/// How long a caller waits for a connection that is being opened.
-#[derive(Clone, Copy)]
-enum Wait {
-    /// As long as a request does.
-    Request,
-    /// For the whole connect timeout.
-    Connect,
 }
 
 /// One of several commands, its reply if there is one, and the round in which it was sent last.
@@ -120,7 +102,7 @@ impl<C: Client> Cluster<C> {
         let mut redirection = None;
         for _ in 0..MAX_REDIRECTIONS {
             let (node, asking) = self.follow(slot, redirection.take()).await?;
-            let pending = PendingNode(&node);
+            let pending = PendingNode::new(&node);
             let open = node.open(Wait::Request).await;
             let open = open.map_err(|error| not_sent(&error))?;
             let result = if asking {
@@ -129,8 +111,7 @@ impl<C: Client> Cluster<C> {
             } else {
                 node.connection.send_script(&open, command).await
             };
-            pending.finish(result.as_ref().err());
-            let failure = match result {
+            let failure = match pending.finish(result) {
                 Err(failure) => stop_repeated_release(command, failure),
                 reply => return reply,
             };
@@ -239,7 +220,7 @@ impl<C: Client> Cluster<C> {
         redirection: Option<Redirection>,
     ) -> Result<(Arc<Node<C>>, Vec<Result<Reply, Failure>>), Failure> {
         let (node, asking) = self.follow(slot, redirection).await?;
-        let pending = PendingNode(&node);
+        let pending = PendingNode::new(&node);
         let open = node.open(Wait::Request).await;
         let open = open.map_err(|error| not_sent(&error))?;
         let result = if asking {
@@ -248,8 +229,9 @@ impl<C: Client> Cluster<C> {
             let commands: Vec<_> = commands.iter().map(|command| command.to_vec()).collect();
             node.connection.send_all(&open, &commands).await
         };
-        pending.finish(result.as_ref().err());
-        result.map(|replies| (Arc::clone(&node), replies))
+        pending
+            .finish(result)
+            .map(|replies| (Arc::clone(&node), replies))
     }
 
     /// The node to send to, and whether `ASKING` must come first.
@@ -290,7 +272,7 @@ impl<C: Client> Cluster<C> {
         if discovering.is_ok()
             && refreshed.is_none_or(|refreshed| refreshed.elapsed() > MIN_REFRESH_INTERVAL)
         {
-            let _ = self.discover(Wait::Request).await;
+            self.discover_for_request(known().is_some()).await;
         }
         drop(discovering);
         known()
@@ -321,6 +303,7 @@ impl<C: Client> Cluster<C> {
                 connection: ManagedConnection::new(server),
                 connected: AtomicBool::new(false),
                 suspect: AtomicBool::new(false),
+                demotions: AtomicU32::new(0),
             })
         });
         Arc::clone(node)
@@ -333,17 +316,6 @@ impl<C: Client> Cluster<C> {
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<C: Client> Node<C> {
-    async fn open(&self, wait: Wait) -> Result<Arc<OpenConnection<C>>, BackendError> {
-        let open = match wait {
-            Wait::Request => open_for_request(&self.connection).await,
-            Wait::Connect => self.connection.open().await,
-        };
-        self.connected.store(open.is_ok(), Ordering::Relaxed);
-        open
     }
 }
 
@@ -376,24 +348,5 @@ impl Sent<'_, '_> {
             None => true,
             Some(reply) => reply.as_ref().is_err_and(Failure::is_redirection),
         }
-    }
-}
-
-/// A request to a node that has no answer yet. If it never gets one, the node is suspect.
-struct PendingNode<'a, C: Client>(&'a Node<C>);
-
-impl<C: Client> PendingNode<'_, C> {
-    fn finish(self, failure: Option<&Failure>) {
-        let is_answer = |failure: &Failure| failure.is_answer() && !failure.has_code("CLUSTERDOWN");
-        if failure.is_none_or(is_answer) {
-            std::mem::forget(self);
-        }
-    }
-}
-
-impl<C: Client> Drop for PendingNode<'_, C> {
-    fn drop(&mut self) {
-        self.0.suspect.store(true, Ordering::Relaxed);
-        self.0.connected.store(false, Ordering::Relaxed);
     }
 }

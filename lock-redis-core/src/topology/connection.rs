@@ -368,5 +368,5 @@ pub(crate) fn not_sent(error: &BackendError) -> Failure {
         lock_core::BackendErrorKind::Permanent => FailureKind::Rejected,
         _ => FailureKind::NotSent,
     };
-    Failure::new(kind, text)
+    Failure::new(kind, text).with_cause(error.known_cause())
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::types::error::{BackendError, BackendErrorKind};
+use crate::types::error::{BackendError, BackendErrorCause, BackendErrorKind};
 
 /// One result of a check, such as [`ForceRelease::diagnose`](super::ForceRelease::diagnose). It
 /// contains no secret.
@@ -20,6 +20,8 @@ pub struct Finding {
     pub advice: Option<String>,
     /// The address of the store, if it is one of a quorum.
     pub member: Option<String>,
+    /// The cause of a failure to connect, if the store knows it.
+    pub cause: Option<BackendErrorCause>,
 }
 
 /// How a check has ended. It prints itself as `ok`, `unknown`, `warning` or `failed`.
@@ -45,6 +47,7 @@ impl Finding {
             text: text.to_string(),
             advice: None,
             member: None,
+            cause: None,
         }
     }
 
@@ -65,28 +68,33 @@ impl Finding {
     /// The finding for an attempt to connect that has failed with `error`.
     #[must_use]
     pub fn not_connected(error: &BackendError) -> Self {
-        // The clients' errors have no kinds for these causes.
-        let text = error.to_string().to_ascii_lowercase();
-        let mentions = |words: &[&str]| words.iter().any(|word| text.contains(word));
-        let (topic, advice) = if mentions(&["the directory "]) {
-            (
+        let cause = error.known_cause();
+        let (topic, advice) = match cause {
+            Some(BackendErrorCause::Directory) => (
                 "directory",
                 "name a directory on a local disk that this user may read and write",
-            )
-        } else if mentions(&["certificate", "handshake", " tls"]) {
-            let advice = "check that the server has TLS on this port, that its certificate names \
-                          the URL's host, and that this machine trusts its authority";
-            ("tls", advice)
-        } else if mentions(&["credentials", "password", "authentication"]) {
-            ("connection", "check the user and the password")
-        } else if error.kind() == BackendErrorKind::Permanent {
-            ("connection", "correct the URL, or the server's settings")
-        } else {
-            let advice = "check that the server runs, that the URL has its host and port, that no \
-                          firewall is between, and that both sides use TLS or neither does";
-            ("connection", advice)
+            ),
+            Some(BackendErrorCause::Tls) => (
+                "tls",
+                "check that the server has TLS on this port, that its certificate names the URL's \
+                 host, and that this machine trusts its authority",
+            ),
+            Some(BackendErrorCause::Credentials) => {
+                ("connection", "check the user and the password")
+            }
+            _ if error.kind() == BackendErrorKind::Permanent => {
+                ("connection", "correct the URL, or the server's settings")
+            }
+            _ => (
+                "connection",
+                "check that the server runs, that the URL has its host and port, that no firewall \
+                 is between, and that both sides use TLS or neither does",
+            ),
         };
-        Self::new(topic, Verdict::Failed, error, advice)
+        Self {
+            cause,
+            ..Self::new(topic, Verdict::Failed, error, advice)
+        }
     }
 
     /// The finding about the encryption of a connection that works. `advice` says how to turn TLS

@@ -5,6 +5,8 @@
 //! | [`Reconnecting`] | opens a connection once for all callers, and replaces it when it is closed, silent or demoted |
 //! | [`PerRuntime`] | keeps a value, such as a connection, for each tokio runtime |
 //! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
+//! | [`hedged`] | starts another login beside one that hangs |
+//! | [`within`] | limits the time of an operator's call |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
 //! | [`CredentialsSource`] | asks the application for user and password for each new connection |
 //! | [`Batches`] | lets requests that are ready at the same time go out together |
@@ -20,6 +22,8 @@ mod addresses;
 mod backoff;
 mod batches;
 mod credentials;
+mod hedging;
+mod operators;
 mod per_runtime;
 mod reconnecting;
 mod resolver;
@@ -33,6 +37,8 @@ pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
 pub use self::batches::{Batches, PendingRequest};
 pub use self::credentials::CredentialsSource;
+pub use self::hedging::hedged;
+pub use self::operators::{OPERATOR_TIMEOUT, within};
 pub use self::per_runtime::{PerRuntime, current_runtime};
 pub use self::reconnecting::{Connect, Open, PendingReply, Reconnecting};
 pub use self::resolver::Resolver;

@@ -55,6 +55,8 @@ struct BackgroundRelease<T> {
     may_appear_later: bool,
     /// Dropped when the first release was answered or has timed out.
     until_answered: Option<T>,
+    /// Whether another release of this entry was sent, which may have removed it.
+    is_repeated: bool,
     /// Makes a shutdown wait. `None` once no entry is known to be left.
     call: Option<InFlightCall>,
 }
@@ -94,7 +96,7 @@ impl<'a> CleanupGuard<'a> {
 
 impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// For an entry that exists and may last until `latest_expiry`. `keep` is dropped after the
-    /// first answer.
+    /// first answer. It is `None` if another release is sent first.
     pub(crate) fn for_entry(
         store: &'a Arc<StoreHandle>,
         releases: &'a Arc<ReleaseLimiter>,
@@ -148,6 +150,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             timeouts: self.timeouts,
             latest_expiry: self.latest_expiry,
             may_appear_later: self.may_appear_later,
+            is_repeated: self.keep.is_none(),
             until_answered: Some((first_done, self.keep.take())),
             call: Some(self.store.owned_call()),
         };
@@ -174,6 +177,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             None => self.release().await,
         };
         drop((self.until_answered.take(), delay));
+        self.is_repeated = true;
         if last.is_answered() && !self.may_appear_later {
             return;
         }
@@ -265,6 +269,14 @@ impl<T> BackgroundRelease<T> {
             None => Outcome::TimedOut,
         };
         let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("release", timeout)));
+        // A repeated release that finds no entry of its own proves no loss.
+        let answer = answer.map(|found| {
+            if self.is_repeated {
+                Ownership::Held
+            } else {
+                found
+            }
+        });
         let answer = self.store.released(&self.key, answer);
         if !self.may_appear_later {
             telemetry::released(&self.key, &answer);

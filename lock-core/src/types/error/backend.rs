@@ -21,7 +21,10 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct BackendError {
     kind: BackendErrorKind,
+    cause: Option<BackendErrorCause>,
     message: String,
+    /// The length of the advice at the end of `message`, or 0.
+    advice_len: u32,
     source: Option<Source>,
 }
 
@@ -57,6 +60,23 @@ pub enum BackendErrorKind {
     Closed,
 }
 
+/// A cause of a [`BackendError`] that a program can act on, without searching the message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum BackendErrorCause {
+    /// The server refuses the user or the password.
+    Credentials,
+    /// The TLS handshake has failed, or a certificate is not trusted.
+    Tls,
+    /// The directory of the locks cannot be used.
+    Directory,
+    /// The table of the locks does not exist.
+    MissingTable,
+    /// The key holds a value that looks like data, and that an unconditional forced release
+    /// would delete.
+    Data,
+}
+
 impl BackendError {
     /// A [`Transient`](BackendErrorKind::Transient) error.
     #[must_use]
@@ -88,9 +108,50 @@ impl BackendError {
     pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
+            cause: None,
             message: message.into(),
+            advice_len: 0,
             source: None,
         }
+    }
+
+    /// Replaces the kind, and keeps everything else.
+    #[must_use]
+    pub fn with_kind(mut self, kind: BackendErrorKind) -> Self {
+        self.kind = kind;
+        if let Some(Source::Through(inner)) = &mut self.source {
+            Arc::make_mut(inner).kind = kind;
+        }
+        self
+    }
+
+    /// Sets the [cause](Self::known_cause).
+    #[must_use]
+    pub fn with_cause(mut self, cause: impl Into<Option<BackendErrorCause>>) -> Self {
+        self.cause = cause.into();
+        if let Some(Source::Through(inner)) = &mut self.source {
+            Arc::make_mut(inner).cause = self.cause;
+        }
+        self
+    }
+
+    /// Sets the [advice](Self::advice), which the message shows after a colon. An empty text is no
+    /// advice.
+    #[must_use]
+    pub fn with_advice(mut self, advice: impl AsRef<str>) -> Self {
+        let advice = advice.as_ref();
+        if let Ok(len @ 1..) = u32::try_from(advice.len()) {
+            self.message = format!("{}: {advice}", self.summary());
+            self.advice_len = len;
+        }
+        self
+    }
+
+    /// Puts `context`, such as the server's address, and a colon before the message.
+    #[must_use]
+    pub fn with_prefix(mut self, context: impl fmt::Display) -> Self {
+        self.message = format!("{context}: {}", self.message);
+        self
     }
 
     /// Adds the error of the client library, which must not print secrets either.
@@ -109,6 +170,7 @@ impl BackendError {
         };
         self.source = Some(Source::Through(Arc::new(Self {
             source: Some(Source::Direct(source)),
+            cause: self.cause,
             ..Self::new(self.kind, "the store's client failed")
         })));
         self
@@ -134,6 +196,38 @@ impl BackendError {
     #[must_use]
     pub const fn kind(&self) -> BackendErrorKind {
         self.kind
+    }
+
+    /// The cause, if the backend knows it.
+    #[must_use]
+    pub const fn known_cause(&self) -> Option<BackendErrorCause> {
+        self.cause
+    }
+
+    /// The message without the advice.
+    #[must_use]
+    pub fn summary(&self) -> &str {
+        let rest = self.advice().and_then(|it| self.message.strip_suffix(it));
+        rest.and_then(|it| it.strip_suffix(": "))
+            .unwrap_or(&self.message)
+    }
+
+    /// What an operator can do, if the backend has set that.
+    ///
+    /// ```
+    /// # extern crate lock_core as fencelock;
+    /// use fencelock::BackendError;
+    ///
+    /// let error = BackendError::permanent("no table").with_advice("create it").with_prefix("db:1");
+    /// assert_eq!((error.summary(), error.advice()), ("db:1: no table", Some("create it")));
+    /// assert_eq!(error.to_string(), "db:1: no table: create it");
+    /// ```
+    #[must_use]
+    pub fn advice(&self) -> Option<&str> {
+        let len = usize::try_from(self.advice_len)
+            .ok()
+            .filter(|len| *len > 0)?;
+        self.message.get(self.message.len().checked_sub(len)?..)
     }
 
     /// Whether the request may have been applied.

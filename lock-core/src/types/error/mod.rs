@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::backend::{BackendError, BackendErrorKind};
+pub use self::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 

@@ -1,6 +1,7 @@
 //! A server that blocks commits or the table, and still answers everything else.
 
-use lock_core::{ForceRelease as _, Locks};
+use futures_util::future::join_all;
+use lock_core::{ForceRelease as _, LockBackend as _, Locks, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 use tokio::task::JoinSet;
@@ -119,4 +120,59 @@ async fn a_forced_release_ends_while_the_standby_is_away() {
     let backend = client_of(&server.url()).await;
     let forced = timeout(40 * SECOND, backend.force_release(&key("held"))).await;
     assert!(forced.unwrap().unwrap_err().may_have_been_applied());
+    let other = connect(&server.url()).await;
+    other
+        .batch_execute("SET lock_timeout = '5s'; NOTIFY other")
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn creating_the_table_ends_while_the_standby_is_away() {
+    let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
+    let backend = PostgresBackend::connect_lazy(server.url()).unwrap();
+    let created = timeout(90 * SECOND, backend.migrate()).await;
+    assert!(created.unwrap().unwrap_err().may_have_been_applied());
+}
+
+#[cfg(feature = "tls-ring")]
+#[tokio::test]
+async fn sessions_with_tls_are_bounded_while_the_standby_is_away() {
+    let server =
+        PostgresServer::start_with_tls(&lock_testkit::server::Authority::new().localhost());
+    let backend = client_of(&(server.url() + "?sslmode=require")).await;
+    server.sql("ALTER SYSTEM SET synchronous_standby_names = 'missing'");
+    server.sql("SELECT pg_reload_conf()");
+    let is_stalled = async || {
+        let name = owner().expose().to_owned();
+        Locks::new(backend.clone())
+            .lock(name)
+            .try_acquire()
+            .await
+            .is_err()
+    };
+    lock_testkit::eventually("commits wait for the standby", is_stalled).await;
+    outlasts_a_missing_standby(&server, backend).await;
+}
+
+#[tokio::test]
+async fn free_locks_are_granted_where_other_clients_keep_the_serializable_default() {
+    let server = PostgresServer::start_with(&["default_transaction_isolation=serializable"]);
+    let pooler = PgBouncer::start(&server);
+    for backend in [
+        client_of(&pooler.url()).await,
+        #[cfg(feature = "sqlx-0_9")]
+        PostgresBackend::from_sqlx(&sqlx_0_9::PgPool::connect_lazy(&server.url()).unwrap())
+            .unwrap(),
+    ] {
+        let task = async |_| {
+            for _ in 0..20 {
+                let me = owner();
+                let key = key(me.expose());
+                take(&backend, &key, &me).await;
+                assert_eq!(backend.release(&key, &me).await.unwrap(), Ownership::Held);
+            }
+        };
+        join_all((0..32).map(task)).await;
+    }
 }

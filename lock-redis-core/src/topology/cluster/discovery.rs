@@ -49,7 +49,7 @@ impl<C: Client> Cluster<C> {
 
     /// Reads the slot map from a connected node. If these nodes fail or are slow, all nodes that
     /// were ever found are asked too.
-    pub(super) async fn discover(&self, wait: Wait) -> Result<(), BackendError> {
+    async fn discover(&self, wait: Wait) -> Result<(), BackendError> {
         let is_answered = AtomicBool::new(false);
         let mut from_connected = pin!(self.refresh(&is_answered));
         let from_all = async {
@@ -70,11 +70,30 @@ impl<C: Client> Cluster<C> {
         }
     }
 
+    /// Reads the slot map for a request whose node has not answered. If the old map `has_owner`,
+    /// the wait is short: all nodes may only be slow, and the request needs its time.
+    pub(super) async fn discover_for_request(&self, has_owner: bool) {
+        let limit = if has_owner {
+            self.info.template.connection_wait
+        } else {
+            Duration::MAX
+        };
+        if tokio::time::timeout(limit, self.discover(Wait::Request))
+            .await
+            .is_err()
+        {
+            self.refresh_in_background();
+        }
+    }
+
     /// Reads the slot map in the background if it is old. The request does not wait for that.
     pub(super) fn refresh_if_old(&self) {
-        if !self.slots().begin_refresh() {
-            return;
+        if self.slots().begin_refresh() {
+            self.refresh_in_background();
         }
+    }
+
+    fn refresh_in_background(&self) {
         if let (Some(cluster), Ok(runtime)) = (self.this.upgrade(), Handle::try_current()) {
             runtime.spawn(async move { cluster.refresh(&AtomicBool::new(false)).await });
         }
@@ -100,9 +119,14 @@ impl<C: Client> Cluster<C> {
 
     /// Keeps the nodes that have slots, and the seeds.
     fn replace_slots(&self, ranges: Vec<Range>) {
+        let former_owners = self.slots().owners();
         let mut state = self.state();
-        state.nodes.retain(|address, _| {
-            self.info.seeds.contains(address) || ranges.iter().any(|(_, _, owner)| owner == address)
+        state.nodes.retain(|address, node| {
+            let has_slots = ranges.iter().any(|(_, _, owner)| owner == address);
+            if !has_slots && former_owners.contains(address) {
+                node.demotions.fetch_add(1, Ordering::Relaxed);
+            }
+            has_slots || self.info.seeds.contains(address)
         });
         for node in state.nodes.values() {
             node.suspect.store(false, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! Late copies behind Sentinel and on a cluster, which open connections in their own ways.
+//! Late copies and slow answers behind Sentinel and on a cluster, which open connections in their
+//! own ways. Only a client that is not `PATIENT` has the default timeouts.
 
 use lock_testkit::deployment::Deployment;
 
@@ -9,9 +10,9 @@ mod sentinel {
     use crate::suite::setups::sentinel::{monitor, start};
 
     /// A server, and a sentinel that names the port of each client as its primary.
-    struct Monitored(RedisServer, RedisSentinel);
+    struct Monitored<const PATIENT: bool>(RedisServer, RedisSentinel);
 
-    impl Deployment for Monitored {
+    impl<const PATIENT: bool> Deployment for Monitored<PATIENT> {
         type Backend = Backend;
 
         async fn start() -> Self {
@@ -27,11 +28,16 @@ mod sentinel {
             let (sentinel, name) = (&self.1.sentinels[0], format!("p{}", &owner().expose()[..8]));
             monitor(sentinel, &name, ports[0]);
             let builder = Backend::sentinel([sentinel.url()], name);
-            patient(builder).connect().await
+            let builder = if PATIENT { patient(builder) } else { builder };
+            builder.connect().await
         }
     }
 
-    lock_testkit::deployment_cases!(Monitored: late_copies);
+    lock_testkit::deployment_cases!(Monitored<true>: late_copies);
+
+    mod defaults {
+        lock_testkit::deployment_cases!(super::Monitored<false>: slowness);
+    }
 }
 
 #[cfg(feature = "cluster")]
@@ -46,9 +52,9 @@ mod cluster {
 
     /// A cluster of one node. It can announce only one port, and each client needs its own. So a
     /// relay for each client puts its port into the replies.
-    struct Relayed(RedisCluster);
+    struct Relayed<const PATIENT: bool>(RedisCluster);
 
-    impl Deployment for Relayed {
+    impl<const PATIENT: bool> Deployment for Relayed<PATIENT> {
         type Backend = Backend;
 
         async fn start() -> Self {
@@ -68,8 +74,35 @@ mod cluster {
                     Handle::current().spawn(relay(client, to, [announced, own]));
                 }
             });
-            patient(Backend::cluster([url_at(own)])).connect().await
+            let builder = Backend::cluster([url_at(own)]);
+            let builder = if PATIENT { patient(builder) } else { builder };
+            builder.connect().await
         }
+    }
+
+    #[tokio::test]
+    async fn a_late_grant_of_a_former_primary_does_not_count() {
+        let cluster = RedisCluster::start_with_replicas();
+        let backend = patient(Backend::cluster(cluster.urls()))
+            .connect()
+            .await
+            .unwrap();
+        let lock = Locks::new(backend.clone()).lock("k");
+        lock.acquire().await.unwrap().release().await.unwrap();
+        let (old, me) = (cluster.server_of("k"), owner());
+        old.pause();
+        let late =
+            backend.try_acquire(lock_core::AcquireRequest::new(lock.key(), &me, 60 * SECOND));
+        let (late, guard) = tokio::join!(biased; late, async {
+            let guard = lock.clone().with_wait(60 * SECOND).acquire().await;
+            old.resume();
+            guard.unwrap()
+        });
+        assert!(guard.is_held());
+        assert!(
+            !matches!(late, Ok(lock_core::Attempt::Granted(_))),
+            "{late:?}"
+        );
     }
 
     /// Connects `client` to the port `to`, and replaces one number in the replies by another.
@@ -94,5 +127,9 @@ mod cluster {
         }
     }
 
-    lock_testkit::deployment_cases!(Relayed: late_copies);
+    lock_testkit::deployment_cases!(Relayed<true>: late_copies);
+
+    mod defaults {
+        lock_testkit::deployment_cases!(super::Relayed<false>: slowness);
+    }
 }

@@ -5,7 +5,7 @@
 //! opened beside it, and requests use the suspect one if that takes long.
 
 use std::fmt::{self, Display};
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::ops::Deref;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::hedging::hedged;
 use super::lock;
 use super::per_runtime::current_runtime;
 use super::silence::Silence;
@@ -295,41 +296,16 @@ impl<C: Connect> Reconnecting<C> {
 
 impl<C: Connect> Slot<C> {
     async fn open(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
-        let result = self.connect_hedged().await;
+        let result = match self.connector.hedge_after() {
+            Some(pause) => hedged(pause, MAX_LOGINS, || self.connect()).await,
+            None => self.connect().await,
+        };
         let mut state = lock(&self.state);
         state.opening = None;
         let old = result.clone().map(|open| state.open.replace(open));
         drop(state);
         drop(old);
         result
-    }
-
-    async fn connect_hedged(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
-        let mut attempts = Vec::new();
-        loop {
-            let is_first = attempts.is_empty();
-            attempts.push(Box::pin(async move {
-                match self.connect().await {
-                    // An earlier attempt may have taken the last connection that the server allows.
-                    Err(_) if !is_first => pending().await,
-                    result => result,
-                }
-            }));
-            let pause = self
-                .connector
-                .hedge_after()
-                .filter(|_| attempts.len() < MAX_LOGINS);
-            let first = poll_fn(|context| {
-                let mut polled = attempts.iter_mut().map(|it| it.as_mut().poll(context));
-                polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
-            });
-            let Some(pause) = pause else {
-                return first.await;
-            };
-            if let Some(result) = timer::timeout(pause, first).await {
-                return result;
-            }
-        }
     }
 
     async fn connect(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {

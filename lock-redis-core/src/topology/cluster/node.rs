@@ -1,0 +1,78 @@
+//! One node of a cluster, and whether it answers.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use lock_core::BackendError;
+
+use crate::connect::endpoint::Address;
+use crate::driver::Client;
+use crate::errors::failure::{Failure, FailureKind};
+use crate::topology::connection::{ManagedConnection, OpenConnection};
+use crate::topology::opening::open_for_request;
+
+/// A node, and what the last requests have shown.
+pub(super) struct Node<C: Client> {
+    pub(super) address: Address,
+    pub(super) connection: Arc<ManagedConnection<C>>,
+    /// Whether the last attempt to connect worked and no request has failed since.
+    pub(super) connected: AtomicBool,
+    /// Whether the last request has no answer. Another node may have its slots then.
+    pub(super) suspect: AtomicBool,
+    /// How often the node has lost all its slots, as in a failover.
+    pub(super) demotions: AtomicU32,
+}
+
+/// How long a caller waits for a connection that is being opened.
+#[derive(Clone, Copy)]
+pub(super) enum Wait {
+    /// As long as a request does.
+    Request,
+    /// For the whole connect timeout.
+    Connect,
+}
+
+impl<C: Client> Node<C> {
+    pub(super) async fn open(&self, wait: Wait) -> Result<Arc<OpenConnection<C>>, BackendError> {
+        let open = match wait {
+            Wait::Request => open_for_request(&self.connection).await,
+            Wait::Connect => self.connection.open().await,
+        };
+        self.connected.store(open.is_ok(), Ordering::Relaxed);
+        open
+    }
+}
+
+/// A request to a node that has no answer yet. If it never gets one, the node is suspect.
+pub(super) struct PendingNode<'a, C: Client> {
+    node: &'a Node<C>,
+    demotions: u32,
+}
+
+impl<'a, C: Client> PendingNode<'a, C> {
+    pub(super) fn new(node: &'a Node<C>) -> Self {
+        let demotions = node.demotions.load(Ordering::Relaxed);
+        Self { node, demotions }
+    }
+
+    /// A reply of a former primary counts as missing: the new one may lack the change.
+    pub(super) fn finish<T>(self, result: Result<T, Failure>) -> Result<T, Failure> {
+        if result.is_ok() && self.node.demotions.load(Ordering::Relaxed) != self.demotions {
+            let text = "the node has lost its slots before the reply came";
+            return Err(Failure::new(FailureKind::Timeout, text));
+        }
+        let is_answer = |failure: &Failure| failure.is_answer() && !failure.has_code("CLUSTERDOWN");
+        if result.as_ref().err().is_none_or(is_answer) {
+            self.node.suspect.store(false, Ordering::Relaxed);
+            std::mem::forget(self);
+        }
+        result
+    }
+}
+
+impl<C: Client> Drop for PendingNode<'_, C> {
+    fn drop(&mut self) {
+        self.node.suspect.store(true, Ordering::Relaxed);
+        self.node.connected.store(false, Ordering::Relaxed);
+    }
+}
