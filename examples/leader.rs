@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use axum::{Router, extract::State, http::StatusCode, routing::get};
-use fencelock::{Candidate, LockError};
+use fencelock::{Candidate, CandidateObserver, LockError};
 use tokio::sync::watch;
 
-/// The readiness route: only the leader gets requests.
-pub async fn ready(State(candidate): State<Candidate>) -> StatusCode {
+/// The readiness route: only the leader gets requests. An observer does not keep the candidacy
+/// alive, so the term ends when `lead` does.
+pub async fn ready(State(candidate): State<CandidateObserver>) -> StatusCode {
     match candidate.is_leader() {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
@@ -48,7 +49,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let candidate = locks.election("scheduler").spawn();
     let routes = Router::new().route("/ready", get(ready));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
-    tokio::spawn(axum::serve(listener, routes.with_state(candidate.clone())).into_future());
+    tokio::spawn(axum::serve(listener, routes.with_state(candidate.observer())).into_future());
 
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(async move { tokio::signal::ctrl_c().await.map(|()| stop.send(true)) });

@@ -72,10 +72,10 @@ pub use lock_core::*;
 
 #[doc(inline)]
 pub use lock_core::{
-    Candidate, DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, Leader,
-    LeaderWatch, LocalHandoff, Lock, LockError, LockGuard, LockOptions, LockSet, LockSetGuard,
-    Locks, LossHandle, LossReason, PassingOn, Quorum, Released, RenewalPolicy, RetryPolicy, Term,
-    Ticket, process_label, with_lock,
+    AnyLock, AnyLockGuard, Candidate, CandidateObserver, DistributedLock, Election, Fence,
+    FencingToken, GuardPolicy, Holder, Leader, LeaderWatch, LocalHandoff, Lock, LockError,
+    LockGuard, LockOptions, LockSet, LockSetGuard, Locks, LossHandle, LossReason, PassingOn,
+    Quorum, Released, RenewalPolicy, RetryPolicy, Term, Ticket, process_label, with_lock,
 };
 
 pub mod backend;

@@ -112,7 +112,8 @@ pub use api::mock;
 pub use backend::{force, observed, plaintext_password as __plaintext_password, threaded};
 pub use types::{fencing, name};
 
-pub use api::candidate::Candidate;
+pub use api::any::{AnyLock, AnyLockGuard};
+pub use api::candidate::{Candidate, CandidateObserver};
 pub use api::election::{Election, Leader, LeaderWatch, Term};
 pub use api::global::with_lock;
 pub use api::guard::LockGuard;

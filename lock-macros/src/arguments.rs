@@ -15,7 +15,7 @@ use crate::template::Template;
 const TTL_BOUNDS: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_secs(24 * 60 * 60));
 
-const OPTIONS: &str = "ttl, wait, renew, shared, at_most, every, once_per, any_result, on_busy, locks, guard or crate";
+const OPTIONS: &str = "ttl, wait, renew, shared, at_most, every, once_per, any_result, metric_label, on_busy, locks, guard or crate";
 
 pub(crate) struct Arguments {
     /// One for each lock.
@@ -33,6 +33,7 @@ pub(crate) struct Arguments {
     pub(crate) once_per: Option<Ident>,
     /// Whether a call uses up its period even if it fails.
     pub(crate) any_result: bool,
+    pub(crate) metric_label: Option<LitStr>,
     /// The position of `on_busy = "skip"`, if it is there.
     pub(crate) skip: Option<Span>,
     pub(crate) locks: Option<Expr>,
@@ -54,6 +55,7 @@ impl Parse for Arguments {
             every: None,
             once_per: None,
             any_result: false,
+            metric_label: None,
             skip: None,
             locks: None,
             guard: None,
@@ -103,8 +105,8 @@ impl Arguments {
     fn check_once_per(&self, seen: &[Ident]) -> Result<()> {
         let find = |names: &[&str]| seen.iter().find(|it| names.iter().any(|name| *it == name));
         let Some(per) = &self.once_per else {
-            let alone = |it: &Ident| Err(Error::new(it.span(), "`any_result` needs `once_per`"));
-            return find(&["any_result"]).map_or(Ok(()), alone);
+            let alone = |it: &Ident| Err(Error::new(it.span(), format!("`{it}` needs `once_per`")));
+            return find(&["any_result", "metric_label"]).map_or(Ok(()), alone);
         };
         if let Some(other) = find(&["shared", "at_most", "every"]) {
             let message = format!("`{other}` contradicts `once_per`: remove one of them");
@@ -139,7 +141,7 @@ impl Arguments {
                 return Ok(());
             }
             "ttl" | "wait" | "renew" | "at_most" | "every" | "once_per" | "on_busy" | "locks"
-            | "guard" | "crate" => {}
+            | "metric_label" | "guard" | "crate" => {}
             _ => {
                 return Err(Error::new(
                     option.span(),
@@ -158,6 +160,9 @@ impl Arguments {
             "ttl" => self.ttl = Some(ttl(input)?),
             "wait" => self.wait = Some(wait(input)?),
             "once_per" => self.once_per = Some(per(input)?),
+            "metric_label" => {
+                self.metric_label = Some(literal(input, "`metric_label` must be a string")?)
+            }
             "every" => self.every = Some(duration(input, "every = \"24h\"")?.0),
             "renew" => {
                 const ADVICE: &str = "`renew` must be `true` or `false`, without quotation marks";
@@ -239,12 +244,25 @@ fn wait(input: ParseStream<'_>) -> Result<Duration> {
 }
 
 fn per(input: ParseStream<'_>) -> Result<Ident> {
-    const ADVICE: &str = "`once_per` must be \"minute\", \"hour\", \"day\", \"week\" or \"month\"";
+    const ADVICE: &str = "`once_per` must be \"minute\", \"hour\", \"day\", \"week\", \"month\", or \
+        divide an hour or a day, as \"15m\" and \"6h\" do: for another length, use `every`";
     let text: LitStr = literal(input, ADVICE)?;
-    let mut variants = ["Minute", "Hour", "Day", "Week", "Month"].into_iter();
-    let variant = variants.find(|it| it.eq_ignore_ascii_case(&text.value()));
-    let variant = variant.ok_or_else(|| Error::new(text.span(), ADVICE))?;
-    Ok(Ident::new(variant, text.span()))
+    let mut words = ["Minute", "Hour", "Day", "Week", "Month"].into_iter();
+    let word = words.find(|it| it.eq_ignore_ascii_case(&text.value()));
+    let length = crate::duration::parse(&text.value()).ok();
+    let length = length.filter(|it| it.as_nanos().is_multiple_of(60_000_000_000));
+    let variant = match (word, length.map(|it| it.as_secs() / 60)) {
+        (Some(word), _) => word.to_owned(),
+        (_, Some(1)) => "Minute".to_owned(),
+        (_, Some(60)) => "Hour".to_owned(),
+        (_, Some(1440)) => "Day".to_owned(),
+        (_, Some(minutes)) if 60_u64.is_multiple_of(minutes) => format!("Minutes{minutes}"),
+        (_, Some(minutes)) if minutes.is_multiple_of(60) && 1440_u64.is_multiple_of(minutes) => {
+            format!("Hours{}", minutes / 60)
+        }
+        _ => return Err(Error::new(text.span(), ADVICE)),
+    };
+    Ok(Ident::new(&variant, text.span()))
 }
 
 fn duration(input: ParseStream<'_>, example: &str) -> Result<(Duration, Span)> {

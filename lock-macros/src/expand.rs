@@ -82,7 +82,7 @@ fn under_lock(
         .skip
         .map(|_| quote!(::core::result::Result::Err(#error) if #error.is_busy() => return #none,));
     let (acquire, run, finish) = match (&arguments.once_per, &*arguments.templates) {
-        (Some(_), _) => (quote!(acquire_once), quote!(run), quote!(finish_once)),
+        (Some(_), _) => (quote!(acquire_once), quote!(run_once), quote!(finish_once)),
         (None, [_]) => (quote!(acquire), quote!(run), quote!(finish)),
         (None, _) => (quote!(acquire_all), quote!(run_all), quote!(finish_all)),
     };
@@ -167,7 +167,8 @@ fn options(arguments: &Arguments) -> TokenStream {
     let once = arguments.once_per.as_ref();
     let once = once.map(|per| quote!(.once_per(#krate::Per::#per)));
     let any_result = arguments.any_result.then(|| quote!(.any_result()));
-    quote!(#ttl #wait #renewal #shared #at_most #every #once #any_result)
+    let label = arguments.metric_label.iter();
+    quote!(#ttl #wait #renewal #shared #at_most #every #once #any_result #(.with_metric_label(#label))*)
 }
 
 fn duration(duration: std::time::Duration) -> TokenStream {

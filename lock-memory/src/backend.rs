@@ -23,8 +23,8 @@ use crate::store::Store;
 /// | another client of the same store, as another process would have it | [`client`](Self::client) |
 /// | the same client again | `clone` |
 ///
-/// No method needs a runtime, spawns a task or blocks. Calls wait only during a
-/// [`partition`](Self::partition).
+/// No method spawns a task or blocks. Calls wait only during a [`partition`](Self::partition), and
+/// [with latency](Self::with_latency), which alone needs a runtime.
 ///
 /// Fencing tokens grow as long as the store lives, and start again with a new store. If the
 /// protected resource outlives the process, use a backend that does so too.
@@ -54,6 +54,29 @@ impl MemoryBackend {
             store: Arc::clone(&self.store),
             network: Arc::default(),
         }
+        .with_latency(self.network.latency())
+    }
+
+    /// Lets each request take `round_trip` on tokio's clock: half before the store applies it, and
+    /// half after. Without latency no call yields, which hides the races of a real store.
+    ///
+    /// It applies to this client, its clones, and each later [`client`](Self::client) of them.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use lock_memory::{MemoryBackend, lock_core::*};
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() {
+    /// let backend = MemoryBackend::new().with_latency(Duration::from_millis(2));
+    /// let pay = async || Locks::new(backend.client()).lock("order:7").try_run(async |_| ()).await;
+    /// let (first, second) = tokio::join!(pay(), pay());
+    /// assert!(first.is_ok() != second.is_ok(), "one of them finds the lock busy");
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_latency(self, round_trip: Duration) -> Self {
+        self.network.set_latency(round_trip);
+        self
     }
 
     /// The number of locks that are held. A lock with several holders counts once.

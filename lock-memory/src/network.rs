@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 use std::future;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use lock_core::BackendError;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 /// The connection of one client, shared by its clones.
 #[derive(Default)]
@@ -21,6 +23,8 @@ struct Faults {
     /// The error of every request, if set.
     refusal: Mutex<Option<BackendError>>,
     is_cut: watch::Sender<bool>,
+    /// The time of a round trip.
+    latency: Mutex<Duration>,
 }
 
 /// What happens to one request.
@@ -40,17 +44,26 @@ impl Network {
         if *faults.is_cut.borrow() {
             return future::pending().await;
         }
-        if let Some(error) = faults.refusal().clone() {
-            return Err(error);
+        let each_way = self.latency().checked_div(2).unwrap_or_default();
+        if each_way.is_zero() {
+            return faults.answer(apply);
         }
-        let fault = faults.queue().pop_front();
-        match fault {
-            None => Ok(apply()),
-            Some(Fault::Fail(error)) => Err(error),
-            Some(Fault::LoseReply) => {
-                apply();
-                Err(BackendError::unknown("the test lost the reply"))
-            }
+        // Boxed, so that a request without latency stays small.
+        Box::pin(sleep(each_way)).await;
+        let answer = faults.answer(apply);
+        Box::pin(sleep(each_way)).await;
+        answer
+    }
+
+    pub(crate) fn latency(&self) -> Duration {
+        self.faults
+            .get()
+            .map_or(Duration::ZERO, |faults| *faults.latency())
+    }
+
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        if latency != self.latency() {
+            *self.faults().latency() = latency;
         }
     }
 
@@ -80,6 +93,25 @@ impl Network {
 }
 
 impl Faults {
+    fn answer<T>(&self, apply: impl FnOnce() -> T) -> Result<T, BackendError> {
+        if let Some(error) = self.refusal().clone() {
+            return Err(error);
+        }
+        let fault = self.queue().pop_front();
+        match fault {
+            None => Ok(apply()),
+            Some(Fault::Fail(error)) => Err(error),
+            Some(Fault::LoseReply) => {
+                apply();
+                Err(BackendError::unknown("the test lost the reply"))
+            }
+        }
+    }
+
+    fn latency(&self) -> MutexGuard<'_, Duration> {
+        self.latency.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn queue(&self) -> MutexGuard<'_, VecDeque<Fault>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -14,7 +14,7 @@ fn candidate(client: &MemoryBackend) -> Candidate {
 
 #[tokio::test(start_paused = true)]
 async fn work_with_mutable_state_is_dropped_at_a_loss_and_goes_on_in_the_next_term() {
-    let store = MemoryBackend::new();
+    let store = crate::store();
     let (mut candidate, mut terms) = (candidate(&store), Vec::new());
     while let Some(term) = candidate.next_term().await {
         let work = async {
@@ -35,7 +35,7 @@ async fn work_with_mutable_state_is_dropped_at_a_loss_and_goes_on_in_the_next_te
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_stops_leading_before_the_next_one_begins() {
-    let store = MemoryBackend::new();
+    let store = crate::store();
     let mut first = candidate(&store);
     first.next_term().await.unwrap();
     let second = candidate(&store.client());
@@ -51,7 +51,7 @@ async fn a_leader_that_is_cut_off_stops_leading_before_the_next_one_begins() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_resigns_lets_the_next_one_lead_and_stays_a_candidate() {
-    let store = MemoryBackend::new();
+    let store = crate::store();
     let mut first = candidate(&store);
     let term = first.next_term().await.unwrap();
     let mut second = candidate(&store.client());
@@ -68,7 +68,7 @@ async fn a_leader_that_resigns_lets_the_next_one_lead_and_stays_a_candidate() {
 
 #[tokio::test(start_paused = true)]
 async fn each_handle_returns_each_term_once_even_if_a_call_is_dropped() {
-    let mut one = candidate(&MemoryBackend::new());
+    let mut one = candidate(&crate::store());
     let mut other = one.clone();
     let _ = timeout(Duration::ZERO, one.next_term()).await;
     let term = other.next_term().await.unwrap();
@@ -82,7 +82,7 @@ async fn each_handle_returns_each_term_once_even_if_a_call_is_dropped() {
 async fn a_candidacy_that_ends_at_any_point_leaves_no_lock_and_no_task() {
     let runtime = tokio::runtime::Handle::current();
     for (turns, stops) in (0..6).flat_map(|turns| [(turns, true), (turns, false)]) {
-        let store = MemoryBackend::new();
+        let store = crate::store();
         let candidate = candidate(&store);
         for _ in 0..turns {
             tokio::task::yield_now().await;
@@ -101,7 +101,7 @@ async fn a_candidacy_that_ends_at_any_point_leaves_no_lock_and_no_task() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_ends_leaders_and_standbys_without_an_error() {
-    let locks = Locks::new(MemoryBackend::new());
+    let locks = Locks::new(crate::store());
     let mut leader = locks.election("k").spawn();
     leader.next_term().await.unwrap();
     let standby = locks.election("k").spawn();
@@ -115,7 +115,7 @@ async fn a_shutdown_ends_leaders_and_standbys_without_an_error() {
 
 #[tokio::test(start_paused = true)]
 async fn an_error_that_no_retry_can_fix_ends_the_candidacy() {
-    let store = MemoryBackend::new();
+    let store = crate::store();
     store.fail_next(BackendError::permanent("access denied"));
     let mut candidate = candidate(&store);
     assert!(candidate.next_term().await.is_none());
@@ -125,7 +125,7 @@ async fn an_error_that_no_retry_can_fix_ends_the_candidacy() {
 
 #[test]
 fn a_candidate_does_not_lead_without_its_runtime() {
-    let store = MemoryBackend::new();
+    let store = crate::store();
     let runtime = || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_time().build().unwrap()
@@ -137,4 +137,51 @@ fn a_candidate_does_not_lead_without_its_runtime() {
         candidate.next_term().await.map(|_| candidate)
     });
     assert!(!leader.unwrap().is_leader());
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_panic_a_candidate_leads_again_only_if_it_has_work() {
+    let store = crate::store();
+    let mut clone = candidate(&store);
+    let mut worker = clone.clone();
+    let work = tokio::runtime::Handle::current().spawn(async move {
+        let term = worker.next_term().await.unwrap();
+        let _: Result<(), _> = term.run(async { panic!("on purpose") }).await;
+    });
+    assert!(work.await.unwrap_err().is_panic() && !clone.is_leader());
+    sleep(60 * SECOND).await;
+    assert!(store.is_empty());
+    assert!(clone.next_term().await.unwrap().is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_observer_does_not_keep_a_candidacy_alive() {
+    let store = crate::store();
+    let mut first = candidate(&store);
+    let observer = first.observer();
+    first.next_term().await.unwrap();
+    assert!(observer.is_leader() && !observer.has_ended());
+    drop(first);
+    timeout(SECOND, candidate(&store).next_term())
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(!observer.is_leader() && observer.has_ended());
+}
+
+#[cfg(feature = "test-util")]
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_term_ends_while_it_computes_stays_a_candidate() {
+    let (election, terms) = (
+        Locks::new(crate::store()).election("k"),
+        std::cell::Cell::new(0),
+    );
+    let led = election.run(async |term| {
+        terms.set(terms.get() + 1);
+        while term.is_held() && terms.get() == 1 {
+            fencelock::suspend(60 * SECOND);
+        }
+        terms.get()
+    });
+    assert_eq!(led.await.unwrap(), 2);
 }

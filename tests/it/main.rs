@@ -12,6 +12,7 @@
 
 #[cfg(all(feature = "postgres", unix))]
 mod account;
+mod any;
 #[cfg(all(feature = "postgres-sqlx-0_9", unix))]
 mod bank;
 #[cfg(all(feature = "blocking", feature = "redis", unix))]
@@ -44,3 +45,11 @@ mod stores;
 )]
 #[path = "../../lock-redis-core/tests/suite/support/mod.rs"]
 mod support;
+
+/// The round trip to the [`store`].
+const LATENCY: std::time::Duration = std::time::Duration::from_millis(2);
+
+/// A store in memory whose requests race, as those of a real one do.
+fn store() -> fencelock::MemoryBackend {
+    fencelock::MemoryBackend::new().with_latency(LATENCY)
+}

@@ -145,12 +145,12 @@ async fn a_leader_is_ready_and_finishes_its_step_before_the_next_one_leads() {
     let observe = async {
         sleep(SECOND * 5 / 2).await;
         let mut second = candidate();
-        assert_eq!(leader::ready(State(first.clone())).await, 200);
-        assert_eq!(leader::ready(State(second.clone())).await, 503);
+        assert_eq!(leader::ready(State(first.observer())).await, 200);
+        assert_eq!(leader::ready(State(second.observer())).await, 503);
         stop.send_replace(true);
         let next = tokio::time::timeout(SECOND, second.next_term()).await;
         assert!(next.unwrap().is_some());
-        assert_eq!(leader::ready(State(first.clone())).await, 503);
+        assert_eq!(leader::ready(State(first.observer())).await, 503);
     };
     let (result, ()) = tokio::join!(leader::lead(first.clone(), stopped, &mut jobs), observe);
     result.unwrap();

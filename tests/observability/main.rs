@@ -12,6 +12,7 @@
 )]
 
 mod counts;
+mod jobs;
 mod logs;
 mod observers;
 mod outages;

@@ -11,19 +11,20 @@ use tokio::task::AbortHandle;
 use crate::api::election::{Election, Term};
 use crate::api::guard::LockGuard;
 use crate::telemetry;
-use crate::types::error::LockError;
+use crate::types::error::{LockError, LossReason};
 
 /// A candidate that takes part in an election in the background. Created by [`Election::spawn`].
 ///
 /// Clones are handles of the same candidate. When the last one is dropped, the candidacy ends, and
-/// a leader resigns in the background.
+/// a leader resigns in the background. So give a readiness route an [`observer`](Self::observer),
+/// and not a clone: an error or an abort of the working task then ends the term too.
 ///
 /// ```
 /// # use lock_core::{LockError, Locks};
 /// # async fn schedule(count: &mut u64) {}
 /// # async fn doc(locks: Locks) -> Result<(), LockError> {
 /// let mut candidate = locks.election("scheduler").spawn();
-/// let handle = candidate.clone(); // for a readiness route: `handle.is_leader()`
+/// let observer = candidate.observer(); // for a readiness route: `observer.is_leader()`
 ///
 /// let mut count = 0;
 /// while let Some(term) = candidate.next_term().await {
@@ -43,8 +44,16 @@ pub struct Candidate {
     seen: u64,
 }
 
+/// Tells whether a [`Candidate`] leads, and does not keep its candidacy alive. Created by
+/// [`Candidate::observer`], and cheap to clone.
+#[derive(Clone)]
+pub struct CandidateObserver(watch::Sender<State>);
+
+/// Each call of [`Candidate::next_term`] has a receiver of this state.
 #[derive(Default)]
 struct State {
+    /// Whether the work gets its terms from `next_term`.
+    has_work_loop: bool,
     /// The lock of the latest term. It may be lost.
     guard: Option<LockGuard>,
     /// How many terms have begun. A token can repeat, if a store without a clock loses its data.
@@ -98,16 +107,25 @@ impl Candidate {
         term.filter(Term::is_held)
     }
 
+    /// A handle that only observes this candidate.
+    #[must_use]
+    pub fn observer(&self) -> CandidateObserver {
+        CandidateObserver(self.state.clone())
+    }
+
     /// Waits until this candidate leads in a term that this handle has not returned yet. Returns
     /// `None` when the candidacy has ended: [`stop`](Self::stop) then says why.
     ///
     /// **Warning:** The candidate goes on leading after its work has returned. Call
-    /// [`resign`](Self::resign) then, or no other process does the work.
+    /// [`resign`](Self::resign) then, or no other process does the work. After a panic in
+    /// [`Term::run`], the candidate takes part again only when this method is called again.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future has no effect: the next call returns the term.
     pub async fn next_term(&mut self) -> Option<Term> {
+        self.state
+            .send_if_modified(|state| !std::mem::replace(&mut state.has_work_loop, true));
         let mut changes = self.state.subscribe();
         loop {
             let (term, count) = match &*changes.borrow_and_update() {
@@ -164,6 +182,30 @@ impl fmt::Debug for Candidate {
     }
 }
 
+impl CandidateObserver {
+    /// See [`Candidate::is_leader`].
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        let loss = self.0.borrow().guard.as_ref().map(LockGuard::loss);
+        loss.is_some_and(|loss| loss.is_held())
+    }
+
+    /// See [`Candidate::has_ended`]. It is also true once the candidate was dropped.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.0.borrow().end.is_some()
+    }
+}
+
+impl fmt::Debug for CandidateObserver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CandidateObserver")
+            .field("is_leader", &self.is_leader())
+            .field("has_ended", &self.has_ended())
+            .finish()
+    }
+}
+
 impl Task {
     fn abort(&self) {
         self.0.iter().for_each(AbortHandle::abort);
@@ -196,8 +238,16 @@ impl Campaign {
                 return;
             }
             let reason = term.lost().await;
-            drop(take_guard(&self.0, None));
-            let pause = pin!(election.step_back(term.token(), reason));
+            // `resign` takes the guard first, and a panic in `Term::run` leaves it.
+            let has_panicked =
+                take_guard(&self.0, None).is_some() && reason == LossReason::Released;
+            let lacks_work = has_panicked && self.0.borrow().has_work_loop;
+            let pause = pin!(async {
+                election.step_back(term.token(), reason).await;
+                while lacks_work && self.0.receiver_count() == 0 {
+                    election.pause().await;
+                }
+            });
             election.lock.store().unless_closed(pause).await;
         }
     }

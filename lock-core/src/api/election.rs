@@ -1,6 +1,7 @@
 //! Leader election: at any time, at most one of several candidates leads.
 
 use std::ops::AsyncFnOnce;
+use std::panic::resume_unwind;
 use std::time::Duration;
 
 use crate::api::body::run_while_held;
@@ -10,6 +11,7 @@ use crate::api::lock::DistributedLock;
 use crate::api::loss_handle::LossHandle;
 use crate::engine::refusal::Refusal;
 use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
+use crate::runtime::threads::caught;
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
@@ -84,9 +86,10 @@ impl Election {
     /// once, and the call returns the output.
     ///
     /// If the leadership is lost, `lead` is dropped at its current await point, before the lease
-    /// ends. The candidate then waits for its next term. `lead` is an async closure, and is cloned
-    /// for each term: it can use variables by reference, and move values that can be cloned. For
-    /// work with `&mut` state, use [`spawn`](Self::spawn).
+    /// ends. The candidate then waits for its next term. So it does if `lead` returns after a loss.
+    ///
+    /// `lead` is an async closure, and is cloned for each term: it can use variables by reference,
+    /// and move values that can be cloned. For work with `&mut` state, use [`spawn`](Self::spawn).
     ///
     /// **Warning:** A process can be paused between any two instructions, and write after its term
     /// has ended. Send the [token](Term::token) of the term with each write, and let the resource
@@ -111,13 +114,15 @@ impl Election {
             let (guard, term) = self.win().await?;
             let (lead, number) = (lead.clone(), term.token());
             let ended = guard.run_until_lost(lead(term)).await;
+            // After a shutdown there is no next term, so the output counts.
+            let is_final = matches!(guard.lease().check(), Ok(_) | Err(LossReason::ShutDown));
             match ended {
-                Ok(output) => {
+                Ok(output) if is_final => {
                     // If this fails, it is retried in the background.
                     let _ = guard.release().await;
                     return Ok(output);
                 }
-                Err(_) => {
+                _ => {
                     let reason = guard.lost().await;
                     drop(guard);
                     self.step_back(number, reason).await;
@@ -175,7 +180,7 @@ impl Election {
     }
 
     /// Waits for as long as other candidates wait at most before they ask the store again.
-    async fn pause(&self) {
+    pub(super) async fn pause(&self) {
         timer::sleep(self.lock.options().recheck().max(MIN_DELAY)).await;
     }
 
@@ -246,7 +251,8 @@ impl Term {
         self.loss.lost().await
     }
 
-    /// Runs `future` while the term goes on: see [`LockGuard::run`].
+    /// Runs `future` while the term goes on: see [`LockGuard::run`]. If `future` panics, the term
+    /// ends, so that another candidate does the work.
     ///
     /// # Errors
     ///
@@ -257,7 +263,11 @@ impl Term {
     ///
     /// As cancel safe as `future`.
     pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
-        let output = run_while_held(future, self.lost(), || self.loss.check()).await?;
+        let output = run_while_held(caught(future), self.lost(), || self.loss.check()).await?;
+        let output = output.unwrap_or_else(|panic| {
+            self.loss.release_in_background();
+            resume_unwind(panic)
+        });
         self.loss.check().map(|()| output)
     }
 

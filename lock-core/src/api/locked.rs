@@ -79,6 +79,12 @@ pub async fn run<F: Future>(guard: &LockGuard, body: F) -> Result<F::Output, Loc
     guard.run_until_lost(body).await
 }
 
+/// Like [`run`], for a function with `once_per`.
+#[cfg(feature = "calendar")]
+pub async fn run_once<F: Future>(guard: &PeriodGuard, body: F) -> Result<F::Output, LockError> {
+    guard.run_body(body).await
+}
+
 /// Runs the body until it is done or one of the locks is lost.
 pub async fn run_all<F: Future>(guard: &LockSetGuard, body: F) -> Result<F::Output, LockError> {
     guard.run_until_lost(body).await

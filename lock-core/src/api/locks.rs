@@ -3,8 +3,10 @@
 use std::ops::AsyncFnOnce;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::api::any::AnyLock;
 use crate::api::election::Election;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
@@ -23,6 +25,10 @@ use crate::types::name::LockName;
 
 /// The time limit of [`Locks::shutdown`].
 pub(crate) const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long a shutdown lets the body of a job on another thread reach its next await point or its
+/// end. Its last statement may have started the shutdown.
+const JOB_POLL_LIMIT: Duration = Duration::from_millis(500);
 
 /// The entry point: creates locks on one backend, with a common prefix and default options.
 ///
@@ -110,6 +116,15 @@ impl Locks {
     pub fn all<N: LockName>(&self, names: impl IntoIterator<Item = N>) -> LockSet {
         let locks = names.into_iter().map(|name| self.lock(name));
         LockSet::new(locks.collect(), self.options.clone())
+    }
+
+    /// Creates an [`AnyLock`], which takes any one of the locks called `names`. Sends nothing.
+    #[must_use]
+    pub fn any<N: LockName>(&self, names: impl IntoIterator<Item = N>) -> AnyLock {
+        AnyLock::new(
+            names.into_iter().map(|name| self.lock(name)),
+            self.options.clone(),
+        )
     }
 
     /// Creates an [`Election`], in which one of several processes is the leader. All candidates use
@@ -233,7 +248,8 @@ impl Locks {
     ///    [`ShutDown`](crate::LossReason::ShutDown), and all locks are released. The log and the
     ///    metrics count them as released, not as lost.
     /// 3. The call waits for all requests in flight, at most 5 s. It returns whether all were
-    ///    answered.
+    ///    answered. A job with `once_per` that has succeeded is recorded before its lock is
+    ///    released. If that fails, the result is `false`.
     ///
     /// # Cancel safety
     ///
@@ -249,8 +265,13 @@ impl Locks {
     /// # Ok(()) }
     /// ```
     pub async fn shutdown(&self) -> bool {
-        let done = pin!(self.context.shut_down(Lease::shut_down));
-        timer::timeout(SHUTDOWN_LIMIT, done).await.is_some()
+        let store = &self.context.store;
+        let done = pin!(async {
+            timer::timeout(JOB_POLL_LIMIT, pin!(store.job_polls.idle())).await;
+            self.context.shut_down(Lease::shut_down).await;
+        });
+        let is_done = timer::timeout(SHUTDOWN_LIMIT, done).await.is_some();
+        is_done && !store.has_unrecorded_job.load(Ordering::SeqCst)
     }
 
     /// Waits until no request is in flight, at most for `limit`. Returns whether that is so.

@@ -62,6 +62,11 @@ impl LossHandle {
         self.lease.options().ttl()
     }
 
+    /// Releases the lock, although its guard lives on.
+    pub(crate) fn release_in_background(&self) {
+        self.lease.release_in_background();
+    }
+
     /// See [`LockGuard::checkpoint`](crate::LockGuard::checkpoint).
     pub(crate) fn checkpoint(&self) {
         self.lease.checkpoint();

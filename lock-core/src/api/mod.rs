@@ -3,6 +3,7 @@
 #[cfg(all(test, feature = "mock"))]
 #[allow(clippy::unwrap_used, reason = "a test with a helper")]
 mod allocation_tests;
+pub(crate) mod any;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod body;

@@ -7,7 +7,7 @@ pub(crate) mod queue;
 pub(crate) mod refusal;
 pub(crate) mod release;
 pub(crate) mod schedule;
-mod shutdown;
+pub(crate) mod shutdown;
 pub(crate) mod slowness;
 pub(crate) mod store_handle;
 pub(crate) mod subscription;

@@ -34,6 +34,10 @@ pub(crate) struct StoreHandle {
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     pub(crate) slowness: Slowness,
+    /// The bodies of jobs that are being polled, or have just returned.
+    pub(crate) job_polls: Arc<InFlight>,
+    /// Whether the store has failed to record the success of a job during the shutdown.
+    pub(crate) has_unrecorded_job: AtomicBool,
     has_accepted: AtomicBool,
     in_flight: InFlight,
 }
@@ -49,6 +53,8 @@ impl StoreHandle {
             pending_releases: Arc::default(),
             abandoned: AbandonedAttempts::default(),
             slowness: Slowness::default(),
+            job_polls: Arc::default(),
+            has_unrecorded_job: AtomicBool::new(false),
             has_accepted: AtomicBool::new(false),
             in_flight: InFlight::default(),
         }

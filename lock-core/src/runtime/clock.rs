@@ -244,6 +244,18 @@ pub(crate) fn is_virtual() -> bool {
     !(before..=std::time::Instant::now()).contains(&now)
 }
 
+/// Moves `time` by as much as the paused clock of a test is ahead of the real one, or behind it.
+#[cfg(feature = "calendar")]
+#[allow(clippy::disallowed_methods, reason = "this is the clock module")]
+pub(crate) fn in_virtual_time(time: std::time::SystemTime) -> std::time::SystemTime {
+    let (real, paused) = (std::time::Instant::now(), Instant::now().into_std());
+    let moved = match paused.checked_duration_since(real) {
+        Some(ahead) => time.checked_add(ahead),
+        None => time.checked_sub(real.saturating_duration_since(paused)),
+    };
+    moved.unwrap_or(time)
+}
+
 /// Reads both clocks in a build for tests. If tokio's clock is paused, the second clock follows it.
 #[cfg(feature = "test-util")]
 #[allow(clippy::disallowed_methods, reason = "this is the clock module")]

@@ -22,6 +22,8 @@
     allow(unused_variables, reason = "some arguments are for one feature only")
 )]
 
+#[cfg(feature = "calendar")]
+pub(crate) mod jobs;
 pub(crate) mod loss_log;
 pub(crate) mod misuse;
 pub(crate) mod outage_log;
@@ -309,20 +311,6 @@ pub(crate) fn candidacy_failed(error: &LockError) {
     });
 }
 
-/// The job of `period` does not start, because that of the period `running` still has the lock.
-#[cfg(feature = "calendar")]
-pub(crate) fn overdue(period: &str, running: &str) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(
-            target: "fencelock",
-            period,
-            running,
-            "a job does not start, because that of another period still runs"
-        );
-    });
-}
-
 /// The cause of an error, without the key.
 #[cfg(feature = "tracing")]
 fn reason_of(error: &LockError) -> String {
@@ -349,7 +337,7 @@ fn without_keys(error: &BackendError) -> String {
     start.unwrap_or(&text).trim_end().to_owned()
 }
 
-fn outcome_of(error: &LockError) -> &'static str {
+pub(crate) fn outcome_of(error: &LockError) -> &'static str {
     match error {
         LockError::Invalid { .. } => "invalid",
         LockError::Busy { .. } => "busy",

@@ -1,6 +1,8 @@
 //! Jobs that run once for each period of the calendar, in virtual time.
 
+mod calendar;
 mod periods;
+mod shutdown;
 mod years;
 
 use std::future::pending;
@@ -63,7 +65,7 @@ async fn states(store: &MemoryBackend) -> Vec<(JobState, String)> {
 
 #[tokio::test(start_paused = true)]
 async fn a_late_start_does_not_skip_the_next_period() {
-    let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T10:00:40Z"));
+    let (store, clock) = (crate::store(), Clock::at("2027-03-01T10:00:40Z"));
     assert!(runs(clock.job(&store, Per::Minute)).await);
     assert!(!runs(clock.job(&store, Per::Minute)).await);
     sleep(20 * SECOND).await;
@@ -76,7 +78,7 @@ async fn a_late_start_does_not_skip_the_next_period() {
 
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_behind_finds_its_period_done_after_the_next_has_run() {
-    let store = MemoryBackend::new();
+    let store = crate::store();
     let (early, late) = (
         Clock::at("2027-03-01T10:00:50Z"),
         Clock::at("2027-03-01T10:00:25Z"),
@@ -89,18 +91,18 @@ async fn a_clock_that_is_behind_finds_its_period_done_after_the_next_has_run() {
 
 #[tokio::test(start_paused = true)]
 async fn a_period_that_is_done_is_left_at_once_even_while_the_lock_is_held() {
-    let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T02:00:00Z"));
+    let (store, clock) = (crate::store(), Clock::at("2027-03-01T02:00:00Z"));
     assert!(runs(clock.job(&store, Per::Day)).await);
     let lock = Locks::new(store.client()).lock("job");
     let _by_hand = lock.try_acquire().await.unwrap();
     let start = Moment::now();
     assert!(!runs(clock.job(&store, Per::Day)).await);
-    assert_eq!(start.elapsed(), Duration::ZERO);
+    assert_eq!(start.elapsed(), crate::LATENCY);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_job_excludes_other_users_of_its_key_and_runs_of_other_periods() {
-    let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T23:00:00Z"));
+    let (store, clock) = (crate::store(), Clock::at("2027-03-01T23:00:00Z"));
     let guard = clock
         .job(&store, Per::Day)
         .acquire()
@@ -134,7 +136,7 @@ async fn a_job_excludes_other_users_of_its_key_and_runs_of_other_periods() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_failures_and_successes_are_known() {
-    let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T02:00:00Z"));
+    let (store, clock) = (crate::store(), Clock::at("2027-03-01T02:00:00Z"));
     for _ in 0..3 {
         fails(clock.job(&store, Per::Day)).await;
     }
@@ -161,7 +163,7 @@ async fn the_last_failures_and_successes_are_known() {
 
 #[tokio::test(start_paused = true)]
 async fn with_any_result_a_job_that_fails_or_dies_does_not_run_again() {
-    let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T02:00:00Z"));
+    let (store, clock) = (crate::store(), Clock::at("2027-03-01T02:00:00Z"));
     let job = || clock.job(&store, Per::Month).any_result();
     fails(job()).await;
     sleep(30 * 24 * HOUR).await;
@@ -173,7 +175,7 @@ async fn with_any_result_a_job_that_fails_or_dies_does_not_run_again() {
 
 #[tokio::test(start_paused = true)]
 async fn an_hourly_and_a_daily_job_share_a_lock() {
-    let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T00:00:00Z"));
+    let (store, clock) = (crate::store(), Clock::at("2027-03-01T00:00:00Z"));
     for hour in 0..100 {
         assert!(runs(clock.job(&store, Per::Hour)).await);
         assert_eq!(runs(clock.job(&store, Per::Day)).await, hour % 24 == 0);
@@ -183,7 +185,7 @@ async fn an_hourly_and_a_daily_job_share_a_lock() {
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_does_not_wait_until_the_success_of_its_period_is_forgotten() {
-    let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T10:00:00Z"));
+    let (store, clock) = (crate::store(), Clock::at("2027-03-01T10:00:00Z"));
     let lock = Locks::new(store.client())
         .lock("job")
         .with_wait(Duration::MAX);
@@ -255,7 +257,7 @@ async fn a_job_ends_in_time_if_the_store_never_prolongs_its_note() {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_is_dropped_when_its_lock_is_lost_and_runs_again() {
-    let (store, clock) = (MemoryBackend::new(), Clock::at("2027-03-01T02:00:00Z"));
+    let (store, clock) = (crate::store(), Clock::at("2027-03-01T02:00:00Z"));
     let job = clock.job(&store, Per::Day);
     let lost = job.with(async |_| {
         store.evict("job");
@@ -277,14 +279,14 @@ async fn a_job_that_cannot_work_is_refused_before_anything_is_sent() {
         assert!(matches!(refused, Err(LockError::Invalid { .. })));
     }
     assert!(store.calls().is_empty());
-    let reader = Locks::new(MemoryBackend::new()).lock("k").shared();
+    let reader = Locks::new(crate::store()).lock("k").shared();
     let refused = reader.once_per(Per::Day).acquire().await;
     assert!(matches!(refused, Err(LockError::Invalid { .. })));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_is_only_kept_differs_from_its_next_holder() {
-    let store = MemoryBackend::new();
+    let store = crate::store();
     let lock = Locks::new(store.clone()).lock("job");
     lock.acquire()
         .await
@@ -303,7 +305,7 @@ async fn a_lock_that_is_only_kept_differs_from_its_next_holder() {
 #[tokio::test(start_paused = true)]
 async fn a_quorum_knows_its_periods_while_one_store_after_the_other_is_down() {
     let (stores, clock) = (
-        [(); 3].map(|()| MemoryBackend::new()),
+        [(); 3].map(|()| crate::store()),
         Clock::at("2027-03-01T02:00:00Z"),
     );
     let job = |down: usize| {

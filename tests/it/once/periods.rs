@@ -62,3 +62,61 @@ fn an_unknown_time_zone_or_period_is_refused() {
     ));
     assert_eq!("Day".parse::<Per>().unwrap(), Per::Day);
 }
+
+#[test]
+fn each_length_that_divides_an_hour_or_a_day_has_one_name() {
+    for minutes in 0..3000_u32 {
+        let divides = 60_u32.is_multiple_of(minutes)
+            || minutes.is_multiple_of(60) && 1440_u32.is_multiple_of(minutes);
+        match format!("{minutes}m").parse::<Per>() {
+            Ok(per) => {
+                assert!(divides, "{minutes}");
+                assert_eq!(per.to_string().parse::<Per>().unwrap(), per);
+                let period = Period::at(per, Clock::at("2020-01-01T00:00:00Z").0, "UTC").unwrap();
+                assert_eq!(
+                    period.remaining().as_secs().div_ceil(60),
+                    u64::from(minutes)
+                );
+            }
+            Err(error) => assert!(
+                !divides && error.to_string().contains("--every"),
+                "{minutes}"
+            ),
+        }
+    }
+    let time = "2027-01-03T23:20:59Z";
+    for (text, expected) in [
+        ("15m", "15m 2027-01-03T23:15Z"),
+        ("60m", "hour 2027-01-03T23:00Z"),
+        ("1h", "hour 2027-01-03T23:00Z"),
+        ("360min", "6h 2027-01-04T00:00"),
+        ("24h", "day 2027-01-04"),
+    ] {
+        assert_eq!(name(text.parse().unwrap(), time, "Europe/Berlin"), expected);
+    }
+    assert_eq!(Per::Day as u8, 2);
+}
+
+#[test]
+fn daylight_saving_time_changes_the_number_of_short_periods_and_the_length_of_a_long_one() {
+    for (midnight, hours) in [
+        ("2027-03-27T23:00:00Z", 23_u8),
+        ("2027-10-30T22:00:00Z", 25),
+    ] {
+        // The length of each period of that day, in quarters of an hour.
+        let lengths = |per| {
+            let times = (0..4 * u32::from(hours)).map(|it| Clock::at(midnight).0 + it * HOUR / 4);
+            let names: Vec<_> = times
+                .map(|time| Period::at(per, time, "Europe/Berlin").unwrap().to_string())
+                .collect();
+            names
+                .chunk_by(String::eq)
+                .map(<[_]>::len)
+                .collect::<Vec<_>>()
+        };
+        let hours = usize::from(hours);
+        assert_eq!(lengths(Per::Minutes30), vec![2; 2 * hours]);
+        assert_eq!(lengths(Per::Hours6), [4 * (hours - 18), 24, 24, 24]);
+        assert_eq!(lengths(Per::Hours2)[..3], [8, 4 * (hours - 22), 8]);
+    }
+}

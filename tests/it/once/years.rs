@@ -105,7 +105,7 @@ async fn each_day_has_one_success_unless_all_of_its_starts_fail() {
     // At midnight the clocks disagree on the day. 02:30 is missing once a year, and repeats once.
     for time in [(0, 0), (2, 30)] {
         let world = World {
-            store: MemoryBackend::new(),
+            store: crate::store(),
             clock: Clock::at("2026-12-31T12:00:00Z"),
             ends: RefCell::default(),
             is_running: Cell::new(false),

@@ -111,6 +111,26 @@ impl DistributedLock {
         Ok(output)
     }
 
+    /// Like [`run`](Self::run), but makes one attempt to take the lock, and does not wait.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`try_acquire`](Self::try_acquire), and [`LockError::Lost`] as for `run`.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`with`](Self::with).
+    pub async fn try_run<T, F>(&self, body: F) -> Result<T, LockError>
+    where
+        F: AsyncFnOnce(&LockGuard) -> T,
+    {
+        self.check_period()?;
+        let guard = self.acquirer()?.try_acquire().await.map(LockGuard::new)?;
+        let output = guard.run_until_lost(body(&guard)).await?;
+        guard.finish(false, self.period).await?;
+        Ok(output)
+    }
+
     /// Keeps the lock after [`with`](Self::with), [`try_with`](Self::try_with) and
     /// [`run`](Self::run) until `period` after it was granted, so that work runs once per period on
     /// all machines. If the body returns an error, the lock is released. For a job that runs once

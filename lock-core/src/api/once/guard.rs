@@ -1,15 +1,23 @@
 //! The guard of a job that has not yet succeeded in this period.
 
+use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use super::meter::Meter;
+use super::note_writer::NoteWriter;
 use super::notes::{FAILED, Found, JobState};
 use super::period::Period;
+use super::success::Success;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
+use crate::engine::shutdown::{Call, InFlight};
+use crate::runtime::clock::Moment;
 use crate::runtime::shield::Shield;
 use crate::telemetry;
-use crate::types::error::LockError;
+use crate::types::error::{LockError, LossReason};
 
 /// The held lock of a job that has not yet succeeded in this period. It dereferences to the
 /// [`LockGuard`].
@@ -27,7 +35,13 @@ pub struct PeriodGuard {
     pub(super) period: Period,
     /// The free key for the note of the success. `None` if the period is used up already.
     pub(super) room: Option<&'static str>,
+    pub(super) meter: Meter,
+    /// Holds a shutdown back between the end of the body and the start of [`Success`].
+    pub(super) last_poll: OnceLock<Call<Arc<InFlight>>>,
 }
+
+/// The future of [`PeriodGuard::done`] before its first poll. Its drop records the success too.
+struct Succeeded(Option<PeriodGuard>);
 
 impl PeriodGuard {
     /// The period for which the job runs, also after that has ended.
@@ -37,8 +51,7 @@ impl PeriodGuard {
     }
 
     /// Records the success, and then releases the lock. If the store fails, the call tries again
-    /// for up to twice the lock's remaining time. A release that fails is retried in the
-    /// background.
+    /// until the lock's deadline. A release that fails is retried in the background.
     ///
     /// # Errors
     ///
@@ -49,15 +62,10 @@ impl PeriodGuard {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped after its first poll, the call continues in the background.
-    pub async fn done(self) -> Result<(), LockError> {
-        let schedule = self.lock.context.schedule(self.key())?;
-        Shield::new(schedule.runtime(), async move {
-            let recorded = self.record().await;
-            self.release().await;
-            recorded
-        })
-        .await
+    /// If the future is dropped, the call continues in the background. A
+    /// [shutdown](crate::Locks::shutdown) waits for it, and so does the end of the runtime.
+    pub fn done(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        Succeeded(Some(self)).record()
     }
 
     /// Releases the lock, and leaves the period to the next caller. Before, it notes the failure
@@ -66,14 +74,37 @@ impl PeriodGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, the lock is released in the background, perhaps without the note.
-    pub async fn failed(self) {
+    pub async fn failed(mut self) {
+        self.last_poll.take();
+        self.meter.end(if self.guard.is_held() {
+            "failed"
+        } else {
+            "lost"
+        });
         let (lock, period) = (&self.lock, &self.period);
-        if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false).await {
-            let _ = lock
-                .write_note(key, JobState::Failed, period, Duration::ZERO)
-                .await;
+        if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false).await
+            && let Ok(mut note) = NoteWriter::new(lock, key, JobState::Failed, period)
+        {
+            let _ = note.write(Moment::now().after(Duration::ZERO)).await;
         }
-        self.release().await;
+        if let Some(running) = self.running {
+            let _ = running.release().await;
+        }
+        let _ = self.guard.release().await;
+    }
+
+    /// Runs the job's body until it is done or the lock is lost.
+    pub(crate) async fn run_body<F: Future>(&self, body: F) -> Result<F::Output, LockError> {
+        let mut body = pin!(self.run_until_lost(body));
+        poll_fn(|context| {
+            let poll = Call::new(Arc::clone(&self.lock.store().job_polls));
+            let polled = body.as_mut().poll(context);
+            if polled.is_ready() {
+                drop(self.last_poll.set(poll));
+            }
+            polled
+        })
+        .await
     }
 
     /// Ends the hold after the job. Only a loss is an error then: see [`LockGuard::finish`].
@@ -89,22 +120,56 @@ impl PeriodGuard {
         Ok(())
     }
 
-    async fn record(&self) -> Result<(), LockError> {
-        self.check()?;
-        let Some(key) = self.room else {
-            return Ok(());
-        };
-        // After the deadline, another machine may run the job and write its own note.
-        let (lock, wait) = (&self.lock, self.remaining());
-        lock.write_note(key, JobState::Done, &self.period, wait)
-            .await
+    /// Ends the leases, and returns the work that is left.
+    fn into_success(mut self) -> Result<Success, LockError> {
+        let note = self
+            .room
+            .map(|key| NoteWriter::new(&self.lock, key, JobState::Done, &self.period));
+        let (note, lease) = (note.transpose()?, self.guard.lease());
+        let closed = lease.check().and_then(|left| {
+            let lost = || lease.check().err().unwrap_or(LossReason::Released);
+            Ok((
+                Moment::now().after(left),
+                lease.close_for_later().ok_or_else(lost)?,
+            ))
+        });
+        let (last_try, lock) = closed.map_err(|reason| {
+            self.meter.end("lost");
+            LockError::lost(lease.key(), reason)
+        })?;
+        Ok(Success {
+            store: Arc::clone(lease.store()),
+            running: self.running.and_then(|it| it.lease().close_for_later()),
+            meter: self.meter,
+            note,
+            last_try,
+            lock,
+        })
     }
+}
 
-    async fn release(self) {
-        if let Some(running) = self.running {
-            let _ = running.release().await;
-        }
-        let _ = self.guard.release().await;
+impl Succeeded {
+    async fn record(mut self) -> Result<(), LockError> {
+        let Some(guard) = self.0.take() else {
+            unreachable!("only this call and the drop take the guard");
+        };
+        let schedule = guard.lock.context.schedule(guard.key())?;
+        let success = schedule.spawner().task(guard.into_success()?);
+        Shield::new(schedule.runtime(), success).await
+    }
+}
+
+impl Drop for Succeeded {
+    fn drop(&mut self) {
+        let Some(guard) = self.0.take() else {
+            return;
+        };
+        let lease = guard.lease();
+        // The clock panics while a runtime or thread is being destroyed.
+        telemetry::catch_panic(|| match guard.into_success() {
+            Ok(success) => lease.spawner().spawn(success),
+            Err(error) => telemetry::not_kept(&error),
+        });
     }
 }
 

@@ -2,21 +2,30 @@
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `period.rs` | which period it is |
-//! | `notes.rs` | what the store keeps about the runs of a job |
-//! | `guard.rs` | a run, and its end |
+//! | `per.rs`, `period.rs` | which period it is |
+//! | `notes.rs`, `note_writer.rs` | what the store keeps about the runs of a job |
+//! | `guard.rs`, `success.rs` | a run, and its end |
+//! | `meter.rs` | the metrics of a job |
 
 mod guard;
+mod meter;
+mod note_writer;
 mod notes;
+mod per;
 mod period;
+mod success;
 
 use std::ops::AsyncFnOnce;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 pub use self::guard::PeriodGuard;
+use self::meter::Meter;
+use self::note_writer::NoteWriter;
 use self::notes::{Found, RUNNING, USED_UP};
 pub use self::notes::{JobRun, JobState};
-pub use self::period::{Per, Period};
+pub use self::per::Per;
+pub use self::period::Period;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::GuardPolicy;
@@ -42,7 +51,8 @@ const READ_AGAIN: Duration = Duration::from_millis(250);
 ///
 /// A job runs again only if it has failed, or if its machine or the store failed before the success
 /// was recorded. A store that loses its data forgets the successes too. The clocks of the machines
-/// may differ by less than half a period.
+/// may differ by less than half a period, and all must use the same prefix. A success is remembered
+/// until the end of the next period.
 ///
 /// **Warning:** A call belongs to the period in which it starts. So do not schedule a job just
 /// before the end of its period: a late start would use up the next one.
@@ -64,6 +74,7 @@ pub struct OncePer {
     lock: DistributedLock,
     when: When,
     any_result: bool,
+    metric_label: Option<&'static str>,
 }
 
 #[derive(Debug, Clone)]
@@ -93,6 +104,7 @@ impl OncePer {
             lock: lock.with_guard(GuardPolicy::Release),
             when,
             any_result: false,
+            metric_label: None,
         }
     }
 
@@ -100,6 +112,13 @@ impl OncePer {
     /// its machine dies: for a job that sends mail, for example.
     pub fn any_result(mut self) -> Self {
         self.any_result = true;
+        self
+    }
+
+    /// Reports each call in the metrics `fencelock_job_*`, with this value of the label `name`. It
+    /// is static, so that the number of series is bounded. Needs the feature `metrics`.
+    pub fn with_metric_label(mut self, name: &'static str) -> Self {
+        self.metric_label = Some(name);
         self
     }
 
@@ -111,7 +130,7 @@ impl OncePer {
     /// - Those of [`DistributedLock::acquire`]. A busy lock means that the period is not done.
     /// - [`LockError::Invalid`] for a shared lock, for one with
     ///   [`keep_for`](DistributedLock::keep_for), for an unknown time zone, and if the period has
-    ///   ended more than half a period ago.
+    ///   ended more than half a period ago. Also beyond the limit for [catching up](Period::at).
     /// - [`LockError::Unsupported`] if the store cannot keep a lock for any time.
     /// - [`LockError::Lost`] if the lock was lost before the job could start.
     ///
@@ -156,7 +175,7 @@ impl OncePer {
         E: From<LockError>,
         F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,
     {
-        run(self.acquire().await?, body).await
+        run(self.acquire().await?, body).await?.transpose()
     }
 
     /// Like [`with`](Self::with), but makes one attempt to take the lock.
@@ -173,10 +192,71 @@ impl OncePer {
         E: From<LockError>,
         F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,
     {
+        run(self.try_acquire().await?, body).await?.transpose()
+    }
+
+    /// Like [`with`](Self::with), for a body whose error type has no `From<LockError>`. The result
+    /// of the body is inside the call's own. Only `Ok` uses up the period.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn report() -> Result<u64, std::fmt::Error> { Ok(7) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("report").once_per(Per::Minutes15).run(async |_| report().await).await? {
+    ///     Some(Ok(rows)) => println!("{rows} rows"),
+    ///     Some(Err(error)) => eprintln!("the report has failed, and may run again: {error}"),
+    ///     None => println!("done before"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for `with`, without those of the body.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for `with`.
+    pub async fn run<T, E, F>(&self, body: F) -> Result<Option<Result<T, E>>, LockError>
+    where
+        F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,
+    {
+        run(self.acquire().await?, body).await
+    }
+
+    /// Like [`run`](Self::run), but makes one attempt to take the lock.
+    ///
+    /// # Errors
+    ///
+    /// As for `run`, with those of [`try_acquire`](Self::try_acquire).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`with`](Self::with).
+    pub async fn try_run<T, E, F>(&self, body: F) -> Result<Option<Result<T, E>>, LockError>
+    where
+        F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,
+    {
         run(self.try_acquire().await?, body).await
     }
 
     async fn take(&self, waits: bool) -> Result<Option<PeriodGuard>, LockError> {
+        let mut meter = Meter::new(self.metric_label);
+        let result = self.take_unless_done(waits, &mut meter).await;
+        // If the job runs, its guard reports the outcome.
+        meter.end(
+            result
+                .as_ref()
+                .map_or_else(telemetry::outcome_of, |_| "skipped"),
+        );
+        result
+    }
+
+    async fn take_unless_done(
+        &self,
+        waits: bool,
+        meter: &mut Meter,
+    ) -> Result<Option<PeriodGuard>, LockError> {
         let period = self.check()?;
         let limit = self.lock.options().retry().wait_limit();
         let wait = limit.unwrap_or(Duration::MAX).min(period.time_to_start());
@@ -208,7 +288,12 @@ impl OncePer {
                 let _ = guard.release().await;
                 Ok(None)
             }
-            Found::Room(key) => self.begin(guard, period, key).await.map(Some),
+            Found::Room(key) => self.begin(guard, period, key, meter).await.map(Some),
+            Found::NoRoom if period.is_past => Err(LockError::invalid(
+                "period",
+                "a job can catch up on four periods that are over, until their notes end; \
+                 for more, put the period into the name of the lock",
+            )),
             Found::NoRoom => Err(LockError::invalid(
                 "once_per",
                 "the lock has the notes of too many other periods; \
@@ -250,7 +335,7 @@ impl OncePer {
             return Ok(None);
         }
         if let Some(other) = self.lock.running_job().await.filter(|it| !it.is_of(period)) {
-            telemetry::overdue(&period.to_string(), &other.period);
+            telemetry::jobs::overdue(&period.to_string(), &other.period);
         }
         Err(busy)
     }
@@ -261,15 +346,21 @@ impl OncePer {
         guard: LockGuard,
         period: Period,
         room: &'static str,
+        meter: &mut Meter,
     ) -> Result<PeriodGuard, LockError> {
         // If this process was paused for long, the note of a success may have ended.
         check_not_over(&period)?;
         let lock = self.lock.clone();
         let running = guard.run(lock.note_as_running(&period)).await?;
         if self.any_result {
-            lock.write_note(room, JobState::Started, &period, guard.remaining())
-                .await?;
-            guard.check()?;
+            let mut note = NoteWriter::new(&lock, room, JobState::Started, &period)?;
+            let written = guard
+                .run(note.write(Moment::now().after(guard.remaining())))
+                .await;
+            // The job does not start, so it must not use up the period.
+            written
+                .and_then(|written| written)
+                .inspect_err(|_| note.take_back())?;
         }
         // The job gets the whole time between two checkpoints.
         guard.checkpoint();
@@ -279,6 +370,8 @@ impl OncePer {
             lock,
             period,
             room: (!self.any_result).then_some(room),
+            meter: meter.start_run(),
+            last_poll: OnceLock::new(),
         })
     }
 }
@@ -291,15 +384,17 @@ fn check_not_over(period: &Period) -> Result<(), LockError> {
     Ok(())
 }
 
-async fn run<T, E, F>(guard: Option<PeriodGuard>, body: F) -> Result<Option<T>, E>
+async fn run<T, E, F>(
+    guard: Option<PeriodGuard>,
+    body: F,
+) -> Result<Option<Result<T, E>>, LockError>
 where
-    E: From<LockError>,
     F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,
 {
     let Some(guard) = guard else {
         return Ok(None);
     };
-    let result = guard.run_until_lost(body(&guard)).await;
+    let result = guard.run_body(body(&guard)).await;
     Box::pin(guard.finish(!matches!(result, Ok(Ok(_))))).await?;
-    result?.map(Some)
+    result.map(Some)
 }

@@ -5,17 +5,15 @@
 //! job has a fixed number of these keys, because some stores keep a record for each key for ever.
 
 use std::fmt;
-use std::pin::pin;
 use std::time::Duration;
 
 use super::period::Period;
 use crate::api::concurrent::join_all;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
-use crate::policy::{LockOptions, MAX_TTL, ResolvedOptions, Timeouts};
-use crate::runtime::timer;
-use crate::telemetry;
-use crate::types::error::{BackendError, LockError};
+use crate::policy::{LockOptions, ResolvedOptions, Timeouts};
+use crate::runtime::duration::divide;
+use crate::types::error::LockError;
 use crate::types::holder::Holder;
 use crate::types::label::shortened;
 use crate::types::owner::MAX_LABEL_BYTES;
@@ -23,6 +21,8 @@ use crate::types::owner::MAX_LABEL_BYTES;
 /// The keys for periods that are used up. A note lasts into the next period, and a clock may be
 /// early. So a job needs three, and two jobs with different kinds of periods can share a lock.
 pub(super) const USED_UP: &[&str] = &["done1", "done2", "done3", "done4", "done5", "done6"];
+/// How many of the last keys a period that is over may use. The others stay for present periods.
+const FOR_PAST_PERIODS: usize = 4;
 /// The keys for the first failure of this period and of the one before.
 pub(super) const FAILED: &[&str] = &["failed1", "failed2"];
 /// The key that a job holds beside its lock while it runs.
@@ -147,6 +147,7 @@ impl DistributedLock {
     /// # Cancel safety
     ///
     /// If the future is dropped, the note may be missing.
+    #[doc(hidden)]
     pub async fn note_as_kept(&self) -> Result<(), LockError> {
         let Some(holder) = self.status().await? else {
             return Ok(());
@@ -166,6 +167,7 @@ impl DistributedLock {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.
+    #[doc(hidden)]
     pub async fn is_only_kept(&self) -> Result<bool, LockError> {
         let (Some(holder), Ok(note)) = (self.status().await?, self.note(KEPT)) else {
             return Ok(false);
@@ -203,7 +205,17 @@ impl DistributedLock {
         let reads = keys
             .iter()
             .map(|key| async { self.note(key)?.inspect(waits).await });
-        join_all(reads.collect()).await.into_iter().collect()
+        let mut notes = join_all(reads.collect()).await.into_iter().collect();
+        // The caller knows only the key of the job.
+        if let Err(
+            LockError::Backend { key, .. }
+            | LockError::Unknown { key, .. }
+            | LockError::Closed { key },
+        ) = &mut notes
+        {
+            key.clone_from(&self.key);
+        }
+        notes
     }
 
     /// Looks for a note of `period` under `keys`. A caller that `waits` gives a slow store more
@@ -219,8 +231,21 @@ impl DistributedLock {
         if runs.any(|run| run.is_of(period)) {
             return Ok(Found::Noted);
         }
-        let free = keys.iter().zip(&notes).find(|(_, note)| note.is_none());
-        Ok(free.map_or(Found::NoRoom, |(key, _)| Found::Room(key)))
+        let reserved = if period.is_past {
+            keys.len().saturating_sub(FOR_PAST_PERIODS)
+        } else {
+            0
+        };
+        let left = |note: &Holder| note.remaining.unwrap_or(Duration::MAX);
+        let room = notes
+            .iter()
+            .map(|note| note.as_ref().map(left))
+            .zip(keys)
+            .skip(reserved)
+            .min();
+        // The oldest note ends just when the next period begins. The writer waits for that.
+        let room = room.filter(|(left, _)| *left < Some(divide(self.options().ttl(), 4)));
+        Ok(room.map_or(Found::NoRoom, |(_, key)| Found::Room(key)))
     }
 
     /// The note of a job that runs now, if there is one.
@@ -238,39 +263,12 @@ impl DistributedLock {
         note.with_wait(wait).acquire().await.ok()
     }
 
-    /// Writes a note about `period`. If the store fails, each of two steps tries again for `wait`.
-    pub(super) async fn write_note(
+    pub(super) fn labelled_note(
         &self,
         key: &str,
         state: JobState,
-        period: &Period,
-        wait: Duration,
-    ) -> Result<(), LockError> {
-        let time = period.time_to_remember();
-        if time.is_zero() {
-            return Ok(());
-        }
-        let (note, ttl) = (
-            self.labelled_note(key, state, period)?,
-            self.options().ttl(),
-        );
-        // The first request is enough for a day, in case the second one fails.
-        let note = note.with_ttl(time.min(MAX_TTL).max(ttl)).with_wait(wait);
-        let note = note.acquire().await?;
-        // `keep_for` tries again for the note's whole ttl, so it continues in the background.
-        let op_timeout = ResolvedOptions::new(self.options())?.op_timeout();
-        let limit = wait.max(op_timeout.saturating_mul(2));
-        let kept = timer::timeout(limit, pin!(note.keep_for(time))).await;
-        let late = || LockError::from_backend(&self.key, BackendError::no_answer("renew", limit));
-        match kept.unwrap_or_else(|| Err(late())) {
-            Err(error) if error.is_lost() => return Err(error),
-            Err(error) if time > MAX_TTL => telemetry::not_kept(&error),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn labelled_note(&self, key: &str, state: JobState, of: &Period) -> Result<Self, LockError> {
+        of: &Period,
+    ) -> Result<Self, LockError> {
         let mut label = format!("{state} {of} {}", of.timestamp());
         if let Some(own) = self.options().label() {
             label = shortened(format!("{label} {own}"), MAX_LABEL_BYTES);

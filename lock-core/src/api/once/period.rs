@@ -1,64 +1,16 @@
 //! Periods of the calendar. This is the only module that reads the wall clock.
 
 use std::fmt;
-use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
+use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ToSpan as _, ZonedDateTime};
 
-use crate::runtime::clock::Moment;
+use super::per::Per;
+use crate::runtime::clock::{self, Moment};
 use crate::runtime::duration::divide;
 use crate::types::error::LockError;
-
-/// A kind of period of the calendar.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Per {
-    /// A minute of the clock.
-    Minute,
-    /// An hour of the clock. The hour that repeats when daylight saving time ends counts twice.
-    Hour,
-    /// A day from midnight to midnight, whether it has 23, 24 or 25 hours.
-    Day,
-    /// A week from Monday to Sunday.
-    Week,
-    /// A month.
-    Month,
-}
-
-impl Per {
-    const ALL: [Self; 5] = [Self::Minute, Self::Hour, Self::Day, Self::Week, Self::Month];
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Minute => "minute",
-            Self::Hour => "hour",
-            Self::Day => "day",
-            Self::Week => "week",
-            Self::Month => "month",
-        }
-    }
-}
-
-impl fmt::Display for Per {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for Per {
-    type Err = LockError;
-
-    /// # Errors
-    ///
-    /// [`LockError::Invalid`] unless the text is `minute`, `hour`, `day`, `week` or `month`.
-    fn from_str(text: &str) -> Result<Self, LockError> {
-        let mut all = Self::ALL.into_iter();
-        let per = all.find(|per| text.eq_ignore_ascii_case(per.name()));
-        per.ok_or_else(|| LockError::invalid("period", "use minute, hour, day, week or month"))
-    }
-}
 
 /// One period of the calendar, such as a certain day. It prints as `day 2027-03-28`.
 ///
@@ -73,6 +25,8 @@ pub struct Period {
     created: (Moment, Timestamp),
     /// The time from then to the end of the period.
     rest: Duration,
+    /// Whether the period was over by the wall clock then: the caller catches up.
+    pub(super) is_past: bool,
 }
 
 impl Period {
@@ -86,7 +40,7 @@ impl Period {
         let zone = match TimeZone::try_system() {
             Ok(zone) => zone,
             Err(_) => match std::env::var_os("TZ") {
-                Some(name) => return Err(unknown_zone(&name.to_string_lossy())),
+                Some(name) => find_zone(&name.to_string_lossy())?,
                 // As for the C library, and so for cron.
                 None => TimeZone::UTC,
             },
@@ -103,17 +57,18 @@ impl Period {
         Self::at(per, wall_clock(), zone)
     }
 
-    /// Like [`now_in`](Self::now_in), as if the wall clock showed `now`. For tests in paused time,
-    /// and for a scheduler that knows the time for which it starts a job.
+    /// Like [`now_in`](Self::now_in), as if the wall clock showed `now`. For tests, and for a
+    /// scheduler that knows the time for which it starts a job.
+    ///
+    /// A job can catch up on periods that are over. Such a success is remembered for one to two
+    /// periods from this call, and a job has room for four of them at a time. A fifth one fails
+    /// before it runs, so that the present period always has room.
     ///
     /// # Errors
     ///
     /// [`LockError::Invalid`] if the time zone is unknown, or the time is after the year 9998.
     pub fn at(per: Per, now: SystemTime, zone: &str) -> Result<Self, LockError> {
-        // As in the variable `TZ`.
-        let found = TimeZone::get(zone.trim_start_matches(':')).or_else(|_| TimeZone::posix(zone));
-        let found = found.map_err(|_| unknown_zone(zone))?;
-        Self::new(per, now, found)
+        Self::new(per, now, find_zone(zone)?)
     }
 
     fn new(per: Per, now: SystemTime, zone: TimeZone) -> Result<Self, LockError> {
@@ -121,21 +76,32 @@ impl Period {
         let now = Timestamp::try_from(now).map_err(invalid)?;
         let (name, start, end) = bounds(per, &now.to_zoned_datetime(zone)).map_err(invalid)?;
         let until_end = |from| Duration::try_from(end.duration_since(from)).unwrap_or_default();
+        let present = Timestamp::try_from(wall_clock()).map_err(invalid)?;
+        let is_past = present >= end;
+        // The note of a late start must not last longer, or it would take a later period's room.
+        let rest = until_end(if is_past { now } else { now.max(present) });
         Ok(Self {
+            is_past,
             per,
             name,
-            length: until_end(start),
+            length: until_end(start).max(rest),
             created: (Moment::now(), now),
-            rest: until_end(now),
+            rest,
         })
     }
 
-    /// `2027-03-28` for a day, `2027-W12` for a week, and `2027-03` for a month. A minute or an
+    /// `2027-03-28` for a day, `2027-W12` for a week, and `2027-03` for a month. A period of up to an
     /// hour has the name of its start in UTC, such as `2027-03-28T01:00Z`, because local times
-    /// repeat.
+    /// repeat. One of several hours has that of its local start, such as `2027-03-28T06:00`.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The time until the end of the period.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.time_until(Duration::ZERO)
     }
 
     /// How much longer a job of this period may start: until half a period after its end. The notes
@@ -169,46 +135,71 @@ impl fmt::Display for Period {
 
 /// The name, the start and the end of the period that contains `now`.
 fn bounds(per: Per, now: &ZonedDateTime) -> Result<(String, Timestamp, Timestamp), jiff::Error> {
-    let of_clock = |seconds_in: i64, seconds| {
-        let passed = SignedDuration::new(seconds_in, now.subsec_nanosecond());
-        let start = now.timestamp().checked_sub(passed)?;
-        let end = start.checked_add(SignedDuration::from_secs(seconds))?;
-        Ok((start.strftime("%Y-%m-%dT%H:%MZ").to_string(), start, end))
-    };
-    let (today, second) = (now.date(), i64::from(now.second()));
-    let (first_day, length, format) = match per {
-        Per::Minute => return of_clock(second, 60),
-        Per::Hour => {
-            let minutes = i64::from(now.minute()).saturating_mul(60);
-            return of_clock(minutes.saturating_add(second), 3600);
-        }
-        Per::Day => (today, 1.day(), "%Y-%m-%d"),
+    let (today, minutes) = (now.date(), i64::from(per.minutes()));
+    let minute = i64::from(now.hour())
+        .saturating_mul(60)
+        .saturating_add(now.minute().into());
+    let passed = minute.checked_rem(minutes).unwrap_or_default();
+    let (start, length, format): (DateTime, _, _) = match per {
+        Per::Day => (today.into(), 1.day(), "%Y-%m-%d"),
         Per::Week => {
             let passed = today.weekday().to_monday_zero_offset().days();
-            (today.checked_sub(passed)?, 1.week(), "%G-W%V")
+            (today.checked_sub(passed)?.into(), 1.week(), "%G-W%V")
         }
-        Per::Month => (today.first_of_month(), 1.month(), "%Y-%m"),
+        Per::Month => (today.first_of_month().into(), 1.month(), "%Y-%m"),
+        _ if minutes > 60 => {
+            let start =
+                DateTime::from(today).checked_add(minute.saturating_sub(passed).minutes())?;
+            (start, minutes.minutes(), "%Y-%m-%dT%H:%M")
+        }
+        _ => {
+            let seconds = passed
+                .saturating_mul(60)
+                .saturating_add(now.second().into());
+            let start = now
+                .timestamp()
+                .checked_sub(SignedDuration::new(seconds, now.subsec_nanosecond()))?;
+            let end = start.checked_add(SignedDuration::from_mins(minutes))?;
+            return Ok((start.strftime("%Y-%m-%dT%H:%MZ").to_string(), start, end));
+        }
     };
-    let midnight = |day: jiff::civil::Date| now.time_zone().to_timestamp(day.into());
+    let instant = |local| now.time_zone().to_timestamp(local);
     Ok((
-        first_day.strftime(format).to_string(),
-        midnight(first_day)?,
-        midnight(first_day.checked_add(length)?)?,
+        start.strftime(format).to_string(),
+        instant(start)?,
+        instant(start.checked_add(length)?)?,
     ))
 }
 
+/// With the feature `test-util`, it follows the clock of a paused test.
 #[allow(
     clippy::disallowed_methods,
     reason = "it names a period, and no deadline"
 )]
-fn wall_clock() -> SystemTime {
-    SystemTime::now()
+pub(super) fn wall_clock() -> SystemTime {
+    let now = SystemTime::now();
+    if cfg!(feature = "test-util") && clock::is_virtual() {
+        return clock::in_virtual_time(now);
+    }
+    now
 }
 
-fn unknown_zone(name: &str) -> LockError {
-    let advice = format!(
-        "{name:?} is unknown; use a name such as Europe/Berlin or UTC, and install the system's \
-         time zones (tzdata)"
-    );
-    LockError::invalid("time zone", advice)
+/// Reads `name` as the variable `TZ` has it. UTC needs no database.
+fn find_zone(name: &str) -> Result<TimeZone, LockError> {
+    let file = name.trim_start_matches(':');
+    if ["UTC", "Etc/UTC"]
+        .iter()
+        .any(|utc| file.eq_ignore_ascii_case(utc))
+    {
+        return Ok(TimeZone::UTC);
+    }
+    TimeZone::get(file)
+        .or_else(|_| TimeZone::posix(name))
+        .map_err(|_| {
+            let advice = format!(
+                "{name:?} is unknown; use a name such as Europe/Berlin or UTC, and install the \
+             system's time zones (tzdata)"
+            );
+            LockError::invalid("time zone", advice)
+        })
 }

@@ -9,6 +9,7 @@
 //! | `update.rs` | extending and shortening on request of the holder |
 //! | `handoff.rs` | the hand-off of the lease to the next waiter of this process |
 //! | `release.rs` | the end: released by the holder or a shutdown, left to expire, or moved to another process |
+//! | `closed.rs` | the end of a job, which records its success before the release |
 //! | `keep.rs` | the end of work that runs once per period |
 
 use std::pin::pin;
@@ -31,6 +32,8 @@ use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
 mod answer;
+#[cfg(feature = "calendar")]
+pub(crate) mod closed;
 mod handoff;
 mod keep;
 mod release;

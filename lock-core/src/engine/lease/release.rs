@@ -152,7 +152,7 @@ impl Lease {
 
     /// Sends the release, and waits for one operation timeout, counted from `now`. The caller must
     /// have read `now` in the current poll.
-    async fn send_release(&self, now: Option<Moment>) -> Result<Released, LockError> {
+    pub(super) async fn send_release(&self, now: Option<Moment>) -> Result<Released, LockError> {
         let store = &self.context.store;
         let timeout = self.options.op_timeout();
         let release = store.backend.release(&self.key, &self.owner);
@@ -203,7 +203,7 @@ impl Lease {
     /// Returns a guard. Dropping it releases the entry in a background task, which drops
     /// `successor` after the first answer. The task keeps the lease alive until then, because
     /// waiters would take the head position of a lease that no longer exists.
-    fn cleanup<'a>(
+    pub(super) fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,
         latest_expiry: Deadline,

@@ -1,0 +1,210 @@
+//! Any one of several locks.
+
+use std::collections::HashSet;
+use std::future::poll_fn;
+use std::ops::Deref;
+use std::task::Poll;
+use std::time::Duration;
+
+use crate::api::concurrent::FutureSet;
+use crate::api::guard::LockGuard;
+use crate::api::lock::DistributedLock;
+use crate::engine::acquire::Acquirer;
+use crate::policy::{
+    GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
+};
+use crate::runtime::clock::Moment;
+use crate::types::error::LockError;
+use crate::types::released::Released;
+
+/// Takes any one of several locks: it gives each worker a shard, an id or a signing key. Created by
+/// [`Locks::any`](crate::Locks::any).
+///
+/// A caller tries the locks one at a time, in random order. If all are busy, it waits for all of
+/// them, which costs the store as much as one waiter for each. It keeps the first grant, and
+/// releases any other.
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn consume(shard: usize) {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let shards = locks.any((0..16).map(|shard| ("shard", shard)));
+/// let guard = shards.acquire().await?;
+/// guard.run(consume(guard.index())).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct AnyLock {
+    /// Each key once, with the position of its name.
+    locks: Vec<(usize, DistributedLock)>,
+    options: LockOptions,
+}
+
+/// The lock that an [`AnyLock`] has taken. It dereferences to the [`LockGuard`].
+#[must_use = "dropping the guard releases the lock"]
+#[clippy::has_significant_drop]
+#[derive(Debug)]
+pub struct AnyLockGuard {
+    guard: LockGuard,
+    index: usize,
+}
+
+type Choice<'a> = (usize, Acquirer<'a>);
+
+impl AnyLock {
+    pub(super) fn new(locks: impl Iterator<Item = DistributedLock>, options: LockOptions) -> Self {
+        let (mut keys, mut locks) = (HashSet::new(), Vec::from_iter(locks.enumerate()));
+        locks.retain(|(_, lock)| keys.insert(lock.key().clone()) || lock.check().is_err());
+        Self { locks, options }
+    }
+
+    option_setters!();
+
+    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
+        self.options = change(self.options);
+        self
+    }
+
+    /// Makes at most one attempt for each lock, until one is granted or the store fails.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Busy`] with one of the locks, if all are busy.
+    /// - [`LockError::Invalid`] if there is no name, or any name is invalid. Nothing is sent.
+    /// - The other errors of [`DistributedLock::try_acquire`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, a lock that it may have taken is released in the background.
+    pub async fn try_acquire(&self) -> Result<AnyLockGuard, LockError> {
+        self.try_in_turn(Duration::MAX).await
+    }
+
+    /// Waits for any one of the locks. Takes at most the wait and four operation timeouts.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::TimedOut`] with one of the locks, if all were busy at the end of the wait.
+    /// - [`LockError::Invalid`] as for [`try_acquire`](Self::try_acquire).
+    /// - The other errors of [`DistributedLock::acquire`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, you lose your place in each queue, and any lock that it may have
+    /// taken is released in the background.
+    pub async fn acquire(&self) -> Result<AnyLockGuard, LockError> {
+        let (start, retry) = (Moment::now(), self.options.retry());
+        match self
+            .try_in_turn(retry.wait_limit().unwrap_or(Duration::MAX))
+            .await
+        {
+            // The wait decides whether a refusal may pass.
+            Err(error) if error.is_retryable() || matches!(error, LockError::Backend { .. }) => {}
+            result => return result,
+        }
+        let options = self
+            .options
+            .clone()
+            .with_retry(retry.after(start.elapsed(), 0));
+        let mut result = wait_for_first(&self.choices(&options)?).await;
+        if let Err(LockError::TimedOut { waited, .. }) = &mut result {
+            *waited = start.elapsed();
+        }
+        result
+    }
+
+    /// Begins no further attempt after `limit`.
+    async fn try_in_turn(&self, limit: Duration) -> Result<AnyLockGuard, LockError> {
+        let (start, mut error) = (Moment::now(), no_names());
+        for (index, acquirer) in self.choices(&self.options)? {
+            error = match acquirer.try_acquire().await.map(LockGuard::new) {
+                Ok(guard) => return Ok(AnyLockGuard { guard, index }),
+                Err(error) => error,
+            };
+            if !error.is_busy() || start.elapsed() >= limit {
+                break;
+            }
+        }
+        Err(error)
+    }
+
+    /// In random order, so that callers that start together do not collide.
+    fn choices<'a>(&'a self, options: &'a LockOptions) -> Result<Vec<Choice<'a>>, LockError> {
+        let choices = self
+            .locks
+            .iter()
+            .map(|(index, lock)| Ok((*index, lock.acquirer_with(options)?)));
+        let mut choices = choices.collect::<Result<Vec<_>, LockError>>()?;
+        fastrand::shuffle(&mut choices);
+        Ok(choices)
+    }
+}
+
+async fn wait_for_first(choices: &[Choice<'_>]) -> Result<AnyLockGuard, LockError> {
+    let mut waits = FutureSet::new();
+    for (index, acquirer) in choices {
+        waits.push(Box::pin(async move { (*index, acquirer.acquire().await) }));
+    }
+    let mut errors = Vec::new();
+    let granted = poll_fn(|context| {
+        let mut granted = None;
+        waits.poll_woken(context, |_, polled| match polled {
+            // A lease that is dropped before it has a guard is released, whatever the policy is.
+            Poll::Ready((index, Ok(lease))) => granted = Some((index, lease)),
+            Poll::Ready((_, Err(error))) => errors.push(error),
+            Poll::Pending => {}
+        });
+        let goes_on = errors.len() < choices.len() && errors.iter().all(LockError::is_retryable);
+        if granted.is_none() && goes_on {
+            Poll::Pending
+        } else {
+            Poll::Ready(granted)
+        }
+    });
+    if let Some((index, lease)) = granted.await {
+        let guard = LockGuard::new(lease);
+        return Ok(AnyLockGuard { guard, index });
+    }
+    let worst = errors
+        .into_iter()
+        .min_by_key(|error| (error.is_retryable(), error.is_busy()));
+    Err(worst.unwrap_or_else(no_names))
+}
+
+fn no_names() -> LockError {
+    LockError::invalid("list of locks", "it is empty; give `any` at least one name")
+}
+
+impl AnyLockGuard {
+    /// The position of the lock's name in the list, from 0. [`LockGuard::key`] is its key.
+    #[must_use]
+    pub const fn index(&self) -> usize {
+        self.index
+    }
+
+    /// The guard, for its other methods that consume it.
+    pub fn into_guard(self) -> LockGuard {
+        self.guard
+    }
+
+    /// Releases the lock.
+    ///
+    /// # Errors
+    ///
+    /// See [`LockGuard::release`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the release continues in the background.
+    pub fn release(self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
+        self.guard.release()
+    }
+}
+
+impl Deref for AnyLockGuard {
+    type Target = LockGuard;
+
+    fn deref(&self) -> &LockGuard {
+        &self.guard
+    }
+}

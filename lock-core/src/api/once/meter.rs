@@ -1,0 +1,57 @@
+//! Reports the outcome of each call of a job that has a metric label.
+
+use std::time::UNIX_EPOCH;
+
+use super::period::wall_clock;
+use crate::runtime::clock::Moment;
+use crate::telemetry::{catch_panic, jobs};
+
+/// Reports one outcome: that of the first [`end`](Self::end), or `cancelled` when it is dropped.
+#[derive(Debug)]
+pub(super) struct Meter {
+    name: Option<&'static str>,
+    started: Option<Moment>,
+}
+
+impl Meter {
+    pub(super) const DONE: &str = "done";
+
+    pub(super) const fn new(name: Option<&'static str>) -> Self {
+        Self {
+            name,
+            started: None,
+        }
+    }
+
+    /// Passes the report on to a run that starts now.
+    pub(super) fn start_run(&mut self) -> Self {
+        Self {
+            name: self.name.take(),
+            started: Some(Moment::now()),
+        }
+    }
+
+    pub(super) fn end(&mut self, outcome: &'static str) {
+        let Some(name) = self.name.take() else {
+            return;
+        };
+        catch_panic(|| {
+            let succeeded_at = wall_clock()
+                .duration_since(UNIX_EPOCH)
+                .ok()
+                .filter(|_| outcome == Self::DONE);
+            jobs::ended(
+                name,
+                outcome,
+                self.started.map(|it| it.elapsed()),
+                succeeded_at,
+            );
+        });
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        self.end("cancelled");
+    }
+}

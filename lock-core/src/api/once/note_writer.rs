@@ -1,0 +1,185 @@
+//! Writes a note. It has no lease, so a shutdown neither refuses nor releases it.
+//!
+//! An attempt creates the entry, for at most a day. A renewal gives it the rest of its time, and
+//! also shows whether an attempt without an answer was applied.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::notes::JobState;
+use super::period::Period;
+use crate::api::lock::DistributedLock;
+use crate::backend::kit::Backoff;
+use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
+use crate::engine::refusal::Refusal;
+use crate::engine::release::cleanup::CleanupGuard;
+use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
+use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::timer;
+use crate::telemetry;
+use crate::types::error::{BackendError, LockError};
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
+
+/// A note, and how far it is written. Each method may be dropped and called again.
+#[derive(Clone)]
+pub(super) struct NoteWriter {
+    note: DistributedLock,
+    /// The key of the job, for errors.
+    job: LockKey,
+    period: Period,
+    timeouts: Timeouts,
+    /// The owner of the attempt that may have been applied.
+    owner: Option<Owner>,
+    is_granted: bool,
+}
+
+impl NoteWriter {
+    pub(super) fn new(
+        job: &DistributedLock,
+        key: &str,
+        state: JobState,
+        period: &Period,
+    ) -> Result<Self, LockError> {
+        Ok(Self {
+            note: job.labelled_note(key, state, period)?,
+            job: job.key.clone(),
+            period: period.clone(),
+            timeouts: ResolvedOptions::new(job.options())?.timeouts(),
+            owner: None,
+            is_granted: false,
+        })
+    }
+
+    /// Writes the note, and repeats failed requests until `last_try`. If only the renewal fails,
+    /// it goes on in the background, because the note lasts for a day already.
+    pub(super) async fn write(&mut self, last_try: Deadline) -> Result<(), LockError> {
+        let _call = self.note.context.store.owned_call();
+        match self.repeat_steps(last_try).await {
+            Err(error) if self.is_granted => telemetry::not_kept(&error),
+            result => return result,
+        }
+        let mut writer = self.clone();
+        self.note
+            .context
+            .schedule(&self.job)?
+            .runtime()
+            .spawn(async move {
+                let store = Arc::clone(&writer.note.context.store);
+                store
+                    .unless_closed(Box::pin(writer.repeat_steps(Moment::now().after(MAX_TTL))))
+                    .await
+            });
+        Ok(())
+    }
+
+    /// Releases, in the background, an entry that an attempt without an answer may have created.
+    pub(super) fn take_back(&mut self) {
+        let (context, key) = (&self.note.context, &self.note.key);
+        self.is_granted = false;
+        if let (Some(owner), Ok(schedule)) = (self.owner.take(), context.schedule(key)) {
+            let end = Moment::now().after(self.period.time_to_remember().min(MAX_TTL));
+            drop(CleanupGuard::for_attempt(
+                &context.store,
+                schedule.releases(),
+                key,
+                &owner,
+                self.timeouts,
+                end,
+            ));
+        }
+    }
+
+    async fn repeat_steps(&mut self, last_try: Deadline) -> Result<(), LockError> {
+        let (mut refusal, mut backoff) = (Refusal::default(), Backoff::default());
+        while let Err(error) = self.steps().await {
+            let pause = refusal
+                .pause_after(&error, true)
+                .map(|_| backoff.next_pause());
+            match pause.filter(|pause| *pause < last_try.left(&Moment::now())) {
+                Some(pause) => timer::sleep(pause).await,
+                None => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    async fn steps(&mut self) -> Result<(), LockError> {
+        let time = self.period.time_to_remember();
+        if time < MIN_TTL || self.renew(time).await? {
+            return Ok(());
+        }
+        self.create(time.min(MAX_TTL)).await?;
+        if time <= MAX_TTL || self.renew(time).await? {
+            return Ok(());
+        }
+        Err(self.failed(BackendError::transient(
+            "the store has lost the note of the job",
+        )))
+    }
+
+    async fn create(&mut self, ttl: Duration) -> Result<(), LockError> {
+        let owner = self
+            .owner
+            .insert(Owner::fresh(self.note.options().label())?)
+            .clone();
+        let (store, request) = (
+            self.note.store(),
+            AcquireRequest::new(&self.note.key, &owner, ttl),
+        );
+        let error = match self
+            .in_time("acquire", store.backend.try_acquire(request))
+            .await
+        {
+            Ok(Ok(Attempt::Granted(_))) => {
+                self.is_granted = true;
+                return Ok(());
+            }
+            Ok(Ok(Attempt::Busy(_))) => {
+                BackendError::transient("another note of the job is in the way")
+            }
+            Ok(Err(error)) | Err(error) => error,
+        };
+        if !error.may_have_been_applied() && !store.capabilities.resends {
+            self.owner = None;
+        }
+        Err(self.failed(error))
+    }
+
+    /// Returns whether the store has the entry of the last attempt.
+    async fn renew(&mut self, time: Duration) -> Result<bool, LockError> {
+        let Some(owner) = &self.owner else {
+            return Ok(false);
+        };
+        let request = [
+            RenewRequest::new(&self.note.key, owner, time, Renew::Exactly)
+                .with_patience(Some(self.timeouts.extended)),
+        ];
+        let answers = self
+            .in_time("renew", self.note.store().backend.renew(&request))
+            .await;
+        let missing = || Err(BackendError::unknown("the store has left out its answer"));
+        let answer = answers.and_then(|mut answers| answers.pop().unwrap_or_else(missing));
+        self.is_granted = answer.map_err(|error| self.failed(error))? == Ownership::Held;
+        if !self.is_granted {
+            self.take_back();
+        }
+        Ok(self.is_granted)
+    }
+
+    /// Even the first request gets the timeout for a slow store: a shutdown leaves time for one.
+    async fn in_time<F: Future + Unpin>(
+        &self,
+        name: &str,
+        request: F,
+    ) -> Result<F::Output, BackendError> {
+        let (sent, timeout) = (Moment::now(), self.timeouts.extended);
+        let answer = timer::request_timeout(Some(sent), timeout, request).await;
+        self.note.store().slowness.record(sent.elapsed());
+        answer.ok_or_else(|| BackendError::no_answer(name, timeout))
+    }
+
+    fn failed(&self, error: BackendError) -> LockError {
+        LockError::from_backend(&self.job, error)
+    }
+}

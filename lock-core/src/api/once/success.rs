@@ -1,0 +1,59 @@
+//! The end of a job that has succeeded: write the note, and then release the lock. This is one job
+//! in flight, so it outlasts a dropped future, a shutdown and the end of its runtime.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::meter::Meter;
+use super::note_writer::NoteWriter;
+use crate::engine::lease::closed::ClosedLease;
+use crate::engine::store_handle::StoreHandle;
+use crate::runtime::clock::Deadline;
+use crate::runtime::spawner::{EndDelay, Job};
+use crate::telemetry;
+use crate::types::error::LockError;
+
+pub(super) struct Success {
+    pub(super) store: Arc<StoreHandle>,
+    /// `None` once the period is used up.
+    pub(super) note: Option<NoteWriter>,
+    /// The lock's deadline. After it, another machine may run the job and write its own note.
+    pub(super) last_try: Deadline,
+    pub(super) meter: Meter,
+    pub(super) running: Option<ClosedLease>,
+    pub(super) lock: ClosedLease,
+}
+
+impl Job for Success {
+    type Output = Result<(), LockError>;
+
+    async fn run(&mut self, delay: Option<EndDelay>) -> Self::Output {
+        let recorded = match &mut self.note {
+            Some(note) => note.write(self.last_try).await,
+            None => Ok(()),
+        };
+        self.note = None;
+        self.meter.end(if recorded.is_ok() {
+            Meter::DONE
+        } else {
+            "unrecorded"
+        });
+        // Before the lock, so that the next holder can take it.
+        if let Some(running) = &self.running {
+            running.release().await;
+        }
+        let loss = self
+            .lock
+            .release()
+            .await
+            .and_then(|released| released.loss());
+        // After the end of a runtime, this may be a repeated release, which proves no loss.
+        if let (Some(reason), None) = (loss, delay) {
+            telemetry::jobs::ended_without_lock(reason);
+        }
+        if recorded.is_err() && self.store.is_closed() {
+            self.store.has_unrecorded_job.store(true, Ordering::SeqCst);
+        }
+        recorded
+    }
+}

@@ -1,0 +1,49 @@
+//! The events and metrics of jobs that run once for each period.
+
+use std::time::Duration;
+
+use super::catch_panic;
+use crate::types::error::LossReason;
+
+/// A call of the job `name` has ended. `ran_for` is set if its body has started, and `succeeded_at`
+/// counts from 1970.
+pub(crate) fn ended(
+    name: &'static str,
+    outcome: &'static str,
+    ran_for: Option<Duration>,
+    succeeded_at: Option<Duration>,
+) {
+    #[cfg(feature = "metrics")]
+    {
+        let labels = [("name", name), ("outcome", outcome)];
+        metrics::counter!("fencelock_job_runs_total", &labels).increment(1);
+        if let Some(time) = ran_for {
+            metrics::histogram!("fencelock_job_duration_seconds", &labels).record(time);
+        }
+        if let Some(time) = succeeded_at {
+            metrics::gauge!("fencelock_job_last_success_timestamp_seconds", "name" => name)
+                .set(time);
+        }
+    }
+}
+
+/// The job of `period` does not start, because that of the period `running` still has the lock.
+pub(crate) fn overdue(period: &str, running: &str) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(
+            target: "fencelock",
+            period,
+            running,
+            "a job does not start, because that of another period still runs"
+        );
+    });
+}
+
+/// The release after a job has found that its lock was lost.
+pub(crate) fn ended_without_lock(reason: LossReason) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", %reason, "a job has ended without its lock");
+    });
+}
