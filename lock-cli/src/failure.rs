@@ -7,7 +7,7 @@ use fencelock::backend::BackendErrorCause;
 use fencelock::{BackendError, BackendErrorKind, LockError};
 
 use crate::exit;
-use crate::password::PasswordFile;
+use crate::store::password::PasswordFile;
 
 /// An error message with its exit code.
 #[derive(Debug)]

@@ -2,80 +2,42 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `args`, `times`, `pitfalls` | arguments, and warnings about them |
-//! | `help`, `manual` | help, completions and manual pages |
-//! | `run`, `signals` | `fencelock run` and `lead`: decide when the command must end |
-//! | `held` | takes the locks of `run`, and releases or keeps them |
-//! | `environment` | what the command learns about its locks, and a `fencelock` inside it |
-//! | `command`, `terminal` | the two child processes of `run`, and the terminal that the command needs |
-//! | `starter` | the child process that becomes the command |
-//! | `enforcer` | the child process that ends the command in time |
-//! | `orphan`, `exit_order`, `zombies` | the enforcer releases the locks if `run` is killed |
-//! | `inspect`, `watch` | `fencelock status`, `list` and `watch` |
-//! | `report`, `job`, `table` | `status --all` and `list --table` |
-//! | `check` | `fencelock check` |
-//! | `init` | `fencelock init` |
-//! | `release` | `fencelock release --force` |
-//! | `store`, `password` | connects to the store |
-//! | `local` | the directory of `--local` |
-//! | `recorder` | remembers the owners of this process, and why a renewal failed |
+//! | `options` | arguments and help |
+//! | `commands` | the subcommands |
+//! | `supervisor` | the processes of `run` and `lead` |
+//! | `store` | connects to the store |
 //! | `exit`, `failure`, `log` | exit codes, errors and all other messages |
 #![cfg_attr(
     not(unix),
     allow(dead_code, reason = "only `run` uses it, which needs Unix")
 )]
 
-mod args;
-mod check;
-#[cfg(unix)]
-mod command;
+mod commands;
 mod duration;
-#[cfg(unix)]
-mod enforcer;
-#[cfg(unix)]
-mod environment;
 mod exit;
-#[cfg(unix)]
-mod exit_order;
 mod failure;
-#[cfg(unix)]
-mod held;
-mod help;
-mod init;
-mod inspect;
-mod job;
-mod local;
 mod log;
-mod manual;
-#[cfg(unix)]
-mod orphan;
-mod password;
-mod pitfalls;
-mod recorder;
-mod release;
-mod report;
-#[cfg(unix)]
-mod run;
-#[cfg(unix)]
-mod signals;
-#[cfg(unix)]
-mod starter;
+mod options;
 mod store;
-mod table;
 #[cfg(unix)]
-mod terminal;
-mod times;
-mod watch;
-#[cfg(unix)]
-mod zombies;
+mod supervisor;
 
 use std::process::ExitCode;
 
-use args::{Arguments, Task};
 use clap::{CommandFactory as _, FromArgMatches as _};
+use commands::{check, init, inspect, manual, release, watch};
 use failure::Failure;
 use log::print_error;
+use options::args::{Arguments, Task};
+use options::pitfalls;
+use store::local;
 use tracing::level_filters::LevelFilter;
+#[cfg(unix)]
+use {
+    commands::run,
+    options::args,
+    supervisor::{enforcer, starter},
+};
 
 fn main() -> ExitCode {
     let result = match internal() {

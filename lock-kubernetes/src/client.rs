@@ -2,17 +2,19 @@
 
 use std::error::Error;
 use std::fmt;
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use http::{Response, StatusCode};
+use kube::client::AuthError;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
-use lock_core::BackendError;
 use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{Connect, Reconnecting};
+use lock_core::{BackendError, BackendErrorKind};
 use lock_record::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -86,7 +88,7 @@ impl Cluster {
         let port = config.cluster_url.port_u16().unwrap_or(443);
         let client = Client::try_from(config);
         Ok(Connection {
-            client: client.map_err(|error| self.unusable("cannot log in", &error))?,
+            client: client.map_err(|error| self.cannot_log_in(&error))?,
             namespace,
             server: format!("{host}:{port}"),
         })
@@ -95,6 +97,23 @@ impl Cluster {
     fn unusable(&self, what: &str, error: &(dyn Error + 'static)) -> BackendError {
         let cause = cause(error);
         BackendError::permanent(format!("cannot connect to {self}: {what}: {cause}"))
+    }
+
+    /// The system may fail to run a credential plugin just now, or another part of the program may
+    /// have reaped it.
+    fn cannot_log_in(&self, error: &kube::Error) -> BackendError {
+        let failure = self.unusable("cannot log in", error);
+        match error {
+            kube::Error::Auth(AuthError::AuthExecStart(cause))
+                if !matches!(
+                    cause.kind(),
+                    ErrorKind::NotFound | ErrorKind::PermissionDenied
+                ) =>
+            {
+                failure.with_kind(BackendErrorKind::Transient)
+            }
+            _ => failure,
+        }
     }
 }
 

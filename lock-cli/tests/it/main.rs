@@ -14,6 +14,8 @@ mod common;
 mod etcd;
 #[cfg(all(feature = "files", target_os = "linux"))]
 mod files;
+#[cfg(target_os = "linux")]
+mod flock;
 #[cfg(all(feature = "fred", feature = "redis"))]
 mod fred;
 mod inspect;
@@ -35,5 +37,7 @@ mod shared;
 mod slow_store;
 #[cfg(target_os = "linux")]
 mod terminal;
+#[cfg(target_os = "linux")]
+mod tree;
 mod typing;
 mod urls;

@@ -170,7 +170,7 @@ fn sigterm_after_the_end_of_a_job_does_not_undo_its_success() {
         while ! [ -e ready ]; do sleep 0.02; done";
     for stage in Stage::of_each_store() {
         let daily = daily();
-        let tool = Tool::start(stage.run(&format!("{daily} --ttl 1h --grace 10m"), script));
+        let tool = Tool::start(stage.run(&format!("{daily} --ttl 1h --grace 6s"), script));
         stage.read("ended");
         fs::remove_file(stage.path("ended")).unwrap();
         tool.signal(Signal::TERM);
@@ -191,4 +191,83 @@ fn a_job_that_is_ended_with_its_lock_is_noted_as_failed() {
         let status = printed(stage.tool(["status", "--all", "--key", "k"]));
         assert!(status.contains(&format!("day {day}: failed")), "{status}");
     }
+}
+
+#[test]
+fn a_job_that_exits_with_0_after_sighup_is_not_done() {
+    let (stage, daily) = (Stage::new(), daily());
+    let tool = Tool::start(stage.run(
+        &daily,
+        "trap 'exit 0' HUP; echo > started; sleep 100 & wait",
+    ));
+    stage.read("started");
+    tool.signal(Signal::HUP);
+    assert_eq!(tool.code(), 0);
+    assert_eq!(code(stage.run(&daily, "exit 5")), 5);
+}
+
+/// The option for a time zone whose day ends in so many seconds.
+fn zone_with_midnight_in(seconds: u128) -> String {
+    let west = (crate::common::now() / 1000 + seconds) % 86_400;
+    format!(
+        "--time-zone TEST{}:{:02}:{:02}",
+        west / 3600,
+        west / 60 % 60,
+        west % 60
+    )
+}
+
+#[test]
+fn a_length_is_one_period_however_it_is_written() {
+    let (stage, zone) = (Stage::new(), zone_with_midnight_in(800));
+    for (period, expected) in [
+        ("60m", 0),
+        ("1h", 75),
+        ("Hour", 75),
+        ("15m", 0),
+        ("900s", 75),
+        ("6h", 0),
+    ] {
+        let job = stage.run(&format!("--once-per {period} {zone}"), "true");
+        assert_eq!(code(job), expected, "{period}");
+    }
+    for period in ["7m", "90m", "5h", "0m", "15M", "15"] {
+        let (code, said) = told(stage.run(&format!("--once-per {period}"), "true"));
+        assert!(code == 64 && said.contains("--every"), "{period}: {said}");
+    }
+}
+
+#[test]
+fn a_start_just_before_the_next_period_is_reported_even_to_cron() {
+    let (stage, start) = (Stage::new(), fencelock::Moment::now());
+    let options = format!("--once-per day --busy-code 0 {}", zone_with_midnight_in(5));
+    let [_, (code, said)] = [(); 2].map(|()| told(stage.run(&options, "true")));
+    if start.elapsed().as_secs() >= 4 {
+        return lock_testkit::skip("the machine was too slow");
+    }
+    assert!(code == 0 && said.contains("may be skipped"), "{said}");
+}
+
+#[test]
+fn an_offset_whose_sign_misleads_gets_a_warning() {
+    let stage = Stage::new();
+    for (zone, warns) in [
+        ("UTC+8", true),
+        ("GMT-5", true),
+        ("UTC", false),
+        ("GMT+0", false),
+    ] {
+        let (code, said) = told(stage.run(&format!("--once-per day --time-zone {zone}"), "false"));
+        assert_eq!((code, said.contains("west")), (1, warns), "{zone}: {said}");
+    }
+}
+
+#[test]
+fn a_forced_release_just_before_the_end_of_a_job_is_reported() {
+    let (stage, options) = (Stage::new(), format!("{} --ttl 1h", daily()));
+    let mut job = stage.run(&options, "\"$FENCELOCK\" release --force --key k");
+    // An empty variable counts as unset.
+    job.env("LOCK_PASSWORD_FILE", "");
+    let (code, said) = told(job);
+    assert!(code == 0 && said.contains("without its lock"), "{said}");
 }

@@ -9,6 +9,8 @@ mod cluster;
 
 use std::process::{Command, Stdio};
 
+use serde_json::{Value, json};
+
 use crate::common::{Tool, eventually, output, printed};
 
 /// Runs a job, and looks at its lock from other processes. The command gets no variables of ours,
@@ -60,7 +62,25 @@ fn the_command_works_on_kubernetes() {
         let server = cluster::ApiServer::start("");
         let file = server.kubeconfig("admin", server.port(), &server.new_namespace());
         use_command(&[("LOCK_URL", "kubernetes://"), ("KUBECONFIG", &file)]);
+        assert_login_plugin_is_left_to_kube(&file);
     }
+}
+
+/// kube reads the plugin's output to its end, and only then waits for it. This plugin's output ends
+/// late, so the command hears of its exit first.
+fn assert_login_plugin_is_left_to_kube(file: &str) {
+    let version = "client.authentication.k8s.io/v1";
+    let token =
+        json!({"apiVersion": version, "kind": "ExecCredential", "status": {"token": "admin"}});
+    let script = format!("echo '{token}'; sleep 0.2 &");
+    let mut config: Value = std::fs::read_to_string(file).unwrap().parse().unwrap();
+    config["users"][0]["user"] =
+        json!({"exec": {"apiVersion": version, "command": "sh", "args": ["-c", script]}});
+    std::fs::write(file, config.to_string()).unwrap();
+    let mut run = Command::new(env!("CARGO_BIN_EXE_fencelock"));
+    run.args(["run", "--url", "kubernetes://", "--key", "z", "--", "true"])
+        .env("KUBECONFIG", file);
+    assert_eq!(Tool::start(run).code(), 0);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::common::{Stage, eventually, is_alive, is_stopped};
+use crate::common::{Stage, code, daily, eventually, is_alive, is_stopped};
 
 /// A shell in a terminal of its own, and the keyboard of that terminal.
 struct Terminal {
@@ -211,4 +211,53 @@ fn ctrl_c_also_ends_the_script_around_it() {
             let _ = fs::remove_file(stage.path("pid"));
         }
     }
+}
+
+#[test]
+fn ctrl_c_ends_a_loop_that_reads_a_file() {
+    let stage = Stage::new();
+    let step = "\"$FENCELOCK\" run --key k -- sh -c 'echo $$ > pid; exec sleep 1000'";
+    let script = format!("echo a > hosts; while read host; do {step}; touch next; done < hosts");
+    fs::write(stage.path("script"), script).unwrap();
+    let mut terminal = Terminal::start(&stage, "exec bash script");
+    stage.read("pid");
+    terminal.press("\x03");
+    eventually("the script has ended", || {
+        terminal.script.try_wait().unwrap().is_some()
+    });
+    assert!(!stage.path("next").exists());
+}
+
+#[test]
+fn a_job_that_catches_ctrl_c_uses_up_no_period() {
+    let (stage, daily) = (Stage::new(), daily());
+    let job = "trap \"exit 0\" INT; echo > started; while :; do sleep 0.02; done";
+    let shell = format!("exec \"$FENCELOCK\" run --key k {daily} -- sh -c '{job}'");
+    let mut terminal = Terminal::start(&stage, &shell);
+    stage.read("started");
+    terminal.press("\x03");
+    assert_eq!(code(stage.run(&daily, "exit 5")), 5);
+}
+
+#[test]
+fn a_standby_ends_with_its_terminal() {
+    let stage = Stage::new();
+    stage.server.cli(&["SET", "k", "other-client"]);
+    let terminal = Terminal::start(
+        &stage,
+        "echo $$ > pid; exec \"$FENCELOCK\" lead --key k -- true",
+    );
+    eventually("it waits", || stage.waiters() == 1);
+    drop(terminal);
+    eventually("it has ended", || !is_alive(stage.pid("pid")));
+}
+
+#[test]
+fn a_person_is_told_of_the_wait_for_a_dead_server() {
+    let mut stage = Stage::new();
+    stage.server.stop();
+    let shell = "script -q -c '\"$FENCELOCK\" run --key k --wait 1 -- true' screen; echo > ended";
+    let _terminal = Terminal::start(&stage, shell);
+    stage.read("ended");
+    assert!(stage.read("screen").contains("waiting for the store: "));
 }

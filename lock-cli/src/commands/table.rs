@@ -10,10 +10,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use unicode_width::UnicodeWidthStr as _;
 
+use crate::commands::report::{Report, name};
 use crate::duration::for_people;
 use crate::failure::Failure;
-use crate::print_error;
-use crate::report::{Report, name};
+use crate::log::print_error;
 
 /// How many locks are read at the same time.
 const AT_ONCE: usize = 64;

@@ -6,11 +6,11 @@ use fencelock::backend::{BackendErrorCause, ForceCondition, ForceOutcome, Forced
 use fencelock::{BackendError, BackendErrorKind, FencingToken, ForceRelease, Holder, LockKey};
 use tokio::task::JoinSet;
 
-use crate::args::Release;
+use crate::commands::inspect::{describe, print_line};
 use crate::exit;
 use crate::failure::Failure;
-use crate::inspect::{describe, print_line};
-use crate::print_error;
+use crate::log::print_error;
+use crate::options::args::Release;
 use crate::store::members;
 
 type Server = Arc<dyn ForceRelease>;

@@ -1,28 +1,31 @@
 //! The command that runs under the lock, and the enforcer that ends it.
 
+use std::env;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::ChildStdin;
 use tokio::time::{sleep, timeout};
 
-use crate::enforcer::{self, Message};
 use crate::exit;
 use crate::failure::Failure;
 use crate::log;
-use crate::starter;
-use crate::terminal::{Terminal, stop_this_process};
+use crate::supervisor::enforcer::{self, Message};
+use crate::supervisor::starter;
+use crate::supervisor::terminal::{Terminal, stop_this_process};
+use crate::supervisor::tree::{self, Tree};
 
-/// How often to check whether the command's group is gone.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often to check whether the job's processes are gone.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long sending a message to the enforcer may take. If it takes longer, the enforcer acts on an
 /// earlier deadline.
@@ -40,13 +43,14 @@ pub(crate) struct Plan<'a> {
     pub(crate) margin: Duration,
     /// Whether signals are forwarded to the command only, and not to its group.
     pub(crate) signal_command_only: bool,
+    /// Whether this process must see Ctrl-C. The command then gets the terminal only if it asks.
+    pub(crate) keeps_terminal: bool,
 }
 
 /// A command that was started. If this value is dropped, or this process ends, the enforcer ends
 /// the command.
 pub(crate) struct Running {
-    /// The process of the command, and its group.
-    command: Pid,
+    tree: Tree,
     status: Option<ExitStatus>,
     enforcer: Enforcer,
     terminal: Option<Terminal>,
@@ -60,6 +64,7 @@ pub(crate) struct Running {
 impl Running {
     /// Starts the command under a lock with this deadline.
     pub(crate) async fn start(plan: Plan<'_>, deadline: u64) -> Result<Self, Failure> {
+        tree::adopt_orphans();
         // The order matters: the enforcer must know the group before the command starts in it. See
         // `starter.rs`.
         let enforcer = Enforcer::start(plan.grace, plan.margin)?;
@@ -77,10 +82,10 @@ impl Running {
             })
             .map_err(failed)?;
         let mut running = Self {
-            command: Pid::from_child(&starter),
+            tree: Tree::of(Pid::from_child(&starter)),
             status: None,
             enforcer,
-            terminal: Terminal::open(),
+            terminal: Terminal::open(plan.keeps_terminal),
             grace: plan.grace,
             margin: plan.margin,
             signal_command_only: plan.signal_command_only,
@@ -93,7 +98,7 @@ impl Running {
         let latest = deadline.saturating_sub(grace);
         let in_foreground = running.terminal.as_ref().is_some_and(Terminal::is_ours);
         if let Some(terminal) = &running.terminal {
-            terminal.give_to(running.command);
+            terminal.give_to(running.tree.root);
         }
         let sent = if io::stdin().is_terminal() && !in_foreground {
             // The system would stop a background group that reads from the terminal.
@@ -113,13 +118,19 @@ impl Running {
         self.status
     }
 
+    /// Whether the command and all processes that it has left behind have ended.
+    pub(crate) fn has_ended(&mut self) -> bool {
+        self.reap();
+        self.tree.has_ended()
+    }
+
     /// Acts on a signal to this process. Most are forwarded to the command.
     pub(crate) fn receive(&mut self, signal: Signal) {
         match signal {
             Signal::CHILD => self.reap(),
             // The command is stopped already, or did not get Ctrl-Z, as in a pipeline.
             Signal::TSTP => {
-                let _ = kill_process_group(self.command, Signal::TSTP);
+                self.tree.signal_group(Signal::TSTP);
                 stop_this_process();
                 self.resume();
             }
@@ -136,32 +147,33 @@ impl Running {
     }
 
     fn forward(&self, signal: Signal) {
-        let is_sent = !self.signal_command_only && kill_process_group(self.command, signal).is_ok();
+        let is_sent = !self.signal_command_only && self.tree.signal_group(signal);
         // There is no such group if the command has joined another one.
         if !is_sent && self.status.is_none() {
-            let _ = kill_process(self.command, signal);
+            self.tree.signal_root(signal);
         }
     }
 
     /// Continues the command after this process was continued, in the foreground if that is ours.
     fn resume(&self) {
         if let Some(terminal) = self.terminal.as_ref().filter(|_| self.status.is_none()) {
-            terminal.give_to(self.command);
+            terminal.give_to(self.tree.root);
         }
-        let _ = kill_process_group(self.command, Signal::CONT);
+        self.tree.signal_group(Signal::CONT);
     }
 
-    /// Learns which child processes have ended or stopped. The first process of a container also
-    /// gets the orphans of others, which stay as zombies until it does this.
+    /// Learns which child processes have ended or stopped.
     fn reap(&mut self) {
-        while let Ok(Some((process, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+        while let Some((process, status)) =
+            tree::reap_next(&[self.tree.root, self.enforcer.process])
+        {
             let signal = |raw: Option<i32>| raw.and_then(Signal::from_named_raw);
-            let terminal = self.terminal.as_mut().filter(|_| process == self.command);
+            let terminal = self.terminal.as_mut().filter(|_| process == self.tree.root);
             if let Some(stopped_by) = signal(status.stopping_signal()) {
                 if terminal.is_some_and(|it| it.command_stopped(process, stopped_by)) {
-                    let _ = kill_process_group(process, Signal::CONT);
+                    self.tree.signal_group(Signal::CONT);
                 }
-            } else if process == self.command {
+            } else if process == self.tree.root {
                 self.status = Some(ExitStatus::from_raw(status.as_raw()));
                 if let Some(terminal) = terminal {
                     terminal.command_ended(process, signal(status.terminating_signal()));
@@ -192,18 +204,18 @@ impl Running {
         Ok(())
     }
 
-    /// As [`set_deadline`](Self::set_deadline), while the enforcer is ending the group.
+    /// As [`set_deadline`](Self::set_deadline), while the enforcer is ending the job.
     pub(crate) async fn update_deadline(&mut self, deadline: u64) {
         self.deadline = deadline;
         self.enforcer.send(Message::Deadline(deadline)).await;
     }
 
-    /// Begins to end all processes in the command's group.
+    /// Begins to end all processes of the job.
     pub(crate) async fn end(&mut self) {
         self.enforcer.send(Message::End).await;
     }
 
-    /// How the enforcer has ended, after [`end`](Self::end). The group is gone then.
+    /// How the enforcer has ended, after [`end`](Self::end). The job is gone then.
     ///
     /// `Some(Some(false))` if it had to act before `end`, because the deadline was near.
     /// `Some(None)` if it was killed before it was done, so that another one is needed. This
@@ -214,16 +226,16 @@ impl Running {
         Some(code.map(|code| code != i32::from(enforcer::BY_DEADLINE)))
     }
 
-    /// Kills the group, and returns when it is gone.
+    /// Kills the job, and returns when it is gone.
     async fn kill(&mut self) {
-        while kill_process_group(self.command, Signal::KILL).is_ok() {
+        while !self.has_ended() {
+            self.tree.signal_all(Signal::KILL);
             sleep(POLL_INTERVAL).await;
-            self.reap();
         }
     }
 
     async fn send_all(&mut self) {
-        let group = Message::Group(self.command.as_raw_nonzero().get());
+        let group = Message::Group(self.tree.root.as_raw_nonzero().get(), self.tree.started);
         self.enforcer.send(group).await;
         self.enforcer.send(Message::Deadline(self.deadline)).await;
         // Without a time limit, because a part of this long line would spoil the next message. The
@@ -249,6 +261,7 @@ impl Enforcer {
         command
             .args(["--grace", &milliseconds(grace)])
             .args(["--margin", &milliseconds(margin)])
+            .args(["--parent", &std::process::id().to_string()])
             // In a group of its own, so that Ctrl-C in the terminal does not end it.
             .process_group(0)
             .stdin(Stdio::piped())
@@ -281,10 +294,13 @@ impl Enforcer {
 fn own_program(subcommand: &str) -> io::Result<Command> {
     // This link works even if the program's file was replaced since. The child resolves it, while
     // it is still a copy of this process.
-    #[cfg(target_os = "linux")]
-    let program = std::path::Path::new("/proc/self/exe");
-    #[cfg(not(target_os = "linux"))]
-    let program = std::env::current_exe()?;
+    let link = Path::new("/proc/self/exe");
+    let program = if cfg!(target_os = "linux") && link.exists() {
+        link.to_owned()
+    } else {
+        // Without `/proc`, Linux tells only the name by which this program was started.
+        env::current_exe().or_else(|error| env::args_os().next().map(Into::into).ok_or(error))?
+    };
     let mut command = Command::new(program);
     command.arg0("fencelock").arg(subcommand);
     Ok(command)

@@ -1,8 +1,10 @@
 //! Reads durations and periods as people type them.
 
+use std::ffi::OsStr;
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{PossibleValue, TypedValueParser};
+use clap::{Arg, Command};
 use fencelock::Per;
 
 const EXAMPLES: &str =
@@ -35,10 +37,27 @@ pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
     Ok(ttl)
 }
 
-/// With a list of the values, for suggestions and completions.
-pub(crate) fn per() -> impl TypedValueParser<Value = Per> {
-    let names = PossibleValuesParser::new(["minute", "hour", "day", "week", "month"]);
-    names.try_map(|name| name.parse::<Per>())
+/// Reads a period. It lists the words for completions.
+#[derive(Clone)]
+pub(crate) struct PerParser;
+
+impl TypedValueParser for PerParser {
+    type Value = Per;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        argument: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<Per, clap::Error> {
+        let parse = |text: &str| duration(text).map_or_else(|_| text.parse(), Per::try_from);
+        parse.parse_ref(command, argument, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        let words = ["minute", "hour", "day", "week", "month"];
+        Some(Box::new(words.into_iter().map(PossibleValue::new)))
+    }
 }
 
 pub(crate) fn divide(whole: Duration, by: u32) -> Duration {

@@ -3,8 +3,8 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, CommandFactory as _};
 
-use crate::args::Arguments;
 use crate::log;
+use crate::options::args::Arguments;
 
 /// Warns even with `--busy-code 0`: such a job would otherwise go wrong in silence.
 pub(crate) fn warn(matches: &ArgMatches) {
@@ -24,6 +24,23 @@ pub(crate) fn warn(matches: &ArgMatches) {
                 "warning: in {time}, M means months: write m for minutes, or months to say so"
             ));
         }
+    }
+    let variables = ["CRON_TZ", "TZ"].into_iter().flat_map(std::env::var);
+    let mut zones = values("time_zone").chain(variables.map(Into::into));
+    if let Some(zone) = values("once_per")
+        .next()
+        .and(zones.find(|zone| !zone.is_empty()))
+        && let Some(offset) = zone
+            .to_ascii_uppercase()
+            .replace("GMT", "UTC")
+            .strip_prefix("UTC")
+        && offset.starts_with(['+', '-'])
+        && offset.contains(|digit| ('1'..='9').contains(&digit))
+    {
+        log::say(&format_args!(
+            "warning: in the time zone {zone}, + means west of Greenwich and - east, as in POSIX: \
+             write a name such as Asia/Shanghai"
+        ));
     }
     for key in ["prefix", "key", "keys"].into_iter().flat_map(values) {
         if key.ends_with(['\r', '\n']) || key.starts_with('\u{feff}') {

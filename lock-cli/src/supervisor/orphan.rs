@@ -13,10 +13,10 @@ use fencelock::{LockKey, Owner};
 use tokio::time::{sleep, timeout};
 use tracing::level_filters::LevelFilter;
 
-use crate::args::{Arguments, Run, Task};
 use crate::failure::Failure;
 use crate::log::{self, print_error};
-use crate::password::{Credentials, PasswordFile};
+use crate::options::args::{Arguments, Run, Task};
+use crate::store::password::{Credentials, PasswordFile};
 use crate::store::{self, Connecting, Store};
 
 /// How long the enforcer tries, and its pause after a failure.
@@ -74,7 +74,7 @@ fn parse(message: &str) -> Option<(Run, Vec<(LockKey, Owner)>)> {
         Task::Lead(lead) => lead.into(),
         _ => return None,
     };
-    if let Some(path) = run.store.password_file.clone() {
+    if let Some(path) = run.store.password_file() {
         PasswordFile { path, piped }.install();
     }
     let entries = keys(&run).into_iter().zip(owners);

@@ -22,10 +22,11 @@ use rustix::net::{
 };
 use rustix::{cmsg_space, stdio};
 
-use crate::args::Start;
-use crate::enforcer;
 use crate::exit;
 use crate::failure::Failure;
+use crate::options::args::Start;
+use crate::supervisor::enforcer;
+use crate::supervisor::tree::Tree;
 
 /// Sends the start message over `socket`. The command may start until `latest`, on the enforcer's
 /// clock.
@@ -69,7 +70,8 @@ pub(crate) fn run(start: &Start) -> Failure {
         let message = "the command was not started: the lock ended before";
         return Failure::new(exit::LOST, message);
     }
-    let error = Command::new(program).args(arguments).exec();
+    let marker = Tree::of(rustix::process::getpid()).marker();
+    let error = Command::new(program).args(arguments).envs(marker).exec();
     let message = format!("cannot run {program:?}: {error}");
     match error.kind() {
         io::ErrorKind::NotFound if is_shell_command(&program.to_string_lossy()) => {

@@ -8,7 +8,8 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Parser, Subcommand};
 use fencelock::Per;
 
-use crate::{help, times};
+use crate::options::help;
+use crate::options::times;
 
 /// Runs a command while it holds a distributed lock.
 #[derive(Debug, Parser)]
@@ -111,7 +112,8 @@ pub(crate) struct StoreArgs {
 
     /// Use locks of this user on this machine, which need no server
     ///
-    /// Not with --url, and LOCK_URL is ignored. `fencelock --help` says where they are.
+    /// Not with --url, and LOCK_URL is ignored. `fencelock --help` says where they are. A pause
+    /// longer than the ttl, as when a laptop sleeps, kills the command: use a longer --ttl there.
     #[arg(long)]
     pub(crate) local: bool,
 
@@ -119,8 +121,8 @@ pub(crate) struct StoreArgs {
     ///
     /// It is read again for each connection. The user is in the URL, or on a line before the
     /// password.
-    #[arg(long, value_name = "FILE", env = "LOCK_PASSWORD_FILE")]
-    pub(crate) password_file: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", env = "LOCK_PASSWORD_FILE", value_hint = clap::ValueHint::FilePath)]
+    password_file: Option<OsString>,
 
     /// For servers that allow no TIME in scripts: see `fencelock --help`
     #[arg(long, hide_short_help = true)]
@@ -229,10 +231,11 @@ pub(crate) struct Run {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) at_most: Option<u32>,
 
-    /// Succeed once for each minute, hour, day, week or month of the calendar
+    /// Succeed once for each minute, hour, day, week or month, or each 15m or 6h
     ///
-    /// On all machines together: see "Scheduled jobs" below.
-    #[arg(long, value_name = "PERIOD", value_parser = times::per(), ignore_case = true)]
+    /// Minutes must divide an hour, and hours a day. On all machines together: see
+    /// "Scheduled jobs" below.
+    #[arg(long, value_name = "PERIOD", value_parser = times::PerParser)]
     #[arg(conflicts_with = "at_most", hide_possible_values = true)]
     pub(crate) once_per: Option<Per>,
 
@@ -331,7 +334,7 @@ pub(crate) struct Hold {
     /// How long the command has after SIGTERM if the lock cannot be renewed
     ///
     /// It gets the signal this long before the lock's deadline. Default: a third of the ttl, at
-    /// most 10s.
+    /// most 10s. The processes that a command leaves running get this long to finish, too.
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) grace: Option<Duration>,
 
@@ -362,6 +365,16 @@ pub(crate) struct Hold {
     /// The command and its arguments, after `--`
     #[arg(value_name = "COMMAND", required = true, last = true)]
     pub(crate) command: Vec<OsString>,
+}
+
+impl StoreArgs {
+    /// An empty variable counts as unset.
+    pub(crate) fn password_file(&self) -> Option<PathBuf> {
+        self.password_file
+            .as_ref()
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from)
+    }
 }
 
 impl Run {
@@ -437,6 +450,10 @@ pub(crate) struct Enforce {
     /// How long before the deadline the group gets SIGKILL, in milliseconds
     #[arg(long)]
     pub(crate) margin: u64,
+
+    /// The process of `fencelock run`
+    #[arg(long, default_value_t = 0)]
+    pub(crate) parent: i32,
 }
 
 #[cfg(unix)]

@@ -1,5 +1,6 @@
 //! Takes the locks of `fencelock run`, and releases them or uses up their period at the end.
 
+use std::io::{self, IsTerminal as _};
 use std::slice;
 use std::time::Duration;
 
@@ -9,19 +10,22 @@ use fencelock::{
 };
 use tokio::time::timeout;
 
-use crate::args::Run;
+use crate::commands::run::environment::runs_under;
 use crate::duration::for_people;
-use crate::environment::runs_under;
 use crate::exit;
 use crate::failure::Failure;
 use crate::log::{self, print_error};
+use crate::options::args::Run;
+use crate::options::times::divide;
 use crate::store::Store;
-use crate::times::divide;
 
 const RENEWALS_PER_TTL: u32 = 10;
 
 /// The least time for the question whether an outer `fencelock run` has the lock.
 const OUTER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A start within this time before the end of its period was probably meant for the next one.
+const EARLY_START: Duration = Duration::from_secs(5);
 
 /// The locks under which the command runs.
 pub(crate) enum Held {
@@ -76,6 +80,7 @@ pub(crate) async fn acquire(
     run: &Run,
     period: Option<&Period>,
 ) -> Result<Held, Failure> {
+    let is_early = period.is_some_and(|period| period.remaining() < EARLY_START);
     // The command around this one may have a lock together with others, and then there can be room
     // for this one too.
     let outer = timeout(run.wait.max(OUTER_TIMEOUT), outer_lock(store, run)).await;
@@ -87,8 +92,12 @@ pub(crate) async fn acquire(
         false => log::step(&text),
     };
     let mut result = None;
-    if waits && (run.leads || log::is_verbose()) {
+    let is_watched = io::stderr().is_terminal();
+    if waits && (run.leads || log::is_verbose() || is_watched) {
         match take(store, run, period, false).await {
+            Err(error) if error.is_retryable() && !error.is_busy() && is_watched => {
+                log::say(&format_args!("waiting for the store: {error}"));
+            }
             Err(error) if error.is_retryable() => tell(match error.holder() {
                 // This process may not know yet that its lost lock is released.
                 Some(holder) if *holder == Holder::new() => "waiting for the lock".to_owned(),
@@ -120,6 +129,12 @@ pub(crate) async fn acquire(
         }
         (Ok(None), _, period) => {
             let period = period.map(ToString::to_string).unwrap_or_default();
+            if is_early {
+                log::say(&format_args!(
+                    "warning: this start is in the last seconds of {period}, which is done, so the \
+                     next period may be skipped: schedule the job later, as with `5 0 * * *`"
+                ));
+            }
             let message =
                 format!("nothing to do: {period} is used up, see `fencelock status --all`");
             Err(Failure::new(
@@ -318,7 +333,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::args::{Arguments, Task};
+    use crate::options::args::{Arguments, Task};
 
     /// The clock is virtual.
     #[tokio::test(start_paused = true)]

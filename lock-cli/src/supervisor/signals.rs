@@ -5,12 +5,13 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use rustix::process::{Signal, WaitOptions, wait};
+use rustix::process::Signal;
 use tokio::select;
 use tokio::signal::unix::{self, SignalKind};
 
 use crate::failure::Failure;
-use crate::terminal::stop_this_process;
+use crate::supervisor::terminal::{Terminal, stop_this_process};
+use crate::supervisor::tree;
 
 /// The signals that `Running::receive` acts on. Signals that were ignored at the start, as with
 /// `nohup`, stay ignored by this process and by the command.
@@ -18,6 +19,9 @@ pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// Whether a signal has told this process to end.
     pub(crate) must_end: bool,
+    /// Whether such a signal or SIGHUP has come.
+    pub(crate) was_interrupted: bool,
+    had_terminal: bool,
     /// Whether this process is a candidate, for which a reload of the service is no reason to end.
     leads: bool,
 }
@@ -51,6 +55,8 @@ impl Signals {
         Ok(Self {
             streams,
             must_end: false,
+            was_interrupted: false,
+            had_terminal: Terminal::open(true).is_some(),
             leads,
         })
     }
@@ -68,14 +74,14 @@ impl Signals {
         });
         loop {
             // The first process of a container gets the orphans of others.
-            while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+            while tree::reap_next(&[]).is_some() {}
             select! {
                 // A signal that came during the wait is not for the command.
                 biased;
                 signal = self.next() => match signal {
                     // A terminal sends SIGWINCH when its size changes.
                     Signal::CHILD | Signal::CONT | Signal::WINCH => {}
-                    Signal::HUP | Signal::USR1 | Signal::USR2 if self.leads => {}
+                    Signal::HUP | Signal::USR1 | Signal::USR2 if self.leads && !self.must_end => {}
                     Signal::TSTP => stop_this_process(),
                     _ => return Err(signal),
                 },
@@ -106,7 +112,10 @@ impl Signals {
         })
         .await;
         // Programs also use SIGHUP to read their configuration again.
-        self.must_end |= matches!(signal, Signal::INT | Signal::TERM | Signal::QUIT);
+        let has_hung_up =
+            signal == Signal::HUP && self.had_terminal && Terminal::open(true).is_none();
+        self.must_end |= has_hung_up || matches!(signal, Signal::INT | Signal::TERM | Signal::QUIT);
+        self.was_interrupted |= self.must_end || signal == Signal::HUP;
         signal
     }
 }

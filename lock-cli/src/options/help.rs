@@ -15,7 +15,7 @@ Examples:
     fencelock run --key export --at-most 5 -- ./export.sh
 
   Start a nightly job on many machines, but run it once:
-    fencelock run --key nightly --once-per day --busy-code 0 -- ./backup.sh /srv
+    fencelock run --key nightly --once-per day --wait 1h --busy-code 0 -- ./backup.sh /srv
 
   See whether that job is running, is done or has failed, and where:
     fencelock status --all --key nightly
@@ -99,23 +99,23 @@ Servers with limits:
 pub(crate) const RUN: &str = "\
 How it works:
   fencelock takes the lock, starts the command in a new process group, and renews the lock ten times
-  per ttl. When the command exits, fencelock ends the processes that are left in the group, releases
-  the lock, and exits with the command's exit code.
+  per ttl. When the command exits, the processes that it has left get one --grace to finish. Then
+  fencelock ends the rest with a warning, releases the lock, and exits with the command's exit code.
 
 If the lock is lost:
-  The store may be down for too long, or another client may delete or take the lock. The command's
-  group then gets SIGTERM. Processes that are still running get SIGKILL before the lock's deadline,
+  The store may be down for too long, or another client may delete or take the lock. All processes
+  of the command then get SIGTERM. Those that still run get SIGKILL before the lock's deadline,
   or within a second if another client has the lock already. With the default ttl of 30s, the
   command has about 10 seconds to exit after SIGTERM: see --grace.
 
   A second process enforces this even if fencelock itself is stopped or killed. If both are killed
-  at the same time, the command gets SIGTERM on Linux, and keeps running on other systems. If only
+  at the same time, only the command itself gets SIGTERM, and only on Linux. If only
   fencelock is killed, the second process releases the lock when the command is gone, unless the
   command may have used up a period of --once-per or --every.
 
-  fencelock cannot end processes that leave the command's group, such as daemons (setsid), or that
-  run as another user, such as with sudo. They may outlive the lock. A fencelock that runs inside
-  another one ends its own command, within its own grace.
+  fencelock does not end daemons (setsid), and cannot end processes of another user, as with sudo.
+  They may outlive the lock. Only on Linux does it find steps with a process group of their own:
+  elsewhere, write `timeout --foreground`.
 
 Waiting for the lock:
   Commands get the lock in the order in which they came. So a command with --shared also waits while
@@ -125,17 +125,19 @@ Waiting for the lock:
   a single attempt, because it could wait for the command around it.
 
 Scheduled jobs:
-  With --once-per, a start belongs to the minute, hour, day, week or month that this machine's clock
-  shows. A week begins on Monday. Use the time zone of the schedule, and do not schedule a job just
-  before the end of its period: a late start would use up the next one.
+  With --once-per, a start belongs to the period that this machine's clock shows. A week begins on
+  Monday, 15m at the full hour, and 6h at midnight. Use the time zone of the schedule, and the same
+  --prefix everywhere. Schedule a job a little after the start of its period, as with `5 0 * * *`:
+  an early start finds the period before it done, and a late one would use up the next.
 
   If the period is done, fencelock exits at once. Otherwise it waits for the lock, in case the job
   fails on another machine. If a job of another period or another client still has the lock then,
   fencelock says so, even with --busy-code 0. `fencelock status --all` shows the last runs.
 
-  The exit code 0 uses up the period, but not after a forwarded SIGTERM, SIGINT or SIGQUIT, except
-  with --signal-command-only. A job that has succeeded runs again only if its machine or the store
-  failed before that was recorded. To repeat a job by hand, leave out --once-per.
+  The exit code 0 uses up the period, but not after SIGTERM, SIGINT, SIGQUIT or SIGHUP, except with
+  --signal-command-only. Once a job has read from the terminal, only the job sees Ctrl-C. A job that
+  has succeeded runs again only if its machine or the store failed before that was recorded. To
+  repeat a job by hand, leave out --once-per.
 
 Several servers:
   With three or five times --url, a command has the lock while most of these servers say so. So one
@@ -164,6 +166,7 @@ Environment of the command, in addition to that of fencelock, which includes LOC
   FENCELOCK_TOKENS    the tokens of this lock and of the locks around it, each with a hash. With
                       them, a fencelock inside the command notices that it would wait for the
                       command itself
+  FENCELOCK_JOB_PID   on Linux: marks the processes of the command with this PID
   With several --key, FENCELOCK_KEY and FENCELOCK_TOKEN have a line for each, in the same order.
 
 Exit codes:
@@ -186,7 +189,7 @@ How it works:
 
   Each change is a line on standard error: waiting, leading, lost, and that the store fails or works
   again. SIGHUP, SIGUSR1 and SIGUSR2 are forwarded to the leader's command, and ignored while
-  waiting. So a reload on all machines ends no standby.
+  waiting. So a reload on all machines ends no standby, but closing its terminal does.
 
   When the command exits by itself, fencelock releases the lock and exits with the same code, and
   another machine leads at once. To lead again, start fencelock again, for example by systemd.

@@ -24,7 +24,8 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    pub(crate) fn open() -> Option<Self> {
+    /// If this process `keeps` the foreground, the command gets it only when it asks for it.
+    pub(crate) fn open(keeps: bool) -> Option<Self> {
         let terminal = File::open("/dev/tty").ok()?;
         // 0 for a group outside the PID namespace, as after `unshare --pid`. `getpgrp` of rustix
         // panics then. Such a group could not get the terminal back.
@@ -35,7 +36,7 @@ impl Terminal {
         Some(Self {
             terminal,
             ours,
-            is_wanted: io::stdin().is_terminal() && !is_pipe,
+            is_wanted: io::stdin().is_terminal() && !is_pipe && !keeps,
         })
     }
 
@@ -112,9 +113,9 @@ pub(crate) fn stop_this_process() {
 /// Ends this process with SIGINT if it was interrupted in a terminal. Bash ends a script or a loop
 /// only then, and not because of an exit code. Returns if no shell has started this process.
 pub(crate) fn end_as_interrupted() {
-    let is_ours = || Terminal::open().is_some_and(|terminal| terminal.is_ours());
+    let is_ours = || Terminal::open(true).is_some_and(|terminal| terminal.is_ours());
     let is_session_leader = getsid(None) == Ok(nix::unistd::getpid());
-    if io::stdin().is_terminal() && !is_session_leader && is_ours() {
+    if !is_session_leader && is_ours() {
         // A new program has no signal handlers.
         let _ = Command::new("sh")
             .args(["-c", "kill -INT $$; exit 130"])

@@ -6,8 +6,8 @@ use std::path::Path;
 use clap::{Command, CommandFactory as _};
 use clap_complete::Shell;
 
-use crate::args::Arguments;
 use crate::failure::Failure;
+use crate::options::args::Arguments;
 
 pub(crate) fn completions(shell: Shell) -> Result<u8, Failure> {
     // Not into standard output, because `generate` panics if that is closed.

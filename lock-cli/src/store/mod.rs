@@ -1,5 +1,9 @@
 //! Connecting to the store of a URL, or to a quorum of several.
 
+pub(crate) mod local;
+pub(crate) mod password;
+mod recorder;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,12 +11,11 @@ use fencelock::backend::kit::hedged;
 use fencelock::{BackendErrorKind, Connector, ForceRelease, Locks};
 use tokio::time::timeout;
 
-use crate::args::StoreArgs;
+use self::password::PasswordFile;
+use self::recorder::Recorder;
 use crate::failure::Failure;
-use crate::local;
 use crate::log;
-use crate::password::PasswordFile;
-use crate::recorder::Recorder;
+use crate::options::args::StoreArgs;
 
 /// How often connecting starts again while it gets no answer, and after which time.
 const MAX_ATTEMPTS: usize = 3;
@@ -111,8 +114,8 @@ async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
     }
     let mut connector = Connector::from_urls(urls).for_several_processes();
     // The variables for a server do not concern --local.
-    if let Some(path) = args.password_file.as_ref().filter(|_| !args.local) {
-        let file = PasswordFile::open(path.clone()).await?;
+    if let Some(path) = args.password_file().filter(|_| !args.local) {
+        let file = PasswordFile::open(path).await?;
         connector = connector.with_credentials(move || file.clone().read());
     }
     if args.without_server_clock {

@@ -4,10 +4,10 @@ use fencelock::BackendError;
 use fencelock::backend::Finding;
 use serde_json::json;
 
-use crate::args::Check;
+use crate::commands::inspect::print_line;
 use crate::exit;
 use crate::failure::{Failure, explain};
-use crate::inspect::print_line;
+use crate::options::args::Check;
 use crate::store::{Connecting, open};
 
 pub(crate) async fn check(check: &Check) -> Result<u8, Failure> {

@@ -7,8 +7,8 @@ use fencelock::backend::{HolderDetails, LockDetails, UNLIMITED, WaiterDetails};
 use fencelock::{BackendError, FencingToken, Holder, LockKey, Store};
 use serde_json::{Value, json};
 
+use crate::commands::inspect::as_json;
 use crate::duration::for_people;
-use crate::inspect::as_json;
 
 /// The year 10000, which RFC 3339 cannot express.
 const END_OF_DATES: Duration = Duration::from_secs(253_402_300_800);

@@ -1,6 +1,9 @@
 //! `fencelock run` and `fencelock lead`: take the lock, run the command while the lock is held, and
 //! release the lock. A leader does that again if it has lost its lock.
 
+mod environment;
+mod held;
+
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -10,17 +13,19 @@ use rustix::process::Signal;
 use tokio::select;
 use tokio::time::{sleep, timeout};
 
-use crate::args::Run;
-use crate::command::{Plan, Running};
-use crate::environment::environment;
+use self::environment::environment;
+use self::held::Held;
+use crate::exit;
 use crate::failure::Failure;
-use crate::held::{self, Held};
 use crate::log::{self, print_error};
-use crate::signals::Signals;
+use crate::options::args::Run;
+use crate::options::times::divide;
 use crate::store::{Connecting, Store};
-use crate::terminal::end_as_interrupted;
-use crate::times::divide;
-use crate::{enforcer, exit, orphan};
+use crate::supervisor::command::{POLL_INTERVAL, Plan, Running};
+use crate::supervisor::enforcer;
+use crate::supervisor::orphan;
+use crate::supervisor::signals::Signals;
+use crate::supervisor::terminal::end_as_interrupted;
 
 /// How often the enforcer gets the current deadline: this often per ttl, with a pause between these
 /// bounds.
@@ -134,7 +139,7 @@ fn check_times(run: &Run) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Why the command's group must be ended.
+/// Why the job's processes must be ended.
 enum Outcome {
     /// The command itself has exited.
     Exited(ExitStatus),
@@ -165,16 +170,28 @@ async fn hold(
         grace,
         margin: divide(grace, 4).clamp(MARGIN.0, MARGIN.1),
         signal_command_only: run.hold.signal_command_only,
+        keeps_terminal: run.once_per.is_some() || run.interval().is_some(),
     };
     let mut running = Running::start(plan, deadline(&guard)).await?;
     log::step(&"the command has started");
     let interval =
         divide(run.hold.ttl, UPDATES_PER_TTL).clamp(UPDATE_INTERVAL.0, UPDATE_INTERVAL.1);
+    let (mut exited_at, mut is_cut_off) = (None, false);
     let outcome = loop {
         running.set_deadline(deadline(&guard)).await?;
         if let Some(status) = running.exited() {
-            break Outcome::Exited(status);
+            // After an exit by itself, a step such as `>(xz)` gets time to finish its output.
+            if signals.must_end || status.signal().is_some() || running.has_ended() {
+                break Outcome::Exited(status);
+            }
+            // A lock that ends soon leaves no time for that.
+            is_cut_off = exited_at.get_or_insert_with(Moment::now).elapsed() >= grace
+                || guard.remaining() <= grace.saturating_add(interval);
+            if is_cut_off {
+                break Outcome::Exited(status);
+            }
         }
+        let interval = exited_at.map_or(interval, |_| POLL_INTERVAL);
         let left = guard.remaining().saturating_sub(grace);
         if left.is_zero() {
             break Outcome::Lost(loss_reason(run, &guard, &start));
@@ -191,11 +208,11 @@ async fn hold(
         running.receive(signal);
     }
     // After SIGTERM, many programs exit with 0 although their work is not done.
-    let was_stopped = signals.must_end && !run.hold.signal_command_only;
+    let was_stopped = signals.was_interrupted && !run.hold.signal_command_only;
     // The store may recover while the command ends.
     let last_error = store.backend.last_error();
     running.end().await;
-    // The lock is renewed until the whole group is gone.
+    // The lock is renewed until the whole job is gone.
     let in_time = loop {
         match running.ended() {
             Some(Some(in_time)) => break in_time,
@@ -216,6 +233,12 @@ async fn hold(
             log::step(&format_args!(
                 "the command has ended with the exit code {code}"
             ));
+            if is_cut_off {
+                log::say(&format_args!(
+                    "warning: ended the processes that the command left running, so their output \
+                     may be incomplete: let the command wait for them, or raise --grace ({grace:?})"
+                ));
+            }
             let has_succeeded = code == 0 && !was_stopped;
             return Ok(Ended::Exited(
                 code,

@@ -5,12 +5,14 @@ use std::io::{self, Write as _};
 use fencelock::{BackendErrorKind, FencingToken, Holder, LockKey};
 use serde_json::json;
 
-use crate::args::{List, Status};
+use crate::commands::job::Job;
+use crate::commands::report::Report;
+use crate::commands::table;
 use crate::failure::Failure;
-use crate::job::Job;
-use crate::report::Report;
+use crate::log::print_error;
+use crate::options::args::{List, Status};
+use crate::store::local;
 use crate::store::{Connecting, Store, connect_to_one, open};
-use crate::{local, print_error, table};
 
 /// How many locks `list` prints at most.
 const MAX_LISTED: usize = 10_000;

@@ -3,10 +3,10 @@
 //! It is separate from `fencelock run`, so that it works even if that process is stopped, killed or
 //! starved. Every command is ended here, but `run` decides when the lock is lost.
 //!
-//! It reads one message per line from standard input: `group ID`, `deadline NANOSECONDS` (the
-//! lock's deadline on the clock of [`now`]) and `end`. The end of the input means `end` too,
+//! It reads one message per line from standard input: `group ID [START]`, `deadline NANOSECONDS`
+//! (the lock's deadline on the clock of [`now`]) and `end`. The end of the input means `end` too,
 //! because the sender is gone. The enforcer then releases the locks of the message `orphan JSON`,
-//! once the group is gone too.
+//! once the job is gone too.
 
 use std::io::{self, BufRead as _};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -15,9 +15,10 @@ use std::time::Duration;
 
 use rustix::process::{self, Pid, Signal};
 
-use crate::args::Enforce;
-use crate::exit_order::ExitOrder;
-use crate::{orphan, zombies};
+use crate::options::args::Enforce;
+use crate::supervisor::exit_order::ExitOrder;
+use crate::supervisor::orphan;
+use crate::supervisor::tree::Tree;
 
 /// The start of the line with the message of [`orphan`].
 pub(crate) const ORPHAN: &str = "orphan ";
@@ -25,11 +26,11 @@ pub(crate) const ORPHAN: &str = "orphan ";
 /// Timers stop while the system is suspended, but the deadline does not. So no sleep is longer.
 const MAX_SLEEP: Duration = Duration::from_millis(200);
 
-/// How often to check whether a group that is being ended is gone.
+/// How often to check whether a job that is being ended is gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long to wait after SIGKILL, in nanoseconds, if the sender is gone. In a container without an
-/// init process, zombies are never reaped and stay in their group for ever.
+/// How long to wait after SIGKILL, in nanoseconds, if the sender is gone. Without `/proc`, zombies
+/// that no process reaps would count for ever.
 const KILL_TIMEOUT: u64 = 1_000_000_000;
 
 /// Nanoseconds on a clock that all processes share and that continues while the system is
@@ -50,18 +51,19 @@ pub(crate) fn now() -> u64 {
 /// A message to the enforcer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// The process group of the command.
-    Group(i32),
+    /// The process group of the command, and [`Tree::started`].
+    Group(i32, Option<u64>),
     /// The lock's deadline, on [`now`]'s clock.
     Deadline(u64),
-    /// End the group now.
+    /// End the job now.
     End,
 }
 
 impl Message {
     pub(crate) fn line(self) -> String {
         match self {
-            Self::Group(id) => format!("group {id}\n"),
+            Self::Group(id, None) => format!("group {id}\n"),
+            Self::Group(id, Some(started)) => format!("group {id} {started}\n"),
             Self::Deadline(deadline) => format!("deadline {deadline}\n"),
             Self::End => "end\n".into(),
         }
@@ -70,8 +72,9 @@ impl Message {
     /// An invalid line ends the command, because too early is better than too late.
     fn parse(text: &str) -> Self {
         let (word, rest) = text.trim_end().split_once(' ').unwrap_or((text, ""));
+        let (rest, started) = rest.split_once(' ').unwrap_or((rest, ""));
         match (word, rest.parse(), rest.parse()) {
-            ("group", Ok(id), _) => Self::Group(id),
+            ("group", Ok(id), _) => Self::Group(id, started.parse().ok()),
             ("deadline", _, Ok(deadline)) => Self::Deadline(deadline),
             _ => Self::End,
         }
@@ -89,14 +92,13 @@ enum Action {
     Kill,
 }
 
-/// Decides when the group gets which signal. All times are in nanoseconds.
+/// Decides when the job gets which signal. All times are in nanoseconds.
 #[derive(Debug)]
 struct Watchdog {
     grace: u64,
     margin: u64,
-    group: Option<i32>,
     deadline: Option<u64>,
-    /// Since when the group is being ended.
+    /// Since when the job is being ended.
     ending: Option<u64>,
     /// Whether that began because the deadline was near.
     by_deadline: bool,
@@ -106,7 +108,7 @@ struct Watchdog {
 impl Watchdog {
     fn receive(&mut self, message: Message, now: u64) {
         match message {
-            Message::Group(id) => self.group = Some(id),
+            Message::Group(..) => {}
             Message::Deadline(deadline) => self.deadline = Some(deadline),
             Message::End => {
                 self.ending.get_or_insert(now);
@@ -143,31 +145,31 @@ impl Watchdog {
     }
 }
 
-/// Runs until the group is gone. Returns the exit code of the process.
+/// Runs until the job is gone. Returns the exit code of the process.
 pub(crate) fn run(enforce: &Enforce) -> u8 {
     let nanoseconds = |milliseconds: u64| milliseconds.saturating_mul(1_000_000);
     let mut watchdog = Watchdog {
         grace: nanoseconds(enforce.grace),
         margin: nanoseconds(enforce.margin),
-        group: None,
         deadline: None,
         ending: None,
         by_deadline: false,
         terminated: false,
     };
-    let mut order = ExitOrder::new();
+    let (mut order, run) = (ExitOrder::new(), Pid::from_raw(enforce.parent));
     let (messages, reader) = read_messages();
     // Whether the command has outlived `run`, once that is gone.
     let mut outlived_run = None;
     let mut pause = Duration::ZERO;
-    let (mut killed, mut only_zombies) = (None, None);
+    let (mut killed, mut tree) = (None, None::<Tree>);
     loop {
         match messages.recv_timeout(pause) {
             Ok(message) => {
-                if let Message::Group(id) = message
+                if let Message::Group(id, started) = message
                     && let Some(command) = Pid::from_raw(id)
                 {
                     order.watch(command);
+                    tree = Some(Tree::new(command, started, run));
                 }
                 watchdog.receive(message, now());
             }
@@ -185,12 +187,12 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
                 watchdog.receive(Message::End, now());
             }
         }
-        let group = watchdog.group.and_then(Pid::from_raw);
-        if outlived_run.is_some() && only_zombies.is_none() {
-            only_zombies = group.and_then(zombies::wait_for);
+        if let Some(tree) = &mut tree
+            && (outlived_run.is_some() || process::getppid() != run)
+        {
+            tree.reaper = None;
         }
-        let has_ended = |group| is_gone(group) || only_zombies.iter().any(JoinHandle::is_finished);
-        if watchdog.ending.is_some() && group.is_none_or(has_ended) {
+        if watchdog.ending.is_some() && tree.as_mut().is_none_or(Tree::has_ended) {
             if let Some(outlived_run) = outlived_run
                 && let Ok(Some(message)) = reader.join()
             {
@@ -198,17 +200,18 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
             }
             return if watchdog.by_deadline { BY_DEADLINE } else { 0 };
         }
+        let mut signal = |signal| tree.iter_mut().for_each(|tree| tree.signal_all(signal));
         pause = match watchdog.next_action(now()) {
             Action::Wait(pause) => pause,
             Action::Terminate => {
-                signal(group, Signal::TERM);
+                signal(Signal::TERM);
                 // A stopped process handles SIGTERM only after it continues.
-                signal(group, Signal::CONT);
+                signal(Signal::CONT);
                 POLL_INTERVAL
             }
             Action::Kill => {
                 killed.get_or_insert_with(now);
-                signal(group, Signal::KILL);
+                signal(Signal::KILL);
                 POLL_INTERVAL
             }
         };
@@ -231,17 +234,6 @@ fn read_messages() -> (Receiver<Message>, JoinHandle<Option<String>>) {
     (messages, reader)
 }
 
-fn is_gone(group: Pid) -> bool {
-    process::test_kill_process_group(group).is_err_and(|error| error == rustix::io::Errno::SRCH)
-}
-
-fn signal(group: Option<Pid>, signal: Signal) {
-    if let Some(group) = group {
-        // The group may be gone by now.
-        let _ = process::kill_process_group(group, signal);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -250,7 +242,6 @@ mod tests {
         Watchdog {
             grace: 1000,
             margin: 100,
-            group: Some(1),
             deadline: None,
             ending: None,
             by_deadline: false,
@@ -260,7 +251,12 @@ mod tests {
 
     #[test]
     fn a_message_is_parsed_as_it_was_written() {
-        for message in [Message::Group(7), Message::Deadline(u64::MAX), Message::End] {
+        for message in [
+            Message::Group(7, None),
+            Message::Group(7, Some(9)),
+            Message::Deadline(u64::MAX),
+            Message::End,
+        ] {
             assert_eq!(Message::parse(message.line().trim_end()), message);
         }
         for invalid in ["", "group", "group x", "deadline -1", "what 1"] {

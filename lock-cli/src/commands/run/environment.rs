@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use fencelock::{DistributedLock, FencingToken, LockGuard, LockKey};
 use tokio::time::sleep;
 
-use crate::args::Run;
-use crate::held::Held;
+use crate::commands::run::held::Held;
+use crate::options::args::Run;
 use crate::store::Store;
 
 /// The variable with a [`mark`] for each lock that a process runs under.

@@ -7,9 +7,9 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
-use crate::args::StoreArgs;
 use crate::failure::Failure;
-use crate::print_error;
+use crate::log::print_error;
+use crate::options::args::StoreArgs;
 
 /// Refuses `--local` beside `--url`. clap's own rule for conflicts would also count `LOCK_URL`.
 pub(crate) fn refuse_url(matches: &ArgMatches) -> Result<(), clap::Error> {

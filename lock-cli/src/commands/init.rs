@@ -1,8 +1,8 @@
 //! `fencelock init`: creates what the store needs on its server.
 
-use crate::args::StoreArgs;
+use crate::commands::inspect::print_line;
 use crate::failure::Failure;
-use crate::inspect::print_line;
+use crate::options::args::StoreArgs;
 use crate::store::{Connecting, open};
 
 pub(crate) async fn init(args: &StoreArgs) -> Result<u8, Failure> {

@@ -6,9 +6,9 @@ use fencelock::{FencingToken, Holder, LockBackend as _, LockKey, Moment, Wakeup}
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::args::Watch;
+use crate::commands::inspect::{as_json, describe, print_line};
 use crate::failure::Failure;
-use crate::inspect::{as_json, describe, print_line};
+use crate::options::args::Watch;
 use crate::store::Store;
 
 /// The pauses between two readings of the lock, unless a wake-up comes.

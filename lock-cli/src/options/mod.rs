@@ -1,0 +1,6 @@
+//! The arguments, their help, and warnings about them.
+
+pub(crate) mod args;
+pub(crate) mod help;
+pub(crate) mod pitfalls;
+pub(crate) mod times;

@@ -1,0 +1,19 @@
+//! Runs a job's processes, and ends them in time.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `command` | the two child processes of `run` |
+//! | `tree` | finds, signals and reaps the job's processes |
+//! | `starter` | the child process that becomes the command |
+//! | `enforcer` | the child process that ends the job before the deadline |
+//! | `orphan`, `exit_order` | the enforcer releases the locks if `run` is killed |
+//! | `signals`, `terminal` | the signals that `run` receives, and the terminal that the command needs |
+
+pub(crate) mod command;
+pub(crate) mod enforcer;
+mod exit_order;
+pub(crate) mod orphan;
+pub(crate) mod signals;
+pub(crate) mod starter;
+pub(crate) mod terminal;
+mod tree;

@@ -1,0 +1,207 @@
+//! The processes of a job. Only this module finds, signals and reaps them.
+//!
+//! On all systems, the command's process group belongs to the job. On Linux, so does each other
+//! descendant that is still in the session, such as a step under timeout(1). Daemons stay free.
+//!
+//! | A descendant | Is known by |
+//! |---|---|
+//! | whose parent lives | that parent |
+//! | whose parent has ended | its new parent: `fencelock run` is a subreaper |
+//! | after `run` was killed | a variable in its environment |
+
+use std::collections::HashSet;
+use std::fs;
+
+use nix::unistd::{self, getpgid, getsid};
+use rustix::io::Errno;
+use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
+
+/// The processes of one command.
+pub(crate) struct Tree {
+    /// The command, and its group.
+    pub(crate) root: Pid,
+    /// When the command started, in clock ticks since the boot. `None` without a usable `/proc`.
+    pub(crate) started: Option<u64>,
+    /// The process of `fencelock run`. `None` once it is gone.
+    pub(crate) reaper: Option<Pid>,
+    /// The members at the last search. Their start times tell them from a reused pid.
+    known: HashSet<(i32, u64)>,
+}
+
+/// The fields of a `/proc/PID/stat`.
+struct Process {
+    id: i32,
+    parent: i32,
+    group: i32,
+    started: u64,
+    is_zombie: bool,
+}
+
+/// Makes this process the parent of the job's orphans. In a container without an init, no other
+/// process would reap them.
+pub(crate) fn adopt_orphans() {
+    #[cfg(target_os = "linux")]
+    let _ = process::set_child_subreaper(Some(process::getpid()));
+}
+
+/// The next child that has ended or stopped: one of `own`, or on Linux an orphan. The children of
+/// libraries are left alone, because these wait for them, as kube does for a login plugin.
+pub(crate) fn reap_next(own: &[Pid]) -> Option<(Pid, WaitStatus)> {
+    let options = WaitOptions::NOHANG | WaitOptions::UNTRACED;
+    if cfg!(target_os = "linux") {
+        // `__WNOTHREAD`. The main thread starts our children and gets the orphans, and the clients
+        // of the stores run on other threads.
+        let of_this_thread = WaitOptions::from_bits_retain(0x2000_0000);
+        return process::wait(options | of_this_thread).ok()?;
+    }
+    own.iter()
+        .find_map(|child| process::waitpid(Some(*child), options).ok()?)
+}
+
+impl Tree {
+    /// The tree of a command that is not reaped yet. This process is its reaper.
+    pub(crate) fn of(root: Pid) -> Self {
+        // After `unshare --pid`, `/proc` can be that of another namespace.
+        let own = std::process::id().to_string();
+        let is_usable = fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == own.as_str());
+        let command = Process::read(root.as_raw_nonzero().get()).filter(|_| is_usable);
+        Self::new(root, command.map(|it| it.started), Some(process::getpid()))
+    }
+
+    pub(crate) fn new(root: Pid, started: Option<u64>, reaper: Option<Pid>) -> Self {
+        Self {
+            root,
+            started,
+            reaper,
+            known: HashSet::new(),
+        }
+    }
+
+    /// The variable that marks the command's descendants, and its value. A `fencelock` inside the
+    /// command adds another one.
+    pub(crate) fn marker(&self) -> Option<(String, String)> {
+        Some((
+            format!("FENCELOCK_JOB_{}", self.root.as_raw_nonzero()),
+            self.started?.to_string(),
+        ))
+    }
+
+    /// Signals the command's group, as a terminal does. Returns false if there is no such group.
+    pub(crate) fn signal_group(&self, signal: Signal) -> bool {
+        process::kill_process_group(self.root, signal).is_ok()
+    }
+
+    /// Signals the command alone. It must not be reaped yet.
+    pub(crate) fn signal_root(&self, signal: Signal) {
+        let _ = process::kill_process(self.root, signal);
+    }
+
+    /// Signals each process once. The group comes first, because the search takes time.
+    pub(crate) fn signal_all(&mut self, signal: Signal) {
+        self.signal_group(signal);
+        let others = self
+            .members()
+            .into_iter()
+            .filter(|it| !self.has_in_group(it));
+        for member in others.filter_map(|it| Pid::from_raw(it.id)) {
+            let _ = process::kill_process(member, signal);
+        }
+    }
+
+    /// Whether no process of the job runs any more. Zombies do not count.
+    pub(crate) fn has_ended(&mut self) -> bool {
+        // One search can miss the child of a process that forks and ends meanwhile.
+        (0..2).all(|_| {
+            let members = self.members();
+            // `/proc` may be missing, or hide the processes of other users.
+            let is_group_known = members.iter().any(|it| self.has_in_group(it))
+                || process::test_kill_process_group(self.root) == Err(Errno::SRCH);
+            is_group_known && members.iter().all(|it| it.is_zombie)
+        })
+    }
+
+    fn has_in_group(&self, process: &Process) -> bool {
+        process.group == self.root.as_raw_nonzero().get()
+    }
+
+    fn members(&mut self) -> Vec<Process> {
+        let Some(started) = self.started else {
+            return Vec::new();
+        };
+        let later =
+            Process::all_of_this_session().filter(|it| it.started >= started && !it.is_enforcer());
+        let (mut members, mut others): (Vec<_>, Vec<_>) = later.partition(|it| self.includes(it));
+        let mut parents = 0..;
+        while let Some(parent) = parents
+            .next()
+            .and_then(|at| members.get(at))
+            .map(|it| it.id)
+        {
+            members.extend(others.extract_if(.., |it| it.parent == parent));
+        }
+        self.known = members.iter().map(|it| (it.id, it.started)).collect();
+        members
+    }
+
+    /// Whether `process` belongs to the job even if its parent does not.
+    fn includes(&self, process: &Process) -> bool {
+        let identity = (process.id, process.started);
+        let root = self
+            .started
+            .map(|started| (self.root.as_raw_nonzero().get(), started));
+        if self.has_in_group(process) || root == Some(identity) || self.known.contains(&identity) {
+            return true;
+        }
+        match self.reaper.map(|it| it.as_raw_nonzero().get()) {
+            // The children of libraries are in the reaper's own group.
+            Some(reaper) => {
+                process.parent == reaper
+                    && getpgid(Some(unistd::Pid::from_raw(reaper)))
+                        != Ok(unistd::Pid::from_raw(process.group))
+            }
+            None => self.marker().is_some_and(|(name, value)| {
+                let marker = format!("{name}={value}");
+                process
+                    .file("environ")
+                    .split(|byte| *byte == 0)
+                    .any(|it| it == marker.as_bytes())
+            }),
+        }
+    }
+}
+
+impl Process {
+    /// Each process of another session costs one quick system call.
+    fn all_of_this_session() -> impl Iterator<Item = Self> {
+        let (session, entries) = (
+            getsid(None),
+            fs::read_dir("/proc").into_iter().flatten().flatten(),
+        );
+        let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        ids.filter(move |id| getsid(Some(unistd::Pid::from_raw(*id))) == session)
+            .filter_map(Self::read)
+    }
+
+    fn read(id: i32) -> Option<Self> {
+        let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        Some(Self {
+            id,
+            parent: fields.get(1)?.parse().ok()?,
+            group: fields.get(2)?.parse().ok()?,
+            started: fields.get(19)?.parse().ok()?,
+            // The first thread is a zombie too while other threads still run.
+            is_zombie: *fields.first()? == "Z" && *fields.get(17)? == "1",
+        })
+    }
+
+    /// That of a `fencelock` inside the job must outlive it too, to release its locks.
+    fn is_enforcer(&self) -> bool {
+        self.id == self.group && self.file("cmdline").starts_with(b"fencelock\0enforce\0")
+    }
+
+    fn file(&self, name: &str) -> Vec<u8> {
+        fs::read(format!("/proc/{}/{name}", self.id)).unwrap_or_default()
+    }
+}

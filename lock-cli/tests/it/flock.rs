@@ -1,0 +1,107 @@
+//! Shell jobs have the same output and exit status as under flock(1). The section "From flock" of
+//! the guide lists the differences.
+
+use std::fs;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Command, Stdio};
+
+use rustix::process::{Signal, kill_process_group};
+
+use crate::common::{Stage, Tool, eventually};
+
+/// The step of each job at which the signal comes. Without a signal, the test lets it go on.
+const STEP: &str = "echo > ready; while ! [ -e go ]; do sleep 0.02; done; echo step";
+
+/// The exit status as a shell reports it, and the output of all processes.
+type Outcome = (i32, String);
+
+/// Each job, and its outcome after SIGTERM under fencelock if that differs.
+const JOBS: [(&str, Option<(i32, &str)>); 17] = [
+    ("sh step; exit 3", None),
+    ("sh step | tr a-z A-Z", None),
+    ("set -o pipefail; sh step | grep other | cat", None),
+    ("echo \"$(sh step)\"; (exit 4)", None),
+    ("cat <(sh step)", None),
+    (
+        "sh step | tee >(sleep 0.3; gzip | gunzip | grep step >late) >/dev/null",
+        None,
+    ),
+    (
+        "exec > >(while read line; do sleep 0.2; echo \"log: $line\"; done); sh step",
+        None,
+    ),
+    ("seq 4 | xargs -P 2 -I % sh step", None),
+    ("sh step & wait $!", None),
+    ("sh step; (sleep 0.3; echo late) &", None),
+    ("sh step; setsid sh -c 'sleep 0.3; echo daemon' &", None),
+    ("setsid sh step & wait", None),
+    ("trap 'echo cleanup' EXIT; sh step", None),
+    ("sh step; kill -KILL $$", None),
+    ("timeout --foreground 100 sh step; echo done", None),
+    // flock leaves this step running.
+    ("timeout 100 sh step; echo done", Some((143, ""))),
+    // flock dies of the signal, so the status of the trap is lost.
+    (
+        "trap 'echo trapped; exit 9' TERM; sh step",
+        Some((9, "trapped\n")),
+    ),
+];
+
+/// The signal goes to the process group, as that of a shell's `kill %1` does.
+fn outcome(stage: &Stage, mut locker: Command, job: &str, is_signalled: bool) -> Outcome {
+    for file in ["ready", "go", "late"] {
+        let _ = fs::remove_file(stage.path(file));
+    }
+    locker
+        .args(["bash", "-c", job])
+        .current_dir(stage.path(""))
+        .process_group(0);
+    locker
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let tool = Tool::start(locker);
+    stage.read("ready");
+    if is_signalled {
+        kill_process_group(tool.pid(), Signal::TERM).unwrap();
+        eventually("the locker has ended", || {
+            !crate::common::is_alive(tool.pid())
+        });
+    }
+    fs::write(stage.path("go"), "").unwrap();
+    let output = tool.output();
+    let status = output
+        .status
+        .code()
+        .or(output.status.signal().map(|it| 128 + it));
+    let late = fs::read_to_string(stage.path("late")).unwrap_or_default();
+    (
+        status.unwrap(),
+        String::from_utf8(output.stdout).unwrap() + &late,
+    )
+}
+
+#[test]
+fn shell_jobs_end_as_under_flock() {
+    let stage = Stage::new();
+    fs::write(stage.path("step"), STEP).unwrap();
+    for ((job, difference), is_signalled) in
+        JOBS.into_iter().flat_map(|job| [(job, false), (job, true)])
+    {
+        let mut flock = Command::new("flock");
+        flock.arg("file");
+        let mut expected = outcome(&stage, flock, job, is_signalled);
+        if let Some((status, output)) = difference.filter(|_| is_signalled) {
+            let theirs = std::mem::replace(&mut expected, (status, output.to_owned()));
+            assert_ne!(theirs, expected, "{job}");
+        }
+        let ours = outcome(
+            &stage,
+            stage.tool(["run", "--key", "k", "--"]),
+            job,
+            is_signalled,
+        );
+        assert_eq!(ours, expected, "{job}, with a signal: {is_signalled}");
+        assert!(!stage.is_held(), "{job}");
+    }
+}
