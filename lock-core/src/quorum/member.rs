@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::answer::Answer;
 use super::background::{Background, TASK_LIMIT};
+use super::calls::Calls;
 use super::health::{Health, MIN_PATIENCE, is_lasting};
 use super::independence::Independence;
 use super::owners::ActiveOwner;
@@ -13,7 +14,7 @@ use crate::backend::{
     AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, Place, Renew, RenewRequest,
 };
 use crate::runtime::timer;
-use crate::types::error::BackendError;
+use crate::types::error::{BackendError, BackendErrorKind};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
@@ -155,13 +156,40 @@ impl Member {
         &self,
         requests: &[RenewRequest<'_>],
     ) -> Vec<Result<Ownership, BackendError>> {
-        let mut checked = self.check_backlog(MAX_BACKLOG_FOR_ENTRIES);
-        if let (Ok(()), Some(first)) = (&checked, requests.first()) {
-            checked = self.check_role(first.key).await;
-        }
+        let role = self.independence.known();
+        let checked = self.check_backlog(MAX_BACKLOG_FOR_ENTRIES);
+        let checked = match (checked, requests.first()) {
+            (Ok(()), Some(first)) if self.capabilities.role && role.is_none() => {
+                // Boxed, because it is rare.
+                return Box::pin(self.renew_and_check_role(requests, first.key)).await;
+            }
+            (Ok(()), Some(first)) => self.check_role(first.key).await,
+            (checked, _) => checked,
+        };
         match checked {
             Ok(()) => self.send(self.renew_in_time(requests)).await,
             Err(error) => vec![Err(error); requests.len()],
+        }
+    }
+
+    /// Sends both at once: a slow store has no time for two round trips. A renewal creates no entry,
+    /// so it does no harm at a member without a vote.
+    async fn renew_and_check_role(
+        &self,
+        requests: &[RenewRequest<'_>],
+        key: &LockKey,
+    ) -> Vec<Result<Ownership, BackendError>> {
+        let mut calls = Calls::new();
+        calls.push(0, async { self.check_role(key).await.map(|()| Vec::new()) });
+        calls.push(0, async {
+            Ok(self.send(self.renew_in_time(requests)).await)
+        });
+        let ((_, first), (_, second)) = (calls.next().await, calls.next().await);
+        match (first, second) {
+            (Ok(first), Ok(second)) => [first, second].concat(),
+            (Err(error), _) | (_, Err(error)) => {
+                vec![Err(error.with_kind(BackendErrorKind::Unknown)); requests.len()]
+            }
         }
     }
 
