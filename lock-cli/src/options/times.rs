@@ -3,12 +3,15 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use clap::builder::{PossibleValue, TypedValueParser};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::error::ContextKind;
 use clap::{Arg, Command};
 use fencelock::Per;
 
 const EXAMPLES: &str =
     "write seconds, such as 90, or numbers with units, such as 10m, 1h30m or 7days";
+
+const WORDS: [&str; 5] = ["minute", "hour", "day", "week", "month"];
 
 /// A number alone is seconds, as for flock.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
@@ -51,12 +54,19 @@ impl TypedValueParser for PerParser {
         value: &OsStr,
     ) -> Result<Per, clap::Error> {
         let parse = |text: &str| duration(text).map_or_else(|_| text.parse(), Per::try_from);
-        parse.parse_ref(command, argument, value)
+        parse.parse_ref(command, argument, value).map_err(|error| {
+            let of_word = PossibleValuesParser::new(WORDS).parse_ref(command, argument, value);
+            let is_typo = |it: &clap::Error| it.get(ContextKind::SuggestedValue).is_some();
+            let is_word = !value.as_encoded_bytes().iter().any(u8::is_ascii_digit);
+            of_word
+                .err()
+                .filter(|it| is_word && is_typo(it))
+                .unwrap_or(error)
+        })
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        let words = ["minute", "hour", "day", "week", "month"];
-        Some(Box::new(words.into_iter().map(PossibleValue::new)))
+        Some(Box::new(WORDS.into_iter().map(PossibleValue::new)))
     }
 }
 

@@ -259,3 +259,14 @@ pub(crate) fn now() -> u128 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.unwrap().as_millis()
 }
+
+/// Under nohup, children inherit that SIGHUP is ignored. They do not inherit a handler.
+pub(crate) fn let_children_get_sighup() {
+    use tokio::signal::unix::{SignalKind, signal};
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build();
+    runtime
+        .unwrap()
+        .block_on(async { drop(signal(SignalKind::hangup()).unwrap()) });
+}

@@ -195,6 +195,7 @@ fn a_job_that_is_ended_with_its_lock_is_noted_as_failed() {
 
 #[test]
 fn a_job_that_exits_with_0_after_sighup_is_not_done() {
+    crate::common::let_children_get_sighup();
     let (stage, daily) = (Stage::new(), daily());
     let tool = Tool::start(stage.run(
         &daily,

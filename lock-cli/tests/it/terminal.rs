@@ -241,6 +241,7 @@ fn a_job_that_catches_ctrl_c_uses_up_no_period() {
 
 #[test]
 fn a_standby_ends_with_its_terminal() {
+    crate::common::let_children_get_sighup();
     let stage = Stage::new();
     stage.server.cli(&["SET", "k", "other-client"]);
     let terminal = Terminal::start(

@@ -103,7 +103,7 @@ fn in_container(stage: &Stage, script: &str) -> Option<Tool> {
 fn a_job_ends_in_a_container_without_an_init_even_without_proc() {
     for set_up in ["true", "mount -t tmpfs none /proc"] {
         let stage = Stage::new();
-        let job = "\"$FENCELOCK\" run --key k -- bash -c 'exec > >(sleep 0.2; cat > log); echo hi'";
+        let job = "\"$FENCELOCK\" run --key k -- sh -c '(sleep 0.2; echo hi > log) &'";
         let script = format!("{set_up}; ({job}; echo $? > code) & exec sleep 100");
         if let Some(_container) = in_container(&stage, &script) {
             assert_eq!([stage.read("code"), stage.read("log")], ["0", "hi"]);

@@ -140,7 +140,14 @@ async fn creating_the_table_ends_while_the_standby_is_away() {
 async fn sessions_with_tls_are_bounded_while_the_standby_is_away() {
     let server =
         PostgresServer::start_with_tls(&lock_testkit::server::Authority::new().localhost());
-    let backend = client_of(&(server.url() + "?sslmode=require")).await;
+    let backend = client_of(&(server.url() + "?sslmode=prefer")).await;
+    assert_eq!(
+        server.sql(
+            "SELECT bool_or(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
+        WHERE application_name = 'fencelock'"
+        ),
+        "t"
+    );
     server.sql("ALTER SYSTEM SET synchronous_standby_names = 'missing'");
     server.sql("SELECT pg_reload_conf()");
     let is_stalled = async || {
