@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
-use lock_core::backend::kit::{Backoff, current_runtime, warn};
+use lock_core::backend::kit::{Backoff, current_runtime, hedged, warn};
 use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
 use lock_record::kit::REQUEST_LIMIT;
 use tokio::sync::{Notify, Semaphore};
@@ -23,6 +23,9 @@ const MAX_WATCHES: usize = 256;
 /// After this time without an event, the connection may be silent, and the watch is opened again.
 /// A holder with the default ttl causes an event every 10 s.
 const QUIET_LIMIT: Duration = Duration::from_secs(20);
+
+/// How many requests for one watch may be unanswered.
+const MAX_OPENINGS: usize = 3;
 
 /// How often a waiter without a watch is woken, and how long it goes without one.
 const POLL_PAUSE: Duration = Duration::from_secs(2);
@@ -114,8 +117,10 @@ impl Watch {
             return false;
         };
         let name = &self.name;
-        let call = Call::get(format!("?watch=1&fieldSelector=metadata.name%3D{name}"));
-        let Ok(Ok(response)) = timeout(REQUEST_LIMIT, self.api.open(call)).await else {
+        let call = || Call::get(format!("?watch=1&fieldSelector=metadata.name%3D{name}"));
+        // If the last watch was silent, the idle connections of the client may be so too.
+        let opening = hedged(POLL_PAUSE, MAX_OPENINGS, || self.api.open(call()));
+        let Ok(Ok(response)) = timeout(REQUEST_LIMIT, opening).await else {
             return true;
         };
         if response.status() == StatusCode::FORBIDDEN {
