@@ -251,6 +251,9 @@ impl Locks {
     ///    answered. A job with `once_per` that has succeeded is recorded before its lock is
     ///    released. If that fails, the result is `false`.
     ///
+    /// Before, drop each future of a lock that you no longer poll, as after a `select!` on
+    /// `&mut future`. Its request cannot finish, so the shutdown would wait for it in vain.
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped, releases that have started continue in the background. You may

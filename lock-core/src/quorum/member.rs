@@ -172,8 +172,8 @@ impl Member {
         }
     }
 
-    /// Sends both at once: a slow store has no time for two round trips. A renewal creates no entry,
-    /// so it does no harm at a member without a vote.
+    /// Sends both at once: a slow store has no time for two round trips. A renewal creates no
+    /// entry, so it does no harm at a member without a vote.
     async fn renew_and_check_role(
         &self,
         requests: &[RenewRequest<'_>],

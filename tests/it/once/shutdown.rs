@@ -134,3 +134,18 @@ async fn an_error_about_a_note_names_the_job() {
         .unwrap_err();
     assert_eq!(error.key().unwrap().as_str(), "job");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_success_is_recorded_if_its_future_is_neither_polled_nor_dropped() {
+    let (store, (finished, is_finished)) = (crate::store(), oneshot::channel());
+    let locks = Locks::new(store.client());
+    let first = job(&locks, "job");
+    let mut call = Box::pin(first.run(async move |_| finished.send(())));
+    tokio::select! {
+        biased;
+        _ = is_finished => {}
+        _ = &mut call => panic!("the store has no latency"),
+    }
+    assert!(locks.shutdown().await);
+    assert!(!runs(job(&Locks::new(store), "job")).await);
+}

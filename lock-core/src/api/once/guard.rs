@@ -15,9 +15,8 @@ use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::engine::shutdown::{Call, InFlight};
 use crate::runtime::clock::Moment;
-use crate::runtime::shield::Shield;
 use crate::telemetry;
-use crate::types::error::{LockError, LossReason};
+use crate::types::error::{BackendError, LockError, LossReason};
 
 /// The held lock of a job that has not yet succeeded in this period. It dereferences to the
 /// [`LockGuard`].
@@ -153,9 +152,14 @@ impl Succeeded {
         let Some(guard) = self.0.take() else {
             unreachable!("only this call and the drop take the guard");
         };
-        let schedule = guard.lock.context.schedule(guard.key())?;
+        let key = guard.key().clone();
+        let schedule = guard.lock.context.schedule(&key)?;
         let success = schedule.spawner().task(guard.into_success()?);
-        Shield::new(schedule.runtime(), success).await
+        // In a task, because after a `select!` the caller may neither poll nor drop this future.
+        schedule.runtime().spawn(success).await.unwrap_or_else(|_| {
+            let error = BackendError::unknown("the task that records the success has ended");
+            Err(LockError::from_backend(&key, error))
+        })
     }
 }
 

@@ -90,8 +90,8 @@ impl Period {
         })
     }
 
-    /// `2027-03-28` for a day, `2027-W12` for a week, and `2027-03` for a month. A period of up to an
-    /// hour has the name of its start in UTC, such as `2027-03-28T01:00Z`, because local times
+    /// `2027-03-28` for a day, `2027-W12` for a week, and `2027-03` for a month. A period of up to
+    /// an hour has the name of its start in UTC, such as `2027-03-28T01:00Z`, because local times
     /// repeat. One of several hours has that of its local start, such as `2027-03-28T06:00`.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -218,7 +218,8 @@ impl BackendError {
     /// # extern crate lock_core as fencelock;
     /// use fencelock::BackendError;
     ///
-    /// let error = BackendError::permanent("no table").with_advice("create it").with_prefix("db:1");
+    /// let error = BackendError::permanent("no table").with_advice("create it");
+    /// let error = error.with_prefix("db:1");
     /// assert_eq!((error.summary(), error.advice()), ("db:1: no table", Some("create it")));
     /// assert_eq!(error.to_string(), "db:1: no table: create it");
     /// ```
