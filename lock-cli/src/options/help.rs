@@ -115,7 +115,8 @@ If the lock is lost:
 
   fencelock does not end daemons (setsid), and cannot end processes of another user, as with sudo.
   They may outlive the lock. Only on Linux does it find steps with a process group of their own:
-  elsewhere, write `timeout --foreground`.
+  elsewhere, write `timeout --foreground`. If fencelock is killed, such a step escapes if it has
+  cleared its environment and is less than two seconds old.
 
 Waiting for the lock:
   Commands get the lock in the order in which they came. So a command with --shared also waits while

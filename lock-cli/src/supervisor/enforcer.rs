@@ -48,6 +48,9 @@ pub(crate) fn now() -> u64 {
         .saturating_add(nanoseconds)
 }
 
+/// The least time between two searches for the job's processes while it runs, in nanoseconds.
+const SEARCH_INTERVAL: u64 = 1_000_000_000;
+
 /// A message to the enforcer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Message {
@@ -162,6 +165,7 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
     let mut outlived_run = None;
     let mut pause = Duration::ZERO;
     let (mut killed, mut tree) = (None, None::<Tree>);
+    let mut searched = now();
     loop {
         match messages.recv_timeout(pause) {
             Ok(message) => {
@@ -191,6 +195,10 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
             && (outlived_run.is_some() || process::getppid() != run)
         {
             tree.reaper = None;
+        }
+        if now() > searched.saturating_add(SEARCH_INTERVAL) {
+            tree.iter_mut().for_each(Tree::remember_members);
+            searched = now();
         }
         if watchdog.ending.is_some() && tree.as_mut().is_none_or(Tree::has_ended) {
             if let Some(outlived_run) = outlived_run

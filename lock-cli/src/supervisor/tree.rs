@@ -7,7 +7,7 @@
 //! |---|---|
 //! | whose parent lives | that parent |
 //! | whose parent has ended | its new parent: `fencelock run` is a subreaper |
-//! | after `run` was killed | a variable in its environment |
+//! | after `run` was killed | a variable in its environment, or an earlier search |
 
 use std::collections::HashSet;
 use std::fs;
@@ -118,6 +118,11 @@ impl Tree {
                 || process::test_kill_process_group(self.root) == Err(Errno::SRCH);
             is_group_known && members.iter().all(|it| it.is_zombie)
         })
+    }
+
+    /// Searches now, for the case that `run` is killed later.
+    pub(crate) fn remember_members(&mut self) {
+        self.members();
     }
 
     fn has_in_group(&self, process: &Process) -> bool {

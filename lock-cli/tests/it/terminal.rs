@@ -215,17 +215,24 @@ fn ctrl_c_also_ends_the_script_around_it() {
 
 #[test]
 fn ctrl_c_ends_a_loop_that_reads_a_file() {
-    let stage = Stage::new();
-    let step = "\"$FENCELOCK\" run --key k -- sh -c 'echo $$ > pid; exec sleep 1000'";
-    let script = format!("echo a > hosts; while read host; do {step}; touch next; done < hosts");
-    fs::write(stage.path("script"), script).unwrap();
-    let mut terminal = Terminal::start(&stage, "exec bash script");
-    stage.read("pid");
-    terminal.press("\x03");
-    eventually("the script has ended", || {
-        terminal.script.try_wait().unwrap().is_some()
-    });
-    assert!(!stage.path("next").exists());
+    for job in [
+        "echo > ready; exec sleep 1000",
+        "trap \"exit 1\" INT; echo > ready; while :; do sleep 0.02; done",
+        "(sleep 1; echo > ready; sleep 1000) &",
+    ] {
+        let stage = Stage::new();
+        let step = format!("\"$FENCELOCK\" run --key k -- sh -c '{job}'");
+        let script =
+            format!("echo a > hosts; while read host; do {step}; touch next; done < hosts");
+        fs::write(stage.path("script"), script).unwrap();
+        let mut terminal = Terminal::start(&stage, "exec bash script");
+        stage.read("ready");
+        terminal.press("\x03");
+        eventually("the script has ended", || {
+            terminal.script.try_wait().unwrap().is_some()
+        });
+        assert!(!stage.path("next").exists(), "{job}");
+    }
 }
 
 #[test]

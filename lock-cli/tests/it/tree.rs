@@ -44,6 +44,10 @@ fn a_step_in_another_group_ends_before_the_release_after_a_signal() {
             format!("\"$FENCELOCK\" run --key inner -- {STEP}"),
         ),
         (Signal::KILL, STEP.to_owned()),
+        (
+            Signal::KILL,
+            format!("env -i {}", STEP.replace("echo", "sleep 5; echo")),
+        ),
         (Signal::KILL, format!("({STEP} &); sleep 100")),
     ] {
         assert_ends(
@@ -123,4 +127,14 @@ fn utc_needs_no_time_zone_files() {
     if let Some(_container) = in_container(&stage, &script) {
         assert_eq!(stage.read("codes"), "1 0");
     }
+}
+
+#[test]
+fn a_signal_that_cuts_the_last_output_off_gives_a_warning() {
+    let stage = Stage::new();
+    let tool = Tool::start(stage.run("--ttl 5m --grace 1m", "(sleep 3; echo > late; sleep 100) &"));
+    stage.read("late");
+    tool.signal(Signal::TERM);
+    let said = String::from_utf8(tool.output().stderr).unwrap();
+    assert!(said.contains("may be incomplete"), "{said}");
 }

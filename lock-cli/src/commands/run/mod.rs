@@ -40,16 +40,16 @@ const MARGIN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 
 /// Takes the lock and runs the command. Returns the exit code.
 pub(crate) async fn run(run: Run) -> Result<u8, Failure> {
-    let code = run_under_lock(&run).await?;
-    if code == exit::of_signal(Signal::INT.as_raw()) {
+    let mut signals = Signals::new(run.leads)?;
+    let code = run_under_lock(&run, &mut signals).await?;
+    if signals.had_sigint || code == exit::of_signal(Signal::INT.as_raw()) {
         log::flush();
         end_as_interrupted();
     }
     Ok(code)
 }
 
-async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
-    let mut signals = Signals::new(run.leads)?;
+async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure> {
     check_times(run)?;
     check_names(run)?;
     // Before connecting, which may take until the next period.
@@ -77,7 +77,7 @@ async fn run_under_lock(run: &Run) -> Result<u8, Failure> {
             // The attempt may have taken the lock. The shutdown below releases it.
             Err(signal) => Ok(Ended::Exited(exit::of_signal(signal.as_raw()), Ok(()))),
             Ok(Err(failure)) => Err(failure),
-            Ok(Ok(guard)) => hold(run, &store, guard, &mut signals).await,
+            Ok(Ok(guard)) => hold(run, &store, guard, signals).await,
         };
         let is_lost = matches!(result, Ok(Ended::Lost));
         if !is_lost || !run.leads || signals.must_end {
@@ -182,6 +182,7 @@ async fn hold(
         if let Some(status) = running.exited() {
             // After an exit by itself, a step such as `>(xz)` gets time to finish its output.
             if signals.must_end || status.signal().is_some() || running.has_ended() {
+                is_cut_off = signals.must_end && exited_at.is_some();
                 break Outcome::Exited(status);
             }
             // A lock that ends soon leaves no time for that.
