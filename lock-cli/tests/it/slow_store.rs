@@ -89,3 +89,38 @@ fn a_slow_disk_delays_a_long_lock_and_the_record_of_a_success() {
         assert_eq!(on_slow_disk(job), Some(expected));
     }
 }
+
+#[test]
+fn a_leader_that_is_refused_for_a_while_leads_again() {
+    let stage = Stage::new();
+    stage.server.add_user("app", "word", "~* &* +@all");
+    let script = "[ -e refused ] && exit 6; echo $$ > pid; exec sleep 1000";
+    let mut command = stage.tool(["lead", "-k", "k", "--ttl", "6s", "--", "sh", "-c", script]);
+    command.env("LOCK_URL", stage.server.url_for("app", "word"));
+    let tool = Tool::start(command);
+    stage.read("pid");
+    stage.server.cli(&["ACL", "SETUSER", "app", "-@all"]);
+    thread::sleep(10 * SECOND);
+    fs::write(stage.path("refused"), "").unwrap();
+    stage.server.cli(&["ACL", "SETUSER", "app", "+@all"]);
+    assert_eq!(tool.code(), 6);
+}
+
+/// fred needs several round trips for the connection of the first renewal.
+#[test]
+#[cfg(feature = "fred")]
+fn a_quorum_that_is_slow_before_the_first_renewal_keeps_the_lock() {
+    let stages = [(); 3].map(|()| Stage::new());
+    let proxies = stages
+        .each_ref()
+        .map(|it| TcpProxy::start(it.server.port()));
+    let urls = proxies
+        .each_ref()
+        .map(|it| format!("fred+redis://{}", it.address()));
+    let mut command = stages[0].run("", "echo $$ > pid; sleep 24; exit 5");
+    command.env("LOCK_URL", urls.join(" "));
+    let tool = Tool::start(command);
+    stages[0].read("pid");
+    proxies.iter().for_each(|it| it.set_delay(2 * SECOND));
+    assert_eq!(tool.code(), 5);
+}

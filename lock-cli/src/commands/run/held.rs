@@ -104,6 +104,8 @@ pub(crate) async fn acquire(
                 Some(holder) => format!("waiting for the lock, which is {holder}"),
                 None => "waiting for the store".to_owned(),
             }),
+            // The wait outlasts a refusal if the store has accepted this process before.
+            Err(LockError::Backend { .. }) if run.leads => {}
             first => result = Some(first),
         }
     }

@@ -95,8 +95,8 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     };
     if let Some(error) = released.err().filter(|_| !is_free) {
         print_error(&format_args!(
-            "the command has ended, but its lock was not released, and stays busy until its ttl \
-             ends: {error}"
+            "the command has ended, but its release is not confirmed, so the lock may stay busy \
+             until its ttl ends: {error}"
         ));
     }
     Ok(code)

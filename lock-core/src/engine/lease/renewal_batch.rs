@@ -22,7 +22,7 @@ use crate::runtime::{threads, timer};
 use crate::telemetry::catch_panic;
 use crate::types::error::{BackendError, BackendErrorKind};
 
-/// A request that fails unsent after this time has waited for a connection. It was not refused.
+/// A request that fails after this time may have waited for a connection. It was not refused.
 const SLOW_CONNECTION: Duration = Duration::from_millis(500);
 
 /// A runtime that does not start a task within this time counts as blocked.
@@ -105,11 +105,12 @@ impl RenewalBatch {
             return;
         }
         let mut answers = request(store, &self.renewals, timeout).await;
-        let is_connecting = sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(was_not_sent);
+        let is_connecting =
+            sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(may_lack_connection);
         if is_connecting && threads::is_here() {
             let others = self.request_on_both_runtimes().await;
             for (answer, other) in answers.iter_mut().zip(others.unwrap_or_default()) {
-                if was_not_sent(answer) {
+                if may_lack_connection(answer) {
                     // The request on the other runtime may have been applied.
                     *answer = other.map_err(|error| BackendError::unknown(error.to_string()));
                 }
@@ -139,7 +140,7 @@ impl RenewalBatch {
             loop {
                 timer::sleep(SLOW_CONNECTION).await;
                 let answers = request_again(&self.store, &self.renewals, timeout).await;
-                if !answers.is_empty() && !answers.iter().any(was_not_sent) {
+                if !answers.is_empty() && !answers.iter().any(may_lack_connection) {
                     return Some(answers);
                 }
             }
@@ -193,8 +194,10 @@ async fn request_again(store: &StoreHandle, renewals: &[Renewal], timeout: Durat
     request(store, renewals, timeout).await
 }
 
-fn was_not_sent(answer: &Result<Ownership, BackendError>) -> bool {
-    matches!(answer, Err(error) if error.kind() == BackendErrorKind::Transient)
+/// The outcome is unknown if only some members of a quorum have a connection.
+fn may_lack_connection(answer: &Result<Ownership, BackendError>) -> bool {
+    use BackendErrorKind::{Transient, Unknown};
+    matches!(answer, Err(error) if matches!(error.kind(), Transient | Unknown))
 }
 
 impl Drop for RenewalBatch {

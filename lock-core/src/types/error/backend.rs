@@ -98,6 +98,8 @@ impl BackendError {
 
     /// The error of a request that was not answered within `timeout`.
     pub(crate) fn no_answer(request: &str, timeout: Duration) -> Self {
+        let timeout = u64::try_from(timeout.as_nanos().div_ceil(1_000_000))
+            .map_or(timeout, Duration::from_millis);
         Self::unknown(format!(
             "no answer to {request} within {timeout:?} (the operation timeout)"
         ))
