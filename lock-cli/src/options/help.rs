@@ -136,9 +136,9 @@ Scheduled jobs:
   fencelock says so, even with --busy-code 0. `fencelock status --all` shows the last runs.
 
   The exit code 0 uses up the period, but not after SIGTERM, SIGINT, SIGQUIT or SIGHUP, except with
-  --signal-command-only. Once a job has read from the terminal, only the job sees Ctrl-C. A job that
-  has succeeded runs again only if its machine or the store failed before that was recorded. To
-  repeat a job by hand, leave out --once-per.
+  --signal-command-only. Once a job has read from the terminal, only the job sees Ctrl-C, so its
+  exit code alone decides. A job that has succeeded runs again only if its machine or the store
+  failed before that was recorded. To repeat a job by hand, leave out --once-per.
 
 Several servers:
   With three or five times --url, a command has the lock while most of these servers say so. So one

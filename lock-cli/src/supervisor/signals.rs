@@ -21,7 +21,8 @@ pub(crate) struct Signals {
     pub(crate) must_end: bool,
     /// Whether such a signal or SIGHUP has come.
     pub(crate) was_interrupted: bool,
-    pub(crate) had_sigint: bool,
+    /// The first signal that has told this process to end.
+    pub(crate) ended_by: Option<Signal>,
     had_terminal: bool,
     /// Whether this process is a candidate, for which a reload of the service is no reason to end.
     leads: bool,
@@ -57,7 +58,7 @@ impl Signals {
             streams,
             must_end: false,
             was_interrupted: false,
-            had_sigint: false,
+            ended_by: None,
             had_terminal: Terminal::open(true).is_some(),
             leads,
         })
@@ -117,7 +118,7 @@ impl Signals {
         let has_hung_up =
             signal == Signal::HUP && self.had_terminal && Terminal::open(true).is_none();
         self.must_end |= has_hung_up || matches!(signal, Signal::INT | Signal::TERM | Signal::QUIT);
-        self.had_sigint |= signal == Signal::INT;
+        self.ended_by = self.ended_by.or(self.must_end.then_some(signal));
         self.was_interrupted |= self.must_end || signal == Signal::HUP;
         signal
     }

@@ -135,6 +135,8 @@ fn a_signal_that_cuts_the_last_output_off_gives_a_warning() {
     let tool = Tool::start(stage.run("--ttl 5m --grace 1m", "(sleep 3; echo > late; sleep 100) &"));
     stage.read("late");
     tool.signal(Signal::TERM);
-    let said = String::from_utf8(tool.output().stderr).unwrap();
+    let output = tool.output();
+    assert_eq!(output.status.code(), Some(143));
+    let said = String::from_utf8(output.stderr).unwrap();
     assert!(said.contains("may be incomplete"), "{said}");
 }

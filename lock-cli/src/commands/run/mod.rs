@@ -42,7 +42,7 @@ const MARGIN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 pub(crate) async fn run(run: Run) -> Result<u8, Failure> {
     let mut signals = Signals::new(run.leads)?;
     let code = run_under_lock(&run, &mut signals).await?;
-    if signals.had_sigint || code == exit::of_signal(Signal::INT.as_raw()) {
+    if signals.ended_by == Some(Signal::INT) || code == exit::of_signal(Signal::INT.as_raw()) {
         log::flush();
         end_as_interrupted();
     }
@@ -230,11 +230,17 @@ async fn hold(
     };
     let (reason, result) = match outcome {
         Outcome::Exited(status) if in_time && guard.check().is_ok() => {
-            let code = code_of(status);
+            let mut code = code_of(status);
             log::step(&format_args!(
                 "the command has ended with the exit code {code}"
             ));
-            if is_cut_off {
+            if is_cut_off
+                && was_stopped
+                && let Some(signal) = signals.ended_by
+            {
+                log::say(&"warning: a signal has ended the job, so its output may be incomplete");
+                code = exit::of_signal(signal.as_raw());
+            } else if is_cut_off {
                 log::say(&format_args!(
                     "warning: ended the processes that the command left running, so their output \
                      may be incomplete: let the command wait for them, or raise --grace ({grace:?})"
