@@ -164,6 +164,7 @@ impl<S: RecordStore> RecordBackend<S> {
         let record = next_record(key, &view.record, state, &id);
         let (text, asked) = (record.to_text(), Moment::now());
         let (write, draft) = (OwnWrite { id, asked }, Draft::new(&text, holder.as_ref()));
+        view.next_write.get_or_init(|| write.clone());
         let Some(version) = self.store.write(key, view.version.as_ref(), draft).await? else {
             return Ok(Some(write));
         };

@@ -8,6 +8,7 @@
 //! The holder counts its deadline from before its request, so both bounds reach the ttl later. A
 //! takeover is a swap against the version that was judged, so it fails after a renewal.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use lock_core::{Moment, Owner};
@@ -24,6 +25,9 @@ pub(super) struct View<V> {
     pub(super) span: Span,
     /// For each entry of the record.
     writes: Vec<WriteTime>,
+    /// A write against this version. Without an answer it may have been applied, and a slow store
+    /// has no time for a refused write, a read and another write.
+    pub(super) next_write: OnceLock<OwnWrite>,
 }
 
 /// When the last write of an entry has happened, on the clock of this client.
@@ -35,6 +39,7 @@ struct WriteTime {
 }
 
 /// A write that this client has sent.
+#[derive(Clone)]
 pub(super) struct OwnWrite {
     pub(super) id: String,
     pub(super) asked: Moment,
@@ -52,7 +57,10 @@ impl<V> View<V> {
         // Of two requests at the same time, either may have seen the newer version.
         let earlier = previous.filter(|view| span.asked.until(&view.span.answered).is_zero());
         let time_of = |entry: &StoredEntry| {
-            let own = own_writes.iter().find(|own| own.id == entry.notes.write);
+            let mut own_writes = own_writes
+                .iter()
+                .chain(previous.and_then(|it| it.next_write.get()));
+            let own = own_writes.find(|own| own.id == entry.notes.write);
             let known = previous.and_then(|view| view.time_of(entry));
             let earlier = earlier.map(|view| view.span.asked);
             known.filter(|_| own.is_none()).unwrap_or(WriteTime {
@@ -66,6 +74,7 @@ impl<V> View<V> {
             record,
             version,
             span,
+            next_write: OnceLock::new(),
         }
     }
 
@@ -87,7 +96,9 @@ impl<V> View<V> {
 
     /// Whether the record is likely to be unchanged, because no other client holds the lock.
     pub(super) fn is_good_guess(&self) -> bool {
-        self.version.is_some() && matches!(self.writes[..], [] | [WriteTime { is_own: true, .. }])
+        self.version.is_some()
+            && self.next_write.get().is_none()
+            && matches!(self.writes[..], [] | [WriteTime { is_own: true, .. }])
     }
 
     /// Whether this client has made the last write of the entry of `owner`.

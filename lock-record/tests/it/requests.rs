@@ -151,3 +151,16 @@ async fn a_list_has_the_held_locks_of_a_prefix_in_order() {
         assert_eq!(keys, expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn after_a_write_without_an_answer_a_renewal_takes_two_requests() {
+    let sim = Sim::new(USUAL, 1);
+    let lock = sim.process().lock("k").with_ttl(600 * SECOND);
+    let guard = lock.try_acquire().await.unwrap();
+    sleep(100 * SECOND).await;
+    sim.state().slow_refusal = Some(60 * SECOND);
+    guard.renew_for(600 * SECOND).await.unwrap_err();
+    counts(&sim);
+    sleep(150 * SECOND).await;
+    assert_eq!(counts(&sim), [1, 1, 0]);
+}
