@@ -1,11 +1,13 @@
 //! The accept loop of both proxies. It connects each client to the server, and passes the two
 //! sockets to a hook that forwards the data.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
@@ -163,11 +165,19 @@ impl Link {
     pub(crate) async fn carry<T>(&self, traffic: impl Future<Output = T>) -> Option<T> {
         // It outlives the `select!`, so that the sockets of a silent connection stay open.
         let mut traffic = pin!(traffic);
+        let traffic = poll_fn(|context| {
+            // A fault waits for this borrow, so no data passes after the call that injects it.
+            let epoch = self.shared.epoch.borrow();
+            if *epoch != self.accepted_in {
+                return Poll::Pending;
+            }
+            traffic.as_mut().poll(context)
+        });
         let mut epoch = self.shared.epoch.subscribe();
         tokio::select! {
             biased;
             _ = epoch.wait_for(|now| *now != self.accepted_in) => {}
-            output = &mut traffic => return Some(output),
+            output = traffic => return Some(output),
         }
         self.wait_for_cut().await;
         None
