@@ -57,10 +57,11 @@ impl Quorum {
             member.renew(Arc::clone(&batch.renewals))
         });
         batch.requests.gather().await;
-        // The wait for slow members takes only half of the caller's time limit, so that the other
-        // renewals of the batch still return in time.
+        // The wait for slow members takes only half of the caller's remaining time, so that the
+        // other renewals of the batch still return in time.
         let patience = requests.iter().filter_map(|request| request.patience).min();
-        let limit = patience.map_or_else(|| self.members.patience(), |all| divide(all, 2));
+        let halfway = |all| divide(batch.sent.elapsed().saturating_add(all), 2);
+        let limit = patience.map_or_else(|| self.members.patience(), halfway);
         while batch.depends_on_slow_members(self.members.majority()) {
             let left = limit.saturating_sub(batch.sent.elapsed());
             if batch.requests.next_within(left).await.is_none() {

@@ -274,3 +274,24 @@ async fn a_shutdown_that_succeeds_leaves_no_entry_at_the_slow_member_of_a_quorum
         assert!(is_free(slow), "an attempt of {attempt} s");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_quorum_waits_for_its_last_member_if_another_one_has_no_entry() {
+    let stores = [(); 3].map(|()| Scripted::honest());
+    let refusal = lock_core::BackendError::transient("full");
+    stores[0]
+        .on(Op::Acquire)
+        .always(Effect::FailBefore(refusal));
+    let members = stores
+        .clone()
+        .map(|it| Arc::new(it) as Arc<dyn LockBackend>);
+    let locks = Locks::new(Quorum::new(members).unwrap());
+    let held = locks.lock("held").acquire().await.unwrap();
+    for (store, latency) in stores.iter().zip([3800, 3900, 4000]) {
+        store
+            .on(Op::Renew)
+            .always(Effect::DelayBefore(latency * MS));
+    }
+    sleep(2 * MINUTE).await;
+    assert!(held.is_held());
+}

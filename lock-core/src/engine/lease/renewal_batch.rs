@@ -105,9 +105,13 @@ impl RenewalBatch {
             return;
         }
         let mut answers = request(store, &self.renewals, timeout).await;
-        let is_connecting =
-            sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(may_lack_connection);
-        if is_connecting && threads::is_here() {
+        // Twice, because the first renewal on a server may have to load its script.
+        for _ in 0..2 {
+            let is_connecting =
+                sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(may_lack_connection);
+            if !is_connecting || !threads::is_here() {
+                break;
+            }
             let others = self.request_on_both_runtimes().await;
             for (answer, other) in answers.iter_mut().zip(others.unwrap_or_default()) {
                 if may_lack_connection(answer) {
@@ -134,7 +138,7 @@ impl RenewalBatch {
             .renewals
             .iter()
             .map(|it| it.lease.renewal_timeout(it.lease.remaining()));
-        let timeout = timeouts.min()?;
+        let timeout = timeouts.min().filter(|it| !it.is_zero())?;
         let mut there = pin!(self.request_on_application_runtime(timeout));
         let mut here = pin!(async {
             loop {
