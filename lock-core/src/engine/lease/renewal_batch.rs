@@ -106,10 +106,11 @@ impl RenewalBatch {
         }
         let mut answers = request(store, &self.renewals, timeout).await;
         // Twice, because the first renewal on a server may have to load its script.
-        for _ in 0..2 {
+        for is_repeated in [false, true] {
             let is_connecting =
                 sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(may_lack_connection);
-            if !is_connecting || !threads::is_here() {
+            let has_ended = || self.renewals.iter().any(|it| it.lease.check().is_err());
+            if !is_connecting || !threads::is_here() || is_repeated && has_ended() {
                 break;
             }
             let others = self.request_on_both_runtimes().await;
@@ -138,7 +139,7 @@ impl RenewalBatch {
             .renewals
             .iter()
             .map(|it| it.lease.renewal_timeout(it.lease.remaining()));
-        let timeout = timeouts.min().filter(|it| !it.is_zero())?;
+        let timeout = timeouts.min()?;
         let mut there = pin!(self.request_on_application_runtime(timeout));
         let mut here = pin!(async {
             loop {
