@@ -105,6 +105,7 @@ impl RenewalBatch {
             return;
         }
         let mut answers = request(store, &self.renewals, timeout).await;
+        let mut sent_at = vec![sent; self.renewals.len()];
         // Twice, because the first renewal on a server may have to load its script.
         for is_repeated in [false, true] {
             let is_connecting =
@@ -113,9 +114,12 @@ impl RenewalBatch {
             if !is_connecting || !threads::is_here() || is_repeated && has_ended() {
                 break;
             }
+            let resent = Moment::now();
             let others = self.request_on_both_runtimes().await;
-            for (answer, other) in answers.iter_mut().zip(others.unwrap_or_default()) {
+            let earlier = answers.iter_mut().zip(&mut sent_at);
+            for ((answer, sent), other) in earlier.zip(others.unwrap_or_default()) {
                 if may_lack_connection(answer) {
+                    *sent = resent;
                     // The request on the other runtime may have been applied.
                     *answer = other.map_err(|error| BackendError::unknown(error.to_string()));
                 }
@@ -123,7 +127,7 @@ impl RenewalBatch {
         }
         let mut answers = answers.into_iter();
         let now = Moment::now();
-        for Renewal { lease, ttl } in self.renewals.drain(..) {
+        for (Renewal { lease, ttl }, sent) in self.renewals.drain(..).zip(sent_at) {
             let answer = RenewalAnswer::record(&lease.key, answers.next());
             // Applying an answer can wake a task. If that waker panics, the other leases must still
             // get their answers.
