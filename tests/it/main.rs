@@ -49,7 +49,7 @@ mod support;
 /// The round trip to the [`store`].
 const LATENCY: std::time::Duration = std::time::Duration::from_millis(2);
 
-/// A store in memory whose requests race, as those of a real one do.
+/// A store in memory with latency, so that requests race as on a real one.
 fn store() -> fencelock::MemoryBackend {
     fencelock::MemoryBackend::new().with_latency(LATENCY)
 }

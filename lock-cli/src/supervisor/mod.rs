@@ -7,7 +7,7 @@
 //! | `starter` | the child process that becomes the command |
 //! | `enforcer` | the child process that ends the job before the deadline |
 //! | `orphan`, `exit_order` | the enforcer releases the locks if `run` is killed |
-//! | `signals`, `terminal` | the signals that `run` receives, and the terminal that the command needs |
+//! | `signals`, `terminal` | the signals to `run`, and the command's terminal |
 
 pub(crate) mod command;
 pub(crate) mod enforcer;

@@ -5,8 +5,8 @@
 //!
 //! | A descendant | Is known by |
 //! |---|---|
-//! | whose parent lives | that parent |
-//! | whose parent has ended | its new parent: `fencelock run` is a subreaper |
+//! | with a living parent | that parent |
+//! | that is an orphan | its new parent: `fencelock run` is a subreaper |
 //! | after `run` was killed | a variable in its environment, or an earlier search |
 
 use std::collections::HashSet;

@@ -207,7 +207,7 @@ fn a_job_that_exits_with_0_after_sighup_is_not_done() {
     assert_eq!(code(stage.run(&daily, "exit 5")), 5);
 }
 
-/// The option for a time zone whose day ends in so many seconds.
+/// The option for a time zone in which the day ends in so many seconds.
 fn zone_with_midnight_in(seconds: u128) -> String {
     let west = (crate::common::now() / 1000 + seconds) % 86_400;
     format!(

@@ -148,7 +148,7 @@ impl ApiServer {
         name
     }
 
-    /// Makes `user` the one whom RBAC allows everything in `namespace`.
+    /// Gives only `user` all RBAC permissions in `namespace`.
     pub(crate) fn allow_only(&self, user: &str, namespace: &str) {
         let binding = json!({
             "metadata": {"name": "only"},

@@ -195,7 +195,7 @@ impl OncePer {
         run(self.try_acquire().await?, body).await?.transpose()
     }
 
-    /// Like [`with`](Self::with), for a body whose error type has no `From<LockError>`. The result
+    /// Like [`with`](Self::with), for an error type without `From<LockError>`. The result
     /// of the body is inside the call's own. Only `Ok` uses up the period.
     ///
     /// ```

@@ -1,4 +1,4 @@
-//! A lease whose holder has one more request to send before the release.
+//! A lease with one more request to send before the release.
 
 use std::sync::Arc;
 

@@ -70,7 +70,7 @@ impl<C: Client> Cluster<C> {
         }
     }
 
-    /// Reads the slot map for a request whose node has not answered. If the old map `has_owner`,
+    /// Reads the slot map after a node has not answered a request. If the old map `has_owner`,
     /// the wait is short: all nodes may only be slow, and the request needs its time.
     pub(super) async fn discover_for_request(&self, has_owner: bool) {
         let limit = if has_owner {
