@@ -46,7 +46,7 @@ fn main() -> ExitCode {
             Ok(arguments) => start(arguments),
             Err(error) => {
                 // For clap, `--help` and `--version` are errors that print to standard output.
-                let _ = error.print();
+                let _ = pitfalls::print_without_secrets(&error);
                 Ok(if error.use_stderr() { exit::USAGE } else { 0 })
             }
         },

@@ -23,11 +23,16 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
         }
         Err(error) => Finding::new("rights", Verdict::Unknown, error, "run the check again"),
     };
-    vec![
-        Finding::passed("connection", answers),
-        connector.diagnose_tls(),
-        rights,
-    ]
+    let mut findings = vec![Finding::passed("connection", answers)];
+    findings.extend(connector.diagnose_hosts().await);
+    findings.extend([connector.diagnose_tls(), rights]);
+    if key.prefix().chars().skip(1).any(|it| it == '/') {
+        let text = "slashes inside the prefix are stored as %2F, so these locks do not exclude \
+                    `etcdctl lock` with the same path";
+        let advice = "to share locks with etcd's own clients, write the path as the URL's folder";
+        findings.push(Finding::new("prefix", Verdict::Warning, text, advice));
+    }
+    findings
 }
 
 fn not_connected(error: &BackendError) -> Finding {

@@ -95,15 +95,19 @@ pub(crate) const fn first_token(revision: i64) -> FencingToken {
 /// The key of a holder, or of a waiter of another program.
 pub(crate) struct Entry {
     pub(crate) stored: KeyValue,
-    /// `None` if etcd's Go client has written it.
+    /// `None` if etcd's Go client has written it, or if it is nested.
     pub(crate) value: Option<Value>,
+    /// It belongs to a lock in a folder below, and makes this one busy, as for `etcdctl lock`.
+    pub(crate) is_nested: bool,
 }
 
 impl Entry {
     /// `None` if this key is no part of a lock.
     fn decode(directory: &Directory, stored: KeyValue) -> Option<Self> {
-        let name = stored.key.strip_prefix(directory.as_bytes())?;
-        let value = if stored.lease == 0 || name.contains(&b'/') {
+        let path = stored.key.strip_prefix(directory.as_bytes())?;
+        let name = path.rsplit(|byte| *byte == b'/').next()?;
+        let is_nested = name != path;
+        let value = if stored.lease == 0 {
             return None;
         } else if name == format!("{:x}", stored.lease).as_bytes() {
             None
@@ -112,7 +116,11 @@ impl Entry {
         } else {
             return None;
         };
-        Some(Self { stored, value })
+        Some(Self {
+            stored,
+            value: value.filter(|_| !is_nested),
+            is_nested,
+        })
     }
 
     /// A key of another program is an exclusive holder, or waits to become one.
@@ -185,5 +193,22 @@ impl Entries {
         } else {
             Ownership::Taken
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_value_is_refused_or_is_written_as_it_was_read() {
+        let valid = "fencelock limit=1 owner=a:b\nttl=30 term=2 tokens=3 first=0 fixed=false";
+        for value in lock_testkit::mutations(valid).filter_map(|it| Value::decode(it.as_bytes())) {
+            let again = Value::decode(&value.encode()).unwrap();
+            assert_eq!(
+                (again.encode(), again.fencing()),
+                (value.encode(), value.fencing())
+            );
+        }
     }
 }

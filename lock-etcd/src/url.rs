@@ -178,4 +178,12 @@ mod tests {
             assert!(!format!("{error:?}").contains("secret"), "{error}");
         }
     }
+
+    #[test]
+    fn no_error_of_a_damaged_url_has_its_password() {
+        for url in lock_testkit::mutations("etcds://app:hunter2@a:1,[::1]:2/locks/?cacert=f") {
+            let error = Url::parse(&url).err();
+            assert!(!format!("{error:?}").contains("hunter2"), "{url:?}");
+        }
+    }
 }

@@ -179,7 +179,8 @@ impl ForceRelease for FileBackend {
 
     async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
         let directory = self.directory().display();
-        vec![match self.inspect(key).await {
+        let prepared = self.client.directory.prepare_once();
+        vec![match prepared.and(self.inspect(key).await) {
             Ok(_) => Finding::passed("directory", format!("the locks are in {directory}")),
             Err(error) => {
                 let advice = "name a directory on a local disk that this user may read and write";
@@ -205,6 +206,9 @@ fn list(
     prefix: &str,
     at_most: usize,
 ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+    if client.directory.warn_if_missing() {
+        return Ok(Vec::new());
+    }
     client.directory.prepare_once()?;
     let mut held = Vec::new();
     for path in client.directory.lock_files()? {

@@ -77,7 +77,8 @@ impl FileBackendBuilder {
         Ok(backend)
     }
 
-    /// Returns a backend that creates and checks its directory at its first call.
+    /// Returns a backend that checks its directory at its first call. Only an attempt or a
+    /// subscription creates it.
     ///
     /// # Errors
     ///

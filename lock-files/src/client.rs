@@ -108,7 +108,9 @@ impl Client {
         if_missing: IfMissing,
         step: impl Fn(&mut Content, &Reading) -> Result<Step<T>, BackendError>,
     ) -> Result<Option<Applied<T>>, BackendError> {
-        self.directory.prepare_once()?;
+        if if_missing == IfMissing::Create || !self.directory.warn_if_missing() {
+            self.directory.prepare_once()?;
+        }
         let file = match (file::open(path)?, if_missing) {
             (Some(file), _) => Some(file),
             (None, IfMissing::Create) => {

@@ -3,9 +3,11 @@
 use std::fs::{self, File, Metadata};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::backend::BackendErrorCause;
+use lock_core::backend::kit::warn;
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 
 use crate::error::{failed, of_kind};
@@ -17,6 +19,7 @@ pub(crate) struct Directory {
     pub(crate) path: PathBuf,
     allows_network: bool,
     is_checked: AtomicBool,
+    warning: Once,
 }
 
 impl Directory {
@@ -25,7 +28,23 @@ impl Directory {
             path,
             allows_network,
             is_checked: AtomicBool::new(false),
+            warning: Once::new(),
         }
+    }
+
+    /// For a call that only looks, and must not create the directory: root would own it then.
+    pub(crate) fn warn_if_missing(&self) -> bool {
+        let is_missing =
+            !self.is_checked.load(Ordering::Relaxed) && matches!(self.path.try_exists(), Ok(false));
+        if is_missing {
+            let path = self.path.display();
+            self.warning.call_once(|| {
+                warn(&format!(
+                    "the directory {path} is missing, so it has no locks"
+                ))
+            });
+        }
+        is_missing
     }
 
     /// Calls [`prepare`](Self::prepare), unless that has succeeded before.

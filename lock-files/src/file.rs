@@ -24,6 +24,8 @@ pub(crate) struct LockedFile<'a> {
     file: File,
     path: &'a Path,
     size: usize,
+    /// It has several names, as after a backup by hard links.
+    pub(crate) is_linked: bool,
 }
 
 /// Opens the file at `path`. Returns `None` if there is none.
@@ -55,6 +57,7 @@ impl<'a> LockedFile<'a> {
                         file,
                         path,
                         size: 0,
+                        is_linked: false,
                     }
                     .checked();
                 }
@@ -74,9 +77,11 @@ impl<'a> LockedFile<'a> {
             // A grant in a deleted file would exclude no other process.
             0 => Ok(None),
             _ if !found.is_file() => Err(conflict("something that is no file", path)),
-            1 if self.size > MAX_SIZE => Err(conflict("a file of another program", path)),
-            1 => Ok(Some(self)),
-            _ => Err(conflict("a file with several hard links", path)),
+            _ if self.size > MAX_SIZE => Err(conflict("a file of another program", path)),
+            names => {
+                self.is_linked = names > 1;
+                Ok(Some(self))
+            }
         }
     }
 
@@ -84,6 +89,10 @@ impl<'a> LockedFile<'a> {
         let mut bytes = vec![0; self.size];
         let read = self.file.read_exact(&mut bytes);
         read.map_err(|error| failed("read", self.path, error))?;
+        // Only a header shows that a link does not lead to the file of another program.
+        if self.is_linked && bytes.iter().all(|byte| matches!(byte, b' ' | 0)) {
+            return Err(conflict("a blank file with several hard links", self.path));
+        }
         Ok(bytes)
     }
 

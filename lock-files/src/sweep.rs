@@ -80,8 +80,11 @@ fn delete_if_unused(directory: &Directory, path: &Path) -> Option<()> {
     (!is_used).then(|| fs::remove_file(path).ok())?
 }
 
+/// A file with a second name stays: a process that has opened it would not notice its deletion.
 fn lock_if_possible(path: &Path) -> Option<LockedFile<'_>> {
-    LockedFile::lock(file::open(path).ok()??, path).ok()?
+    LockedFile::lock(file::open(path).ok()??, path)
+        .ok()?
+        .filter(|file| !file.is_linked)
 }
 
 /// The time since the last write of a file. After the wall clock was set back, the time until it.

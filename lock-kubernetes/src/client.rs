@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::fmt;
 use std::io::ErrorKind;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -23,6 +22,7 @@ use tokio::time::timeout;
 
 use crate::api::{Answer, Api, Body, Call, cause};
 use crate::backend::{boxed, checked_namespace};
+use crate::proxy::is_exempt;
 
 /// How long a credential plugin may take.
 const PLUGIN_LIMIT: Duration = Duration::from_secs(60);
@@ -75,11 +75,10 @@ impl Cluster {
             ));
         }
         let host = config.cluster_url.host().unwrap_or_default().to_owned();
-        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-        // As kubectl does. kube would send these requests to HTTPS_PROXY too.
-        if host == "localhost" || address.is_ok_and(|address| address.is_loopback()) {
-            config.proxy_url = None;
-        }
+        let variable = |name: &str| std::env::var(name).ok();
+        config
+            .proxy_url
+            .take_if(|proxy| is_exempt(&config.cluster_url, proxy, variable));
         // lock-core decides when to try again.
         config.default_retry = false;
         config.connect_timeout = Some(REQUEST_LIMIT);

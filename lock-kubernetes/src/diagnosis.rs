@@ -77,7 +77,10 @@ fn rights(missing: &[&str]) -> Finding {
         ["list"] => (Verdict::Warning, "`fencelock list` fails"),
         ["watch"] => (Verdict::Warning, "waiters poll"),
         ["watch", "list"] => (Verdict::Warning, "waiters poll, and `fencelock list` fails"),
-        _ => (Verdict::Failed, "it cannot take locks"),
+        _ => (
+            Verdict::Failed,
+            "it cannot take locks, unless its Role lists them in resourceNames",
+        ),
     };
     let missing = missing.join(", ");
     let text = format!("the user may not {missing} Leases in this namespace, so {effect}");

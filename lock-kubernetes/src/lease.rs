@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 pub(crate) const LABEL: &str = "fencelock";
 const RECORD: &str = "fencelock-record";
 /// The annotation with the spec that belongs to the record. client-go keeps our annotations when it
-/// takes a Lease over, so only a different spec shows that it has written.
+/// takes a Lease over, so only a different `renewTime` shows that it has written. A manifest that
+/// is applied again changes other fields, and must not end the lock.
 const SPEC: &str = "fencelock-spec";
 
 /// Whether `text` is a label of DNS, apart from its length.
@@ -52,7 +53,8 @@ pub(crate) fn stamp(time: &Value) -> Option<Stamp> {
 /// and without the `uid` it would create a deleted Lease again.
 pub(crate) fn to_stored(lease: Value) -> Stored<Arc<Value>> {
     let annotation = |name| at(&lease, "/metadata/annotations").get(name)?.as_str();
-    let is_foreign = annotation(SPEC) != Some(&summary(&lease));
+    let ours = annotation(SPEC).and_then(|text| serde_json::from_str::<Value>(text).ok());
+    let is_foreign = ours.is_none_or(|ours| at(&ours, "/1") != at(&lease, "/spec/renewTime"));
     let foreign = is_foreign.then(|| {
         let holder = at(&lease, "/spec/holderIdentity").as_str();
         let seconds = at(&lease, "/spec/leaseDurationSeconds").as_u64();
@@ -63,14 +65,23 @@ pub(crate) fn to_stored(lease: Value) -> Stored<Arc<Value>> {
             id: version.unwrap_or_default().to_owned(),
         }
     });
-    let (text, written) = (annotation(RECORD).map(str::to_owned), written(&lease));
+    let (text, written) = (
+        annotation(RECORD).map(str::to_owned),
+        written(&lease, is_foreign),
+    );
     Stored::new(text, Arc::new(lease), written).with_foreign(foreign)
 }
 
 /// When the server wrote `lease`. `None` if its managed fields were cleared.
-fn written(lease: &Value) -> Option<Stamp> {
+fn written(lease: &Value, is_foreign: bool) -> Option<Stamp> {
     let managers = at(lease, "/metadata/managedFields").as_array()?;
-    let stamps = managers.iter().filter_map(|it| stamp(at(it, "/time")));
+    // A new label must not make our entry young again.
+    let has_written =
+        |it: &&Value| is_foreign || at(it, "/fieldsV1/f:spec/f:renewTime").is_object();
+    let stamps = managers
+        .iter()
+        .filter(has_written)
+        .filter_map(|it| stamp(at(it, "/time")));
     let by_server = stamps.max_by_key(|stamp| stamp.since_epoch)?;
     // Old servers do not move their stamp when only values change. A later time is always safe.
     let by_writer = stamp(at(lease, "/spec/renewTime"));

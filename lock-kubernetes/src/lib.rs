@@ -25,6 +25,8 @@ mod builder;
 mod client;
 mod diagnosis;
 mod lease;
+#[cfg(feature = "client")]
+mod proxy;
 mod store;
 mod watch;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, try_join};
+use futures_util::future::{join, try_join3};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 use lock_record::kit::{REQUESTS_AT_ONCE, hashed_name, is_hashed_name};
@@ -50,7 +50,8 @@ impl Folder {
         }
     }
 
-    /// Tries three writes that the server must refuse. Returns the value for `swaps_missing`.
+    /// Tries three writes that the server must refuse, and one that it must accept. Returns the
+    /// value for `swaps_missing`.
     pub(crate) async fn check(&self) -> Result<bool, BackendError> {
         let missing = self.path.clone().join(MISSING);
         // Valid on all three clouds, and the version of no object.
@@ -60,8 +61,14 @@ impl Folder {
         });
         let put = async |path: &Path, mode| self.put(path, random_text(), mode, Effect::None).await;
         let on_existing = async {
-            let probe = self.write_probe().await?;
-            try_join(put(&probe, PutMode::Create), put(&probe, wrong.clone())).await
+            let probe = self.any_probe();
+            let version = self.create_if_missing(&probe).await?;
+            try_join3(
+                put(&probe, PutMode::Create),
+                put(&probe, wrong.clone()),
+                self.change(&probe, version),
+            )
+            .await
         };
         // The object stays if the server creates it, and then tells all later clients.
         let on_missing = async {
@@ -69,7 +76,7 @@ impl Folder {
             self.exists(&missing).await
         };
         let (on_existing, swaps_missing) = join(on_existing, on_missing).await;
-        let (created, swapped) = on_existing?;
+        let (created, swapped, ()) = on_existing?;
         let place = &self.place;
         if created.is_some() || swapped.is_some() {
             let why = "the server ignores the conditions of writes, so its locks would not exclude";
@@ -80,9 +87,13 @@ impl Folder {
     }
 
     async fn exists(&self, path: &Path) -> Result<bool, BackendError> {
+        Ok(self.version(path).await?.is_some())
+    }
+
+    async fn version(&self, path: &Path) -> Result<Option<UpdateVersion>, BackendError> {
         match self.store.head(path).await {
-            Ok(_) => Ok(true),
-            Err(Error::NotFound { .. }) => Ok(false),
+            Ok(ObjectMeta { e_tag, version, .. }) => Ok(Some(UpdateVersion { e_tag, version })),
+            Err(Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(self.not_applied(&error)),
         }
     }
@@ -127,7 +138,17 @@ impl Folder {
 
     /// object_store does not pass the server's time on, so this reads the stamp of a new write.
     pub(crate) async fn now(&self) -> Result<Option<Stamp>, BackendError> {
-        let probe = self.store.head(&self.write_probe().await?).await;
+        let path = self.any_probe();
+        match self.store.put(&path, random_text().into()).await {
+            Ok(_) => {}
+            // A bucket policy can demand a condition on each write.
+            Err(Error::PermissionDenied { .. }) => {
+                self.change(&path, self.create_if_missing(&path).await?)
+                    .await?;
+            }
+            Err(error) => return Err(self.not_applied(&error)),
+        }
+        let probe = self.store.head(&path).await;
         Ok(stamp(&probe.map_err(|error| self.not_applied(&error))?))
     }
 
@@ -145,12 +166,47 @@ impl Folder {
         Ok(objects.into_iter().map(|it| it.location).collect())
     }
 
-    async fn write_probe(&self) -> Result<Path, BackendError> {
-        let name = format!("_probe-{}", fastrand::u8(..PROBES));
-        let path = self.path.clone().join(name);
-        let written = self.store.put(&path, random_text().into()).await;
-        written.map_err(|error| self.not_applied(&error))?;
-        Ok(path)
+    fn any_probe(&self) -> Path {
+        self.path
+            .clone()
+            .join(format!("_probe-{}", fastrand::u8(..PROBES)))
+    }
+
+    /// The write comes first, because the answer to a `HEAD` has no body that explains a refusal.
+    async fn create_if_missing(&self, probe: &Path) -> Result<UpdateVersion, BackendError> {
+        let version = match self
+            .put(probe, random_text(), PutMode::Create, Effect::None)
+            .await?
+        {
+            None => self.version(probe).await?,
+            created => created,
+        };
+        version
+            .ok_or_else(|| BackendError::transient(format!("{}: a probe is missing", self.place)))
+    }
+
+    /// Returns when `version` is replaced, by this client or by another one.
+    async fn change(&self, probe: &Path, version: UpdateVersion) -> Result<(), BackendError> {
+        // A server may refuse a write because of another one at the same time.
+        for _ in 0..3 {
+            let mode = PutMode::Update(version.clone());
+            if self
+                .put(probe, random_text(), mode, Effect::None)
+                .await?
+                .is_some()
+                || self
+                    .version(probe)
+                    .await?
+                    .is_none_or(|now| now.e_tag != version.e_tag)
+            {
+                return Ok(());
+            }
+        }
+        let why = "the server refuses a write whose condition holds, so no lock could be released";
+        Err(BackendError::new(
+            BackendErrorKind::Unsupported,
+            format!("{}: {why}", self.place),
+        ))
     }
 
     /// `None` if the server refuses the condition.

@@ -29,6 +29,8 @@ pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
     /// `None` if waiters are not woken.
     pub(crate) listener: Option<Listener>,
+    /// Whether releases send messages.
+    pub(crate) wakes: bool,
     pub(crate) survives_restart: bool,
     /// For the URL of a listener.
     pub(crate) credentials: Option<CredentialsSource>,
@@ -51,9 +53,9 @@ impl PostgresBackend {
     /// and the fencing token as a 64-bit integer. It uses the table that `search_path` finds.
     ///
     /// It raises an error (SQLSTATE 22P02) if the lock is not held with this token. Otherwise the
-    /// next holder waits for the end of the transaction. Above `READ COMMITTED` it reads the
-    /// transaction's snapshot, so it can pass after a release. It never passes after the next
-    /// grant.
+    /// next holder waits for the end of the transaction. Above `READ COMMITTED` it must be the
+    /// transaction's first statement. With an older snapshot it can pass after a release, and in a
+    /// rare race after the next grant.
     ///
     /// **Warning:** it protects nothing outside a transaction, in a savepoint that is rolled back,
     /// or in a `WITH` that is not used. It sets no time limit: a holder that freezes in the
@@ -128,6 +130,7 @@ impl PostgresBackend {
         Self {
             store: Store::new(transport, table),
             listener: None,
+            wakes: true,
             survives_restart: true,
             credentials: None,
         }
@@ -187,14 +190,15 @@ impl PostgresBackend {
         let connector = Connector::from_url(url::parse(url.as_ref())?, self.credentials.clone())?;
         let (server, locks) = (Server::new(connector), Arc::clone(&self.store.database));
         self.listener = Some(Listener::new(server, runtime()?, Some(locks)));
+        self.wakes = true;
         Ok(self)
     }
 
     /// Waiters are not woken but try again from time to time, and are served in no order. This
-    /// saves a connection.
+    /// saves a connection. Releases send no `NOTIFY`, so the waiters of other processes poll too.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
-        self.listener = None;
+        (self.listener, self.wakes) = (None, false);
         self
     }
 

@@ -41,7 +41,7 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
-        self.store.release(key, owner).await
+        self.store.release(key, owner, self.wakes).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
@@ -119,7 +119,7 @@ impl Wakeups for Waiters {
 #[async_trait]
 impl ForceRelease for PostgresBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
-        within(OPERATOR_TIMEOUT, self.store.force(key)).await
+        within(OPERATOR_TIMEOUT, self.store.force(key, self.wakes)).await
     }
 
     async fn force_release_if(
@@ -127,7 +127,11 @@ impl ForceRelease for PostgresBackend {
         key: &LockKey,
         condition: &ForceCondition,
     ) -> Result<ForceOutcome, BackendError> {
-        within(OPERATOR_TIMEOUT, self.store.force_if(key, condition)).await
+        within(
+            OPERATOR_TIMEOUT,
+            self.store.force_if(key, condition, self.wakes),
+        )
+        .await
     }
 
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {

@@ -17,6 +17,7 @@ impl Database {
             }
             let server = &connections.server;
             findings.push(Finding::passed("connection", format!("{server} answers")));
+            findings.extend(server.diagnose_hosts().await);
             findings.push(server.diagnose_tls());
         }
         match self.examine().await {
@@ -30,7 +31,17 @@ impl Database {
             ]),
             Err(error) => findings.push(unusable_table(&error)),
         }
+        findings.extend(self.diagnose_durability().await);
         findings
+    }
+
+    async fn diagnose_durability(&self) -> Option<Finding> {
+        let rows = self.run(Route::Any, &statement::DURABILITY, Vec::new());
+        let row = rows.await.ok()?.pop()?;
+        let settings = row.text(0).filter(|it| !it.is_empty())?;
+        let text = format!("{settings}, so a crash can forget a grant, and give a second holder");
+        let advice = "turn fsync and synchronous_commit on, and keep the table logged";
+        Some(Finding::new("durability", Verdict::Warning, text, advice))
     }
 
     async fn diagnose_rights(&self) -> Result<Finding, BackendError> {

@@ -31,6 +31,11 @@ pub(crate) trait Driver: Display + Send + Sync + 'static {
         CONNECT_TIMEOUT
     }
 
+    /// Connects to each of several hosts.
+    async fn diagnose_hosts(&self) -> Vec<Finding> {
+        Vec::new()
+    }
+
     /// Whether the connections are encrypted, or need not be.
     fn diagnose_tls(&self) -> Finding {
         let (text, advice) = ("the application's client decides", "check its sslmode");

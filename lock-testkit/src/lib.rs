@@ -195,6 +195,7 @@ mod honest;
 mod leak;
 mod linear;
 mod load;
+mod mutations;
 #[cfg(target_os = "linux")]
 pub mod nemesis;
 pub mod proxy;
@@ -221,6 +222,7 @@ pub use gap::Gap;
 pub use history::{Attempted, End, Held, History, Hold, Violation};
 pub use honest::{Entry, Honest, HonestStore};
 pub use leak::LeakCheck;
+pub use mutations::mutations;
 pub use report::Report;
 pub use run::{__run_test, run_case};
 pub use scripted::Scripted;

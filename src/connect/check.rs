@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::force::{Finding, Verdict};
+use lock_core::backend::kit::within;
 use lock_core::{
-    BackendError, ForceRelease, LockBackend, LockError, LockKey, Locks, Moment, Released,
+    AcquireRequest, BackendError, ForceRelease, LockBackend, LockError, LockKey, Locks, LossReason,
+    Moment, Owner, Released, RenewalPolicy,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Store;
 use super::concurrent::join_all;
@@ -31,7 +33,8 @@ impl Store {
     ///
     /// Each store checks its own things, such as the connection, TLS, the user's rights, eviction,
     /// or the table and its migration. Unless one of them fails, the lock `fencelock-check` is
-    /// taken, renewed and released. A quorum checks each member, and then the lock on all of them.
+    /// taken, renewed and released, and so is a job's note. A quorum checks each member, and then
+    /// the lock on all of them.
     ///
     /// With [`connect_lazy`](super::Connector::connect_lazy), a missing connection is a finding
     /// too.
@@ -85,7 +88,27 @@ async fn check_member(member: &Arc<dyn ForceRelease>, key: &LockKey) -> Vec<Find
     if !findings.iter().any(Finding::is_failure) {
         findings.push(check_lock("lock", Arc::clone(member) as _, key).await);
     }
+    if !findings.iter().any(Finding::is_failure)
+        && let Err(error) = within(TTL, try_note(&**member, key)).await
+    {
+        let text = format!("locks work, but the notes of `once_per` do not: {error}");
+        let advice = "give the user its permissions on all keys of the prefix";
+        findings.push(Finding::new("jobs", Verdict::Warning, text, advice));
+    }
     findings
+}
+
+/// A note is a lock under a helper key. It may be busy, because of another check.
+async fn try_note(store: &dyn LockBackend, key: &LockKey) -> Result<(), BackendError> {
+    let note = key
+        .__helper("done1")
+        .ok_or_else(|| BackendError::permanent("the prefix is too long"))?;
+    let owner = Owner::fresh(Some(NAME)).map_err(|it| BackendError::transient(it.to_string()))?;
+    store
+        .try_acquire(AcquireRequest::new(&note, &owner, TTL))
+        .await?;
+    store.inspect(&note).await?;
+    store.release(&note, &owner).await.map(drop)
 }
 
 async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &LockKey) -> Finding {
@@ -115,17 +138,30 @@ async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &Lo
 /// ttl, which `renew_for` needs.
 async fn try_lock(locks: &Locks, can_renew: bool) -> Result<(Released, Duration), LockError> {
     let lock = locks.lock(NAME).with_ttl(TTL).with_label(NAME);
+    let lock = lock
+        .with_renewal(RenewalPolicy::per_ttl(10))
+        .with_wait(TTL.saturating_mul(2));
     let (lock, mut slowest) = (lock.with_op_timeout(OP_TIMEOUT), Duration::ZERO);
     // A wait would also repeat the attempts that fail.
     let guard = match timed(&mut slowest, lock.try_acquire()).await {
-        Err(LockError::Busy { .. }) => lock.with_wait(TTL.saturating_mul(2)).acquire().await,
+        Err(LockError::Busy { .. }) => lock.acquire().await,
         attempt => attempt,
     }?;
+    // On some stores, an automatic renewal takes another path than `renew_for`.
+    let (granted, step) = (guard.deadline(), Duration::from_millis(50));
+    while guard.deadline().saturating_duration_since(granted) < step {
+        guard.check()?;
+        sleep(step).await;
+    }
     if can_renew {
         timed(&mut slowest, guard.renew_for(TTL)).await?;
     }
     let released = timed(&mut slowest, guard.release()).await?;
-    Ok((released, slowest))
+    // A full Redis grants the first attempt of a client, and etcd reuses a lease for the second.
+    match lock.try_acquire().await {
+        Err(error) if !error.is_busy() => Err(error),
+        _ => Ok((released, slowest)),
+    }
 }
 
 async fn timed<T>(slowest: &mut Duration, step: impl Future<Output = T>) -> T {
@@ -145,6 +181,12 @@ fn advice(topic: &str, error: &LockError) -> &'static str {
     match error {
         LockError::TimedOut { .. } => "another client keeps this lock: release it by force",
         LockError::Conflict { .. } => "delete this value, or use another prefix",
+        LockError::Lost {
+            reason: LossReason::Unconfirmed,
+            ..
+        } => {
+            "the store grants locks but confirms no renewal: check its log, and each proxy before it"
+        }
         LockError::Lost { .. } => LOSES_LOCKS,
         LockError::Late { .. } => "the store is slow: check its load and the network",
         LockError::Unknown { .. } => {

@@ -140,7 +140,8 @@ impl<'a> Target<'a> {
         if url.is_empty() {
             return Err(settings.no_url());
         }
-        let begins = |beginning: &&str| url.starts_with(beginning);
+        let begins =
+            |beginning: &&str| url.starts_with(beginning) || urls::has_setting(url, beginning);
         let kind = kinds.iter().find(|kind| kind.beginnings.iter().any(begins));
         let is_settings = kind.is_some() && urls::is_settings(url);
         if urls::scheme(url).is_none() && !is_settings {

@@ -39,7 +39,20 @@ pub(super) fn scheme(url: &str) -> Option<&str> {
 /// Whether `text` begins with a setting, as `host=db user=app` does.
 pub(super) fn is_settings(text: &str) -> bool {
     let name = text.split_once('=').map(|(name, _)| name);
-    name.is_some_and(|name| name.chars().all(|c| c.is_ascii_lowercase()))
+    name.is_some_and(|name| {
+        name.trim_end()
+            .chars()
+            .all(|c| c.is_ascii_lowercase() || c == '_')
+    })
+}
+
+/// Whether `text` has settings, and `setting` among them, such as `host=`.
+pub(super) fn has_setting(text: &str, setting: &str) -> bool {
+    let mut names = text
+        .rsplit('=')
+        .skip(1)
+        .filter_map(|it| it.split_whitespace().next_back());
+    is_settings(text) && names.any(|name| setting.strip_suffix('=') == Some(name))
 }
 
 /// Whether another URL follows a comma, a semicolon or a bar. A store would take it for the name of

@@ -39,7 +39,7 @@ pub(crate) async fn status(status: &Status) -> Result<u8, Failure> {
 async fn status_of_all(status: &Status) -> Result<u8, Failure> {
     let args = &status.lock.store;
     let key = LockKey::with_prefix(&args.prefix, &status.lock.key)?;
-    let store = open(args, Connecting::Now).await?;
+    let store = open(args, Connecting::ToLook).await?;
     local::name_directory(args)?;
     let report = Report::read(&store, key.clone()).await;
     let report = report.map_err(|error| match error.kind() {
@@ -96,7 +96,7 @@ async fn list_as_lines(list: &List) -> Result<(String, usize), Failure> {
 
 /// The text, and how many locks were found.
 async fn list_as_table(list: &List) -> Result<(String, usize), Failure> {
-    let store = open(&list.store, Connecting::Now).await?;
+    let store = open(&list.store, Connecting::ToLook).await?;
     local::name_directory(&list.store)?;
     let mut keys = table::keys(&store, &list.store.prefix, MAX_LISTED.saturating_add(1)).await?;
     let count = keys.len();

@@ -99,8 +99,9 @@ Servers with limits:
 pub(crate) const RUN: &str = "\
 How it works:
   fencelock takes the lock, starts the command in a new process group, and renews the lock ten times
-  per ttl. When the command exits, the processes that it has left get one --grace to finish. Then
-  fencelock ends the rest with a warning, releases the lock, and exits with the command's exit code.
+  per ttl, or three times in a bucket. When the command exits, the processes that it has left get
+  one --grace to finish. Then fencelock ends the rest with a warning, releases the lock, and exits
+  with the command's exit code.
 
 If the lock is lost:
   The store may be down for too long, or another client may delete or take the lock. All processes

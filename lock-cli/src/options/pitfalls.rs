@@ -76,3 +76,23 @@ pub(crate) fn with_suggestion(mut error: clap::Error) -> clap::Error {
     }
     error
 }
+
+/// clap repeats a wrong argument, and a URL in the wrong place may have a password.
+pub(crate) fn print_without_secrets(error: &clap::Error) -> std::io::Result<()> {
+    use std::io::Write as _;
+    let secret = error.context().find_map(|(_, value)| match value {
+        ContextValue::String(text)
+            if text.contains("://") || text.contains("password") && text.contains('=') =>
+        {
+            Some(text)
+        }
+        _ => None,
+    });
+    match secret {
+        Some(_) => writeln!(
+            std::io::stderr(),
+            "error: an argument in the wrong place looks like a URL: write --url before it"
+        ),
+        None => error.print(),
+    }
+}

@@ -7,6 +7,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::error::ContextKind;
 use clap::{Arg, Command};
 use fencelock::Per;
+use humantime::DurationError;
 
 const EXAMPLES: &str =
     "write seconds, such as 90, or numbers with units, such as 10m, 1h30m or 7days";
@@ -18,10 +19,25 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
     let unit = if is_number { "s" } else { "" };
-    humantime::parse_duration(&format!("{text}{unit}")).map_err(|error| match error {
-        humantime::DurationError::NumberOverflow => "this time is too long".to_owned(),
+    sum_of_parts(&format!("{text}{unit}")).map_err(|error| match error {
+        DurationError::NumberOverflow => "this time is too long".to_owned(),
         _ => EXAMPLES.to_owned(),
     })
+}
+
+/// humantime panics if the parts add up to exactly 2^64 s.
+fn sum_of_parts(whole: &str) -> Result<Duration, DurationError> {
+    let (mut text, mut sum) = (whole, Duration::ZERO);
+    loop {
+        let rest = text.trim_start_matches(|c: char| !c.is_alphabetic());
+        let rest = rest.trim_start_matches(char::is_alphabetic);
+        let part = humantime::parse_duration(text.strip_suffix(rest).unwrap_or(text))?;
+        sum = sum.checked_add(part).ok_or(DurationError::NumberOverflow)?;
+        if rest.is_empty() {
+            return humantime::parse_duration(whole);
+        }
+        text = rest;
+    }
 }
 
 pub(crate) fn wait(text: &str) -> Result<Duration, String> {
@@ -96,6 +112,21 @@ mod tests {
     fn an_error_shows_examples() {
         for text in ["", "PT10M", "00:10:00", "-1", "1m30", "ten"] {
             assert_eq!(duration(text), Err(EXAMPLES.to_owned()), "{text}");
+        }
+    }
+
+    #[test]
+    fn no_text_panics_and_each_duration_is_that_of_humantime() {
+        assert!(duration("18446744073709551615s 1000ms").is_err());
+        for text in ["1h 30m", "0.5s", "7days12h"]
+            .into_iter()
+            .flat_map(lock_testkit::mutations)
+        {
+            if let Ok(time) = duration(&text)
+                && text.contains(char::is_alphabetic)
+            {
+                assert_eq!(humantime::parse_duration(text.trim()), Ok(time), "{text:?}");
+            }
         }
     }
 }

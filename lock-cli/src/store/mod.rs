@@ -34,6 +34,8 @@ pub(crate) struct Store {
 #[derive(Clone, Copy)]
 pub(crate) enum Connecting {
     Now,
+    /// Now, unless that would create a directory.
+    ToLook,
     /// If the store is not there yet, at its first call.
     NowOrLater,
     /// At the store's first call.
@@ -42,7 +44,7 @@ pub(crate) enum Connecting {
 
 impl Store {
     pub(crate) async fn connect(args: &StoreArgs) -> Result<Self, Failure> {
-        Self::open(args, Connecting::Now).await
+        Self::open(args, Connecting::ToLook).await
     }
 
     pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<Self, Failure> {
@@ -54,7 +56,7 @@ impl Store {
 
 /// A client for each URL.
 pub(crate) async fn members(args: &StoreArgs) -> Result<Vec<Arc<dyn ForceRelease>>, Failure> {
-    Ok(open(args, Connecting::Now).await?.members())
+    Ok(open(args, Connecting::ToLook).await?.members())
 }
 
 /// Connects to the only store of a command.
@@ -79,9 +81,17 @@ pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock
 
 async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
     let connector = connector(args).await?;
+    let has_files = args.local
+        || args
+            .url
+            .iter()
+            .any(|it| it.to_lowercase().contains("file:/"));
+    if has_files && matches!(when, Connecting::ToLook) {
+        return Ok(connector.connect_lazy()?);
+    }
     if connector.url_count() > 1 {
         // Without a majority, the command's own request reports what each store has answered.
-        if let Connecting::Now = when
+        if let Connecting::Now | Connecting::ToLook = when
             && let Ok(store) = connector.clone().connect().await
         {
             return Ok(store);
@@ -90,7 +100,7 @@ async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store,
     }
     let now = || connector.clone().connect();
     match when {
-        Connecting::Now => Ok(hedged(HEDGE_AFTER, MAX_ATTEMPTS, now).await?),
+        Connecting::Now | Connecting::ToLook => Ok(hedged(HEDGE_AFTER, MAX_ATTEMPTS, now).await?),
         Connecting::Later => Ok(connector.connect_lazy()?),
         Connecting::NowOrLater => match timeout(FIRST_ATTEMPT, now()).await {
             Ok(Ok(store)) => Ok(store),

@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use fencelock::backend::kit::read_credentials_file;
+
 use crate::failure::Failure;
 
 /// User and password.
@@ -58,7 +60,7 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
         let file = file.display();
         io::Error::other(format!("cannot read a password from {file}: {why}"))
     };
-    let bytes = std::fs::read(file).map_err(|error| failed(&error))?;
+    let bytes = read_credentials_file(file).map_err(|error| failed(&error))?;
     parse(&bytes).map_err(|why| failed(&why))
 }
 

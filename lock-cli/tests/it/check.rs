@@ -7,6 +7,7 @@ use crate::common::TABLE;
 use crate::operator::Operator;
 
 /// Asserts the exit code, and the topic and verdict of each finding. Returns the text for people.
+/// These servers do not wait for the disk: `set_ups.rs` tests that warning.
 #[track_caller]
 fn checked(operator: &Operator, options: &str, code: i32, expected: &str) -> String {
     let printed = operator.sees(&format!("check --json {options}"), code, &[]);
@@ -17,7 +18,10 @@ fn checked(operator: &Operator, options: &str, code: i32, expected: &str) -> Str
         described.replace('"', "").replace(":ok", "")
     };
     let findings = printed.lines().filter(|line| line.starts_with('{'));
-    let findings: Vec<_> = findings.map(describe).collect();
+    let findings: Vec<_> = findings
+        .map(describe)
+        .filter(|it| it != "durability:warning")
+        .collect();
     assert_eq!(findings.join(" "), expected, "{printed}");
     operator.sees(&format!("check {options}"), code, &[])
 }

@@ -185,14 +185,7 @@ fn a_list_warns_of_a_file_that_it_leaves_out_and_has_no_copy() {
         rm link && for file in locks/*.lock; do echo damaged >"$file"; done
         "$FENCELOCK" list"#;
     let output = Shell::new().run(&[], script);
-    assert_lines(
-        &output,
-        &[
-            "held by",
-            "leaves out a file: a file with several hard links",
-            "leaves out a file",
-        ],
-    );
+    assert_lines(&output, &["held by", "held by", "leaves out a file"]);
 }
 
 #[test]
@@ -210,4 +203,25 @@ fn a_killed_run_is_released_in_a_container_that_reaps_no_orphans() {
     if let Some(output) = Shell::new().run_isolated(&format!("{container} true"), &script) {
         assert!(output.lines().any(|line| line == "next"), "{output}");
     }
+}
+
+#[test]
+fn looking_creates_nothing_and_a_backup_by_hard_links_does_no_harm() {
+    let operator =
+        crate::operator::Operator::on(|stage| format!("file://{}", stage.path("locks").display()));
+    for words in [
+        "status -k k",
+        "status --all -k k",
+        "list",
+        "list --table",
+        "release --force -k k",
+    ] {
+        let (_, said) = operator.types(words);
+        assert!(
+            said.contains("is missing") && !operator.stage.path("locks").exists(),
+            "{words}: {said}"
+        );
+    }
+    operator.sees("run -k k -- cp -al locks backup", 0, &[]);
+    operator.sees("run -n -k k -- true", 0, &[]);
 }

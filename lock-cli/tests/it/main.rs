@@ -33,6 +33,7 @@ mod quorum;
 mod records;
 mod released;
 mod run;
+mod set_ups;
 mod shared;
 mod slow_store;
 #[cfg(target_os = "linux")]

@@ -85,3 +85,27 @@ fn months_and_line_ends_cause_a_warning_and_keep_their_meaning() {
         }
     }
 }
+
+#[test]
+fn bad_input_is_a_usage_error_without_a_secret() {
+    let stage = Stage::new();
+    let keys: Vec<_> = (0..5000).map(|it| format!("--key={it}")).collect();
+    let many = format!("run {} -- true", keys.join(" "));
+    for (typed, part) in [
+        ("check redis://:hunter2@127.0.0.1", "--url"),
+        ("redis://:hunter2@127.0.0.1", "--url"),
+        ("list --password-file /dev/zero", "4 MiB"),
+        (
+            "run -k k --wait 18446744073709551615s1000ms -- true",
+            "too long",
+        ),
+        #[cfg(target_os = "linux")]
+        (&many, "fewer"),
+    ] {
+        let (code, said) = told(stage.tool(typed.split(' ')));
+        assert!(
+            code == 64 && said.contains(part) && !said.contains("hunter2"),
+            "{said}"
+        );
+    }
+}

@@ -5,20 +5,21 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::http::uri::{PathAndQuery, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tonic::body::Body;
 use tonic::client::Grpc;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Extensions, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::messages::Call;
+use super::messages::{Call, Lease, LeaseKeepAlive};
 use crate::url::Member;
 
 /// A watch sends nothing, so only pings show that its connection is silent. etcd closes a
@@ -31,6 +32,9 @@ const LARGEST_RESPONSE: usize = 256 << 20;
 
 pub(crate) struct Connection {
     pub(super) member: Member,
+    /// The id of the member's cluster, if it has told it.
+    pub(super) cluster: Option<u64>,
+    runtime: Handle,
     sender: Sender,
     origin: Uri,
     metadata: MetadataMap,
@@ -67,6 +71,8 @@ impl Connection {
             origin: format!("{scheme}://{member}").parse()?,
             sender,
             member,
+            cluster: None,
+            runtime: Handle::current(),
             metadata,
         })
     }
@@ -83,7 +89,7 @@ impl Connection {
         self.sender.requests.is_closed()
     }
 
-    pub(super) async fn stream<C: Call>(
+    async fn stream<C: Call>(
         &self,
         requests: impl Stream<Item = C> + Send + 'static,
     ) -> Result<Streaming<C::Response>, Status> {
@@ -95,18 +101,41 @@ impl Connection {
         Ok(response.into_inner())
     }
 
-    /// Sends `requests` in one call, and returns a response for each.
-    pub(super) async fn call<C: Call>(&self, requests: Vec<C>) -> Result<Vec<C::Response>, Status> {
-        let (count, mut responses) = (requests.len(), Vec::new());
-        let mut stream = self.stream(stream::iter(requests)).await?;
-        while let Some(response) = stream.message().await? {
-            responses.push(response);
-        }
-        if responses.len() != count {
-            return Err(Status::unavailable("a response is missing"));
-        }
-        Ok(responses)
+    pub(super) async fn call<C: Call>(&self, request: C) -> Result<C::Response, Status> {
+        let mut stream = self.stream(stream::iter([request])).await?;
+        let response = stream.message().await?;
+        // The status follows the response.
+        stream.trailers().await?;
+        response.ok_or_else(no_response)
     }
+
+    /// For a method that takes a stream. The stream of requests ends when the sender is dropped.
+    pub(super) async fn open_stream<C: Call>(
+        &self,
+        request: C,
+    ) -> Result<(Streaming<C::Response>, oneshot::Sender<()>), Status> {
+        let (sender, end) = oneshot::channel();
+        let until_end = stream::once(end).filter_map(async |_| None);
+        Ok((
+            self.stream(stream::iter([request]).chain(until_end))
+                .await?,
+            sender,
+        ))
+    }
+
+    /// Each lease has its own stream, because etcd serves a stream one message at a time. It stays
+    /// open until the response, which `etcd grpc-proxy` would drop otherwise.
+    pub(super) async fn keep_alive(&self, id: i64) -> Result<Lease, Status> {
+        let (mut stream, _end) = self.open_stream(LeaseKeepAlive { id }).await?;
+        let response = stream.message().await?;
+        // A dropped stream is reset, and HTTP/2 libraries close a connection with many resets.
+        self.runtime.spawn(async move { stream.trailers().await });
+        response.ok_or_else(no_response)
+    }
+}
+
+fn no_response() -> Status {
+    Status::unavailable("a response is missing")
 }
 
 #[derive(Clone)]

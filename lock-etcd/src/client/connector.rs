@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::{Connect, CredentialsSource, Resolver, first_to_answer};
+use lock_core::backend::kit::{Connect, CredentialsSource, Resolver, first_to_answer, warn};
 use lock_core::backend::plaintext_password;
 use lock_core::{BackendError, BackendErrorKind};
 use tokio::net::TcpStream;
@@ -35,6 +36,8 @@ pub(crate) struct Connector {
     credentials: Option<CredentialsSource>,
     /// The index of the member that is tried first: the last one that has answered.
     preferred: AtomicUsize,
+    /// The id of the cluster of the last connection, or 0.
+    cluster: AtomicU64,
 }
 
 /// What all attempts for one connection share.
@@ -60,6 +63,7 @@ impl Connector {
             url,
             credentials: source,
             preferred: AtomicUsize::new(0),
+            cluster: AtomicU64::new(0),
         })
     }
 
@@ -71,6 +75,32 @@ impl Connector {
         let is_local = |member: &Member| plaintext_password::is_local(&member.host);
         let is_local = self.url.members.iter().all(is_local);
         Finding::tls(self.uses_tls(), is_local, "use etcds://")
+    }
+
+    /// Connects to each of several members.
+    pub(crate) async fn diagnose_hosts(&self) -> Vec<Finding> {
+        let cluster_of = async |member| {
+            let login = self.login().await?;
+            let opened = timeout(CONNECT_TIMEOUT, self.open(member, &login)).await;
+            let connection = opened.map_err(|_| self.no_answer())??;
+            Ok(connection.cluster.map(|id| id.to_string()))
+        };
+        let members = &self.url.members;
+        if members.len() == 1 {
+            return Vec::new();
+        }
+        let mut asked = Vec::new();
+        for member in members {
+            asked.push(cluster_of(member));
+        }
+        let clusters = join_all(asked).await;
+        Finding::of_hosts(
+            members
+                .iter()
+                .map(Member::to_string)
+                .zip(clusters)
+                .collect(),
+        )
     }
 
     async fn login(&self) -> Result<Login, BackendError> {
@@ -112,10 +142,13 @@ impl Connector {
         user: Option<Authenticate>,
     ) -> Result<(), Status> {
         if let Some(user) = user {
-            match connection.call(vec![user]).await.as_deref() {
-                Ok([answer]) => connection.set_token(&answer.token)?,
+            match connection.call(user).await {
+                Ok(answer) => {
+                    connection.set_token(&answer.token)?;
+                    connection.cluster = answer.header.map(|it| it.cluster_id);
+                }
                 Err(status) if !status.message().ends_with("authentication is not enabled") => {
-                    return Err(status.clone());
+                    return Err(status);
                 }
                 _ => {}
             }
@@ -123,9 +156,24 @@ impl Connector {
         // A member answers a read only after a majority has confirmed its leader. It checks the
         // rights after that, and a user may have them for only a part of the folder.
         let any_key = Keys::one(format!("{}\0", self.url.folder).as_bytes());
-        match connection.call(vec![any_key.range()]).await {
-            Err(status) if status.code() != Code::PermissionDenied => Err(status),
-            _ => Ok(()),
+        match connection.call(any_key.range()).await {
+            Ok(found) => connection.cluster = found.header.map(|it| it.cluster_id),
+            Err(status) if status.code() == Code::PermissionDenied => {}
+            Err(status) => return Err(status),
+        }
+        Ok(())
+    }
+
+    /// It is no error, because a cluster that is restored from a backup has a new id too.
+    fn warn_of_other_cluster(&self, connection: &Connection) {
+        if let Some(id) = connection.cluster
+            && ![0, id].contains(&self.cluster.swap(id, Ordering::Relaxed))
+        {
+            let member = &connection.member;
+            warn(&format!(
+                "etcd at {member} belongs to another cluster than the last connection, so a lock \
+                 can have two holders: run `fencelock check`"
+            ));
         }
     }
 
@@ -206,7 +254,10 @@ impl Connect for Connector {
         };
         let opening = first_to_answer(&members, PACE, open, is_final);
         match timeout(CONNECT_TIMEOUT, opening).await.unwrap_or(Err(None)) {
-            Ok(connection) => Ok(connection),
+            Ok(connection) => {
+                self.warn_of_other_cluster(&connection);
+                Ok(connection)
+            }
             Err(Some(error)) if is_final(&error) => Err(error),
             Err(Some(error)) => {
                 let all: Vec<_> = failures().values().cloned().collect();

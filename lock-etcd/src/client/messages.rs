@@ -42,6 +42,7 @@ macro_rules! messages {
 
 messages! {
     Header {
+        cluster_id: u64 = (tag = "1", uint64),
         revision: i64 = (tag = "3", int64),
         raft_term: u64 = (tag = "4", uint64),
     }
@@ -137,6 +138,7 @@ messages! {
     }
     /// `AuthenticateResponse`.
     Token {
+        header: Option<Header> = (tag = "1", message, optional),
         token: String = (tag = "2", string),
     }
 }

@@ -12,7 +12,6 @@ mod tls;
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, stream};
 use lock_core::backend::kit::{Open, Reconnecting};
 use lock_core::backend::{BackendError, Moment, SharedRuntime};
 use tokio::sync::oneshot;
@@ -22,7 +21,7 @@ use connection::Connection;
 pub(crate) use connector::Connector;
 pub(crate) use error::Effect;
 pub(crate) use keys::Keys;
-use messages::{Call, Watch, WatchResponse};
+use messages::{Call, Lease, Watch, WatchResponse};
 
 /// The events of a watch. Dropping them ends it.
 pub(crate) struct Events {
@@ -59,30 +58,22 @@ impl Client {
         request: C,
         effect: Effect,
     ) -> Result<C::Response, BackendError> {
-        let responses = self.call_each(vec![request], effect).await?;
-        Ok(responses.into_iter().next().unwrap_or_default())
+        let call = |open: Arc<Open<Connection>>| {
+            let request = request.clone();
+            async move { open.call(request).await }
+        };
+        self.send(effect, call).await
     }
 
-    /// For a method that takes a stream. Returns a response for each request.
-    pub(crate) async fn call_each<C: Call>(
-        &self,
-        requests: Vec<C>,
-        effect: Effect,
-    ) -> Result<Vec<C::Response>, BackendError> {
-        let call = |open: Arc<Open<Connection>>| {
-            let requests = requests.clone();
-            async move { open.call(requests).await }
-        };
+    pub(crate) async fn keep_alive(&self, id: i64, effect: Effect) -> Result<Lease, BackendError> {
+        let call = |open: Arc<Open<Connection>>| async move { open.keep_alive(id).await };
         self.send(effect, call).await
     }
 
     /// Returns the events of a watch, as soon as etcd has confirmed it.
     pub(crate) async fn watch(&self, watch: &Watch) -> Result<Events, BackendError> {
         let call = |open: Arc<Open<Connection>>| async move {
-            let (_end, end) = oneshot::channel();
-            let until_end = stream::once(end).filter_map(async |_| None);
-            let requests = stream::iter([watch.clone()]).chain(until_end);
-            let mut stream = open.stream(requests).await?;
+            let (mut stream, _end) = open.open_stream(watch.clone()).await?;
             match stream.message().await? {
                 Some(first) if !first.canceled => Ok(Events { stream, _end }),
                 // etcd 3.4 gives the same reason for an old token as for a missing right.

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use lock_core::backend::kit::read_credentials_file;
 use lock_core::{BackendError, BackendErrorKind};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -18,7 +19,7 @@ impl Tls {
         let invalid = |why: String| BackendError::new(BackendErrorKind::Invalid, why);
         // Without the path: a key may have been given in its place.
         let read = |name: &str, path: &Option<String>| {
-            let read = path.as_ref().map(std::fs::read).transpose();
+            let read = path.as_ref().map(read_credentials_file).transpose();
             read.map_err(|error| invalid(format!("cannot read the file of `{name}`: {error}")))
         };
         let settings = lock_tls::Settings {

@@ -29,6 +29,12 @@ impl Store {
                 let holder = longest(self.describe_all(&others).await?);
                 return Ok(holder.map_or(ForceOutcome::Free, ForceOutcome::NoMatch));
             };
+            if newest.is_nested {
+                let key = String::from_utf8_lossy(&newest.stored.key);
+                let why =
+                    format!("the lock is busy because of {key:?}, a lock in a folder below it");
+                return Err(BackendError::permanent(why).with_advice("release that lock"));
+            }
             let deletions = if others.is_empty() && newest.value.is_some() {
                 vec![Keys::beginning_with(&directory.ours()).delete()]
             } else if ended.len() <= MAX_OPERATIONS {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use lock_core::{BackendError, Moment};
 
-use crate::client::messages::{LeaseGrant, LeaseKeepAlive, LeaseTimeToLive};
+use crate::client::messages::{LeaseGrant, LeaseTimeToLive};
 use crate::client::{Client, Effect};
 
 const MAX_SPARES: usize = 256;
@@ -61,7 +61,7 @@ impl Leases {
         term: u64,
     ) -> Result<(i64, bool), BackendError> {
         if let Some(id) = self.take_spare(ttl, term)
-            && self.keep_alive(&[id], Effect::None).await? == [true]
+            && self.keep_alive(id, ttl, Effect::None).await?
         {
             return Ok((id, true));
         }
@@ -97,15 +97,21 @@ impl Leases {
         self.spares.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives each lease its whole ttl again. Returns whether each one still exists.
+    /// Gives a lease its whole `ttl` again. Returns whether it still exists.
     pub(super) async fn keep_alive(
         &self,
-        ids: &[i64],
+        id: i64,
+        ttl: i64,
         effect: Effect,
-    ) -> Result<Vec<bool>, BackendError> {
-        let requests = ids.iter().map(|&id| LeaseKeepAlive { id }).collect();
-        let leases = self.client.call_each(requests, effect).await?;
-        Ok(leases.iter().map(|lease| lease.ttl > 0).collect())
+    ) -> Result<bool, BackendError> {
+        let left = self.client.keep_alive(id, effect).await?.ttl;
+        // `etcd grpc-proxy` answers with the remaining time if its own request has failed.
+        if (1..ttl).contains(&left) {
+            return Err(BackendError::unknown(
+                "the proxy of etcd has not renewed the lease",
+            ));
+        }
+        Ok(left > 0)
     }
 
     /// The remaining seconds, rounded down. Negative if the lease has ended.

@@ -9,6 +9,8 @@
 //! 2. Each renewal of a fixed entry writes it, so that earlier moves fail their condition.
 //! 3. A move that must not shorten the entry is for at least the ttl of the grant. So it outlasts
 //!    a concurrent renewal that has read the entry before the mark.
+//!
+//! An entry that only has an old term needs no mark, because each renewal writes it anyway.
 
 use futures_util::future::join_all;
 use lock_core::{BackendError, Moment, Ownership, Renew, RenewRequest};
@@ -51,20 +53,22 @@ impl Store {
             let to_keep = lock.1.of(renewal.owner).filter(|(_, value)| {
                 !value.is_fixed && value.term == term && new_ttl(renewal, value) == value.ttl
             });
-            planned.push((renewal, lock, to_keep.map(|(stored, _)| stored)));
+            planned.push((renewal, lock, to_keep));
         }
         let to_keep: Vec<_> = planned.iter().filter_map(|(.., stored)| *stored).collect();
-        let mut kept = self.keep_alive(&to_keep, term).await?.into_iter();
+        let (kept, term) = self.keep_alive(&to_keep, term).await?;
+        let mut kept = kept.into_iter();
         let answers = planned
             .into_iter()
             .map(|(renewal, (directory, entries), to_keep)| {
                 let is_alive = to_keep.and_then(|_| kept.next());
                 async move {
                     match is_alive {
-                        Some(true) => Ok(Ownership::Held),
+                        Some(Ok(true)) => Ok(Ownership::Held),
                         // The key is deleted with its lease.
-                        Some(false) => Ok(Ownership::Absent),
-                        None => self.move_entry(directory, entries, renewal).await,
+                        Some(Ok(false)) => Ok(Ownership::Absent),
+                        Some(Err(error)) => Err(error),
+                        None => self.move_to_term(directory, entries, renewal, term).await,
                     }
                 }
             });
@@ -98,25 +102,57 @@ impl Store {
         Ok(Snapshot { locks, term })
     }
 
-    /// Whether the lease of each entry is alive. Empty if `term` is over, so that all must move.
+    /// Whether the lease of each entry is alive, and the current term. No answers if `term` is
+    /// over, so that all must move.
     async fn keep_alive(
         &self,
-        entries: &[&KeyValue],
+        entries: &[(&KeyValue, &Value)],
         term: u64,
-    ) -> Result<Vec<bool>, BackendError> {
-        let Some(any) = entries.first() else {
-            return Ok(Vec::new());
+    ) -> Result<(Vec<Result<bool, BackendError>>, u64), BackendError> {
+        let Some((any, _)) = entries.first() else {
+            return Ok((Vec::new(), term));
         };
-        let ids: Vec<_> = entries.iter().map(|stored| stored.lease).collect();
-        let alive = self.leases.keep_alive(&ids, Effect::Changes).await?;
-        let is_confirmed = self.term(any, Effect::Changes).await? == term;
-        Ok(if is_confirmed { alive } else { Vec::new() })
+        let calls = entries.iter().map(|(stored, value)| {
+            self.leases
+                .keep_alive(stored.lease, value.ttl, Effect::Changes)
+        });
+        let alive = join_all(calls).await;
+        let now = self.term(any, Effect::Changes).await?;
+        Ok((if now == term { alive } else { Vec::new() }, now))
     }
 
     /// The current term, from a read that a majority confirms. The user may read the key of `any`.
     async fn term(&self, any: &KeyValue, effect: Effect) -> Result<u64, BackendError> {
         let read = self.client.call(Keys::one(&any.key).range(), effect);
         Ok(read.await?.term())
+    }
+
+    /// All locks of a process move after a change of leader, so that takes two requests and no
+    /// turn.
+    async fn move_to_term(
+        &self,
+        directory: &Directory,
+        entries: &Entries,
+        renewal: &RenewRequest<'_>,
+        term: u64,
+    ) -> Answer {
+        let outdated = entries.of(renewal.owner).filter(|(_, value)| {
+            !value.is_fixed && value.term < term && new_ttl(renewal, value) == value.ttl
+        });
+        let Some((stored, value)) = outdated else {
+            return self.move_entry(directory, entries, renewal).await;
+        };
+        let lease = self.leases.grant(value.ttl).await?;
+        let value = Value {
+            term,
+            ..value.clone()
+        };
+        let put = Keys::one(&stored.key).put(value.encode(), Some(lease));
+        let change = self.change(directory, [stored.is_unchanged()], [put], Effect::Changes);
+        match change.await? {
+            Outcome::Applied(_) => Ok(Ownership::Held),
+            Outcome::Refused(now) => self.move_entry(directory, &now, renewal).await,
+        }
     }
 
     async fn move_entry(

@@ -1,7 +1,7 @@
 //! The keys and values in etcd, and lists of locks.
 
 use lock_core::backend::UNLIMITED;
-use lock_core::{AcquireRequest, BackendErrorKind, ForceRelease as _, LockBackend as _, Owner};
+use lock_core::{AcquireRequest, Attempt, ForceRelease as _, LockBackend as _, Owner};
 
 use crate::support::*;
 
@@ -62,7 +62,7 @@ async fn a_list_counts_readers_across_its_pages_and_leaves_data_out() {
 }
 
 #[tokio::test]
-async fn a_lock_with_the_name_of_a_folder_is_a_conflict_and_force_leaves_the_folder_alone() {
+async fn a_lock_with_the_name_of_a_folder_is_busy_and_force_leaves_the_folder_alone() {
     need_etcd!();
     let inner = connect(&format!("{}/outer/inner/", SHARED.url())).await;
     take(&inner, &key("job"), LASTING).await;
@@ -74,8 +74,12 @@ async fn a_lock_with_the_name_of_a_folder_is_a_conflict_and_force_leaves_the_fol
         .try_acquire(AcquireRequest::new(&key, &owner(), LASTING))
         .await;
     let forced = outer.force_release(&key).await;
-    for error in [attempt.unwrap_err(), forced.unwrap_err()] {
-        assert_eq!(error.kind(), BackendErrorKind::Conflict);
-    }
+    assert!(matches!(attempt, Ok(Attempt::Busy(_))), "{attempt:?}");
+    assert!(
+        forced
+            .unwrap_err()
+            .to_string()
+            .contains("/outer/inner/job/")
+    );
     assert_eq!(keys_in("/outer/"), ["/outer/inner/job/fencelock-0"]);
 }

@@ -5,13 +5,13 @@ use std::future::ready;
 use std::io::Write as _;
 use std::process::Stdio;
 
-use lock_core::BackendError;
+use lock_core::{BackendError, LockBackend as _};
 use lock_etcd::EtcdBackend;
 use lock_testkit::deployment::{Deployment, Password};
 use lock_testkit::deployment_cases;
 use lock_testkit::server::{EtcdCluster, EtcdServer};
 
-use crate::support::{SHARED, require_login};
+use crate::support::*;
 
 fn url(user: &str, ports: &[u16]) -> String {
     let members: Vec<_> = ports.iter().map(|it| format!("127.0.0.1:{it}")).collect();
@@ -128,4 +128,19 @@ mod with_users {
 
 mod three_members {
     super::deployment_cases!(super::ThreeMembers: failover);
+}
+
+#[tokio::test]
+async fn renewals_and_spare_leases_work_through_the_proxy_of_etcd() {
+    need_etcd!();
+    let proxy = SHARED.grpc_proxy();
+    let (client, key) = (
+        connect(&format!("{}/grpc-proxy/", proxy.url())).await,
+        key("k"),
+    );
+    for _ in 0..3 {
+        let owner = take(&client, &key, LASTING).await;
+        renew(&client, &key, &owner, LASTING).await;
+        client.release(&key, &owner).await.unwrap();
+    }
 }

@@ -52,11 +52,14 @@ async fn no_key_chooses_a_path() {
 async fn only_an_attempt_creates_a_file_and_a_lazy_client_creates_nothing() {
     let folder = Folder::new();
     let url = format!("file://{}", folder.path.display());
-    let client = FileBackend::builder(url).connect_lazy().unwrap();
+    let client = FileBackend::builder(&url).connect_lazy().unwrap();
     assert!(!folder.path.exists());
     assert_eq!(client.inspect(&key("k")).await.unwrap(), None);
     client.release(&key("k"), &owner()).await.unwrap();
-    assert_eq!(folder.names(""), [""; 0]);
+    assert!(!folder.path.exists());
+    let client = FileBackend::builder(url).connect().await.unwrap();
+    client.release(&key("k"), &owner()).await.unwrap();
+    assert_eq!(folder.names(".lock"), [""; 0]);
     take(&client, "k", MINUTE).await;
     assert_eq!(
         [mode(&folder.path), mode(&folder.file("k"))],

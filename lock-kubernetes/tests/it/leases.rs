@@ -142,3 +142,25 @@ async fn a_list_has_the_held_locks_of_all_pages() {
     assert_eq!(operator.list("job:", 1000).await.unwrap().len(), 501);
     assert_eq!(operator.list("other", 1000).await.unwrap().len(), 0);
 }
+
+#[tokio::test]
+async fn a_manifest_that_is_applied_again_neither_ends_nor_prolongs_a_lock() {
+    let Some(namespace) = Namespace::new() else {
+        return;
+    };
+    let lock = || namespace.locks().lock("k").with_ttl(60 * MINUTE);
+    let remaining = async || lock().status().await.unwrap().unwrap().remaining.unwrap();
+    let guard = lock().try_acquire().await.unwrap();
+    eventually("time passes", async || {
+        remaining().await < 60 * MINUTE - 2 * SECOND
+    })
+    .await;
+    let mut lease = namespace.lease("k");
+    lease["spec"]["holderIdentity"] = json!("");
+    lease["spec"]["leaseDurationSeconds"] = json!(1);
+    let path = format!("{}/k?fieldManager=git", leases(&namespace.name));
+    namespace.server.admin("PUT", &path, &lease.to_string());
+    assert!((50 * MINUTE..60 * MINUTE).contains(&remaining().await));
+    assert!(lock().try_acquire().await.unwrap_err().is_busy());
+    assert_eq!(guard.release().await.unwrap(), Released::Released);
+}

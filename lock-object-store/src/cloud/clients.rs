@@ -45,7 +45,8 @@ pub(super) fn s3(bucket: &Bucket) -> Client {
     let builder = builder.with_http_connector(Connector { authorities });
     let builder = builder.with_retry(RETRIES).with_bucket_name(&url.name);
     let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
-    bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()))
+    let built = bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()));
+    built.map_err(|error| error.with_advice("for a keyless login, set GOOGLE_BEARER_TOKEN"))
 }
 
 #[cfg(feature = "gcs")]

@@ -4,6 +4,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use lock_core::backend::kit::read_credentials_file;
 use lock_record::kit::REQUEST_LIMIT;
 use lock_tls::{Advice, Settings, client_config};
 use object_store::client::{HttpClient, HttpConnector};
@@ -35,7 +36,8 @@ impl Connector {
         let tls = match &self.authorities {
             None => USUAL.clone()?,
             Some(file) => {
-                let pem = std::fs::read(file).map_err(|error| format!("AWS_CA_BUNDLE: {error}"))?;
+                let pem = read_credentials_file(file)
+                    .map_err(|error| format!("AWS_CA_BUNDLE: {error}"))?;
                 let authorities = Some(pem);
                 Settings {
                     authorities,

@@ -42,6 +42,15 @@ async fn refusal(
     variables: &[(&str, &str)],
     answer: &'static str,
 ) -> (BackendError, String) {
+    let (result, received) = connect_to_mock(scheme, variables, move |_| answer).await;
+    (result.unwrap_err(), received)
+}
+
+async fn connect_to_mock(
+    scheme: &str,
+    variables: &[(&str, &str)],
+    mut answer: impl FnMut(&str) -> &'static str + Send + 'static,
+) -> (Result<ObjectStoreBackend, BackendError>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!(
         "{scheme}://locks?endpoint=http://{}",
@@ -63,7 +72,7 @@ async fn refusal(
                 request.push(byte.into());
             }
             log.lock().unwrap().push_str(&request);
-            let _ = client.write_all(answer.as_bytes()).await;
+            let _ = client.write_all(answer(&request).as_bytes()).await;
         }
     });
     let all = KEYS
@@ -71,13 +80,13 @@ async fn refusal(
         .chain([("GOOGLE_BEARER_TOKEN", "dummy-token")]);
     let builder = ObjectStoreBackend::builder(url);
     let builder = builder.with_variables(all.chain(variables.iter().copied()));
-    let error = builder.connect().await.unwrap_err();
+    let result = builder.connect().await;
     let received = received.lock().unwrap().clone();
-    (error, received)
+    (result, received)
 }
 
-const ACCEPTED: &str =
-    "HTTP/1.1 200 OK\r\nETag: \"1\"\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+const ACCEPTED: &str = "HTTP/1.1 200 OK\r\nETag: \"1\"\r\nx-goog-generation: 2\r\n\
+    Content-Length: 0\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn a_server_that_ignores_conditions_is_refused() {
@@ -132,5 +141,48 @@ async fn an_unusable_variable_is_refused_before_anything_is_sent() {
         let text = error.to_string();
         assert!(text.contains(named) && !text.contains("hunter2"), "{text}");
         assert_eq!(received, "");
+    }
+}
+
+const UNMET: &str = "HTTP/1.1 412 Precondition Failed\r\nConnection: close\r\n\r\n";
+
+#[tokio::test]
+async fn a_server_that_refuses_a_condition_that_holds_is_refused() {
+    let answer = |request: &str| {
+        if request.contains("-match: ") {
+            UNMET
+        } else {
+            ACCEPTED
+        }
+    };
+    let error = connect_to_mock("s3", &[], answer).await.0.unwrap_err();
+    assert!(
+        error.to_string().contains("whose condition holds"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn a_policy_may_demand_conditions() {
+    let answer = |request: &str| {
+        if !request.starts_with("PUT") || request.contains("if-match: \"1\"") {
+            ACCEPTED
+        } else if request.contains("-match: ") {
+            UNMET
+        } else {
+            "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n"
+        }
+    };
+    connect_to_mock("s3", &[], answer).await.0.unwrap();
+}
+
+#[test]
+fn no_error_of_a_damaged_url_has_its_secret() {
+    for url in lock_testkit::mutations("s3://b/f?margin=5s&endpoint=http://id:hunter2@127.0.0.1") {
+        let error = ObjectStoreBackend::builder(&url)
+            .with_variables(KEYS)
+            .connect_lazy()
+            .err();
+        assert!(!format!("{error:?}").contains("id:hunter2@"), "{url:?}");
     }
 }

@@ -56,11 +56,13 @@ impl ClientConnection {
             }
         });
         // The server would plan each statement anew for its first five runs, which takes longer
-        // than the runs. No plan gains from the values of the arguments.
+        // than the runs. No plan gains from the values of the arguments. A plan for a small table
+        // must not scan it after it has grown. The cost of a forbidden scan would start the JIT.
         let set_up = format!(
             "SELECT set_config('lock_timeout', '50ms', false), \
                set_config('client_min_messages', 'warning', false), \
                set_config('plan_cache_mode', 'force_generic_plan', false), \
+               set_config('enable_seqscan', 'off', false), set_config('jit', 'off', false), \
                set_config('default_transaction_isolation', 'read committed', false) \
              WHERE pg_backend_pid() = {}",
             announced_process(&client).await.unwrap_or_default()

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use futures_util::stream::{self, StreamExt as _};
 use lock_core::__plaintext_password as plaintext_password;
 use lock_core::BackendError;
@@ -177,6 +177,17 @@ impl Connector {
         self.first_to_answer(&addresses, open).await
     }
 
+    /// A text that identifies the server at `host`. `None` for a standby.
+    async fn primary_at(&self, mut host: Config) -> Result<Option<String>, BackendError> {
+        host.target_session_attrs(TargetSessionAttrs::Any);
+        let (client, messages) = self.open_host(&host).await?;
+        let connection = ClientConnection::start(client, messages, Box::new(|_, _| {})).await?;
+        let query = "SELECT date_part('epoch', pg_postmaster_start_time())::text \
+                     WHERE current_setting('transaction_read_only') = 'off'";
+        let row = connection.query(query).await?.pop();
+        Ok(row.and_then(|row| row.text(0).map(str::to_owned)))
+    }
+
     async fn first_to_answer<A: Clone, T, F: Future<Output = Result<T, BackendError>>>(
         &self,
         addresses: &[A],
@@ -262,6 +273,16 @@ impl Driver for Connector {
             hosts.iter().all(|host| is_local(host)),
             ENCRYPTION,
         )
+    }
+
+    async fn diagnose_hosts(&self) -> Vec<Finding> {
+        let hosts = self.authenticated().await.map(|it| hosts::split(&it));
+        let hosts = hosts.ok().filter(|it| it.len() > 1).unwrap_or_default();
+        let asked = hosts.into_iter().map(|host| async move {
+            let name = format!("{}:{}", hosts::names(&host).concat(), hosts::port(&host, 0));
+            (name, self.in_time(self.primary_at(host)).await)
+        });
+        Finding::of_hosts(join_all(asked).await)
     }
 
     /// Begins with the host that has answered last.

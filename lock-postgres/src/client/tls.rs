@@ -55,7 +55,7 @@ fn rustls(security: &Security) -> Result<tokio_postgres_rustls::MakeRustlsConnec
         None => Ok(None),
         // sqlx also takes the content of a file.
         Some(pem) if pem.trim_start().starts_with("-----") => Ok(Some(pem.clone().into_bytes())),
-        Some(file) => std::fs::read(file)
+        Some(file) => lock_core::backend::kit::read_credentials_file(file)
             .map(Some)
             .map_err(|error| invalid(format!("cannot read the file of {name}: {error}"))),
     };

@@ -69,6 +69,10 @@ impl Server {
         }))
     }
 
+    pub(crate) async fn diagnose_hosts(&self) -> Vec<Finding> {
+        self.0.driver.diagnose_hosts().await
+    }
+
     pub(crate) fn diagnose_tls(&self) -> Finding {
         self.0.driver.diagnose_tls()
     }

@@ -16,14 +16,18 @@ use crate::statement::Argument::{Bytes, Number, Word};
 use crate::statement::{self, Layout};
 
 impl Store {
-    pub(crate) async fn force(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
+    pub(crate) async fn force(
+        &self,
+        key: &LockKey,
+        wakes: bool,
+    ) -> Result<Option<Forced>, BackendError> {
         // A table with hidden rows would look as if all locks were free.
         self.database.examine().await?;
         let rows = self
             .database
             .run_on_row(&statement::FORCE, vec![key.into()], WAITS)
             .await?;
-        if !rows.is_empty() {
+        if wakes && !rows.is_empty() {
             self.wake(key).await;
         }
         // The row has the new token already.
@@ -37,6 +41,7 @@ impl Store {
         &self,
         key: &LockKey,
         condition: &ForceCondition,
+        wakes: bool,
     ) -> Result<ForceOutcome, BackendError> {
         self.database.examine().await?;
         let label = condition.label.as_ref().map(|label| format!(":{label}"));
@@ -61,7 +66,9 @@ impl Store {
             let longest = longest.map(|holder| holder.with_others(more));
             return Ok(longest.map_or(ForceOutcome::Free, ForceOutcome::NoMatch));
         }
-        self.wake(key).await;
+        if wakes {
+            self.wake(key).await;
+        }
         let reserved = rows.first().filter(|_| others == 0);
         let reserved = reserved.map(|row| FencingToken::new(row.unsigned(5)));
         Ok(ForceOutcome::Released(ForcedHolders::new(
@@ -71,7 +78,7 @@ impl Store {
 
     /// In a transaction of its own, which writes nothing. One that waits for a standby would block
     /// each `NOTIFY` on the server. If this fails, waiters find the lock free at their next poll.
-    async fn wake(&self, key: &LockKey) {
+    pub(super) async fn wake(&self, key: &LockKey) {
         let arguments = vec![Word(payload(key))];
         let _ = self
             .database

@@ -4,7 +4,8 @@
 WITH l AS MATERIALIZED (
   SELECT :columns, clock_timestamp() AS t FROM :table AS l WHERE key = $1 AND :is_ready
 )
-SELECT l.token, item.id, (date_part('epoch', item.ends - l.t) * 1e6)::bigint, 0, item.at_most,
+SELECT l.token, item.id,
+  (date_part('epoch', least(item.ends, l.t + '1000 years') - l.t) * 1e6)::bigint, 0, item.at_most,
   (date_part('epoch', l.t) * 1e6)::bigint, item.since
 FROM l, LATERAL (
   SELECT id, ends, at_most, (date_part('epoch', since) * 1e6)::bigint AS since, 0 AS place

@@ -23,6 +23,7 @@ WITH asked AS MATERIALIZED (
   FROM l, rest WHERE changed.key = $1 AND EXISTS (SELECT FROM held WHERE is_ended)
   RETURNING changed.token
 )
-SELECT l.token, id, (date_part('epoch', held.ends - l.t) * 1e6)::bigint, 0, is_ended,
+SELECT l.token, id,
+  (date_part('epoch', least(held.ends, l.t + '1000 years') - l.t) * 1e6)::bigint, 0, is_ended,
   (SELECT token FROM written)
 FROM l, held

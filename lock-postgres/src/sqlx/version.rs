@@ -245,10 +245,32 @@ fn value(row: &PgRow, index: usize) -> Result<Value, Error> {
         "INT4" => row.try_get::<Option<i32>, _>(index)?.map(Value::from),
         "INT8" => row.try_get::<Option<i64>, _>(index)?.map(Value::Number),
         "TEXT" => row.try_get::<Option<String>, _>(index)?.map(Value::from),
-        "BYTEA" => row.try_get::<Option<Vec<u8>>, _>(index)?.map(Value::Bytes),
+        "BYTEA" => match row.try_get::<Option<Vec<u8>>, _>(index) {
+            Ok(bytes) => bytes.map(Value::Bytes),
+            // sqlx reads only `bytea_output = hex`.
+            Err(error) => Some(Value::Bytes(
+                unescape(row.try_get_unchecked(index)?).ok_or(error)?,
+            )),
+        },
         _ => None,
     };
     Ok(value.unwrap_or(Value::Null))
+}
+
+/// Reads the format of `bytea_output = escape`.
+fn unescape(mut text: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while let Some((plain, rest)) = text.split_once('\\') {
+        bytes.extend(plain.bytes());
+        let (byte, rest) = match rest.strip_prefix('\\') {
+            Some(rest) => (b'\\', rest),
+            None => (u8::from_str_radix(rest.get(..3)?, 8).ok()?, rest.get(3..)?),
+        };
+        bytes.push(byte);
+        text = rest;
+    }
+    bytes.extend(text.bytes());
+    Some(bytes)
 }
 
 fn refusal(error: &Error) -> Option<Refusal> {

@@ -74,6 +74,7 @@ pub(crate) static WAKE: Statement = statement!("wake", &[Type::TEXT]);
 pub(crate) static FORCE_IF: Statement = statement!("force_if", &[BYTES, BYTES, Type::TEXT]);
 pub(crate) static DETAILS: Statement = statement!("details", &[BYTES]);
 pub(crate) static RIGHTS: Statement = statement!("rights", &[]);
+pub(crate) static DURABILITY: Statement = statement!("durability", &[]);
 pub(crate) static LIST: Statement = statement!("list", &[BYTES, NUMBER]);
 pub(crate) static BLOCKERS: Statement = statement!("blockers", &[BYTES]);
 pub(crate) static TERMINATE: Statement = statement!("terminate", &[NUMBER, Type::TEXT]);

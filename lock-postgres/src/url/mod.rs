@@ -3,6 +3,7 @@
 
 mod parameters;
 mod password_file;
+mod pitfalls;
 mod security;
 mod syntax;
 #[cfg(test)]
@@ -62,11 +63,14 @@ fn read(
     } else if is_named("port") {
         reader.values.remove("port");
     }
+    let mut warnings = pitfalls::find(&parts.parameters);
     for (name, value) in parts.parameters {
         reader.read_parameter(&name, value, url)?;
     }
     reader.read_variables(variable)?;
-    reader.finish()
+    let (settings, conflicts) = reader.finish()?;
+    warnings.extend(conflicts);
+    Ok((settings, warnings))
 }
 
 /// Whether earlier versions of this crate, which pass a URL to tokio-postgres, accept this one.
@@ -159,6 +163,11 @@ impl Reader {
         // Errors repeat these values, and would show the password of the second URL.
         if name != "application_name" && value.contains("://") {
             return Err("put a blank between two URLs".to_owned());
+        }
+        if name != "application_name" && value.to_ascii_lowercase().contains("password=") {
+            return Err(format!(
+                "`{name}` contains `password=`: check the separator before it"
+            ));
         }
         let value = match (name, self.values.remove(name)) {
             ("host" | "hostaddr" | "port", Some(first)) => format!("{first},{value}"),

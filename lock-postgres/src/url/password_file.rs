@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use lock_core::backend::kit::read_credentials_file;
 use lock_core::backend::kit::warn;
 
 use super::os_user;
@@ -38,7 +39,7 @@ impl PasswordFile {
             ));
             return None;
         }
-        Some(String::from_utf8_lossy(&fs::read(&self.0).ok()?).into_owned())
+        Some(String::from_utf8_lossy(&read_credentials_file(&self.0).ok()?).into_owned())
     }
 }
 

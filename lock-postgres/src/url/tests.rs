@@ -49,7 +49,7 @@ fn a_url_that_tokio_postgres_accepts_keeps_its_meaning() {
         "postgres://?host=one&host=two&port=1&port=2&options=-ca=b&options=-cc=d",
         r"host=one,two port=1 password='a \'b\' c' load_balance_hosts=random",
     ] {
-        assert_eq!(settings(url).config, config(url), "{url}");
+        assert_eq!(read_with(url, "").unwrap().0.config, config(url), "{url}");
     }
     let both = "postgres://localhost:1/shop?host=/run";
     let (settings, warnings) = read_with(both, "").unwrap();
@@ -187,5 +187,40 @@ fn no_error_contains_a_password() {
         "postgres://h?sslpassword=s3cret",
     ] {
         assert!(!error(url).contains("cret"), "{url}");
+    }
+}
+
+#[test]
+fn no_error_of_a_damaged_url_has_its_password() {
+    let valid = [
+        "postgres://app:hunter2@a:1,[::1]:2/shop?sslmode=require",
+        "host=db user='app' password=hunter2 port=1",
+    ];
+    for url in valid.into_iter().flat_map(lock_testkit::mutations) {
+        let said = read_with(&url, "").map_or_else(|error| error, |it| it.1.concat());
+        assert!(!said.contains("hunter2"), "{url:?}: {said}");
+    }
+}
+
+#[test]
+fn a_password_inside_another_value_is_refused() {
+    for url in [
+        "postgres://db/shop&password=hunter2",
+        "postgres://db?user=a;password=hunter2",
+        "host=db user= password=hunter2",
+    ] {
+        assert!(!error(url).contains("hunter2"), "{url}");
+    }
+}
+
+#[test]
+fn what_psql_reads_in_another_way_gets_a_warning() {
+    for url in [
+        "host=a host=b",
+        "postgres://db?sslmode=",
+        "postgres://db?sslmode=prefer&ssl=true",
+        "postgres://db?sslmode=disable&sslrootcert=system",
+    ] {
+        assert_eq!(read_with(url, "").unwrap().1.len(), 1, "{url}");
     }
 }

@@ -25,6 +25,7 @@ mod disk;
 mod fixture;
 mod hosts;
 mod migration;
+mod neighbours;
 mod processes;
 mod queue;
 mod schemas;

@@ -52,13 +52,17 @@ pub(super) struct StoreClock {
 }
 
 impl StoreClock {
-    /// Takes a sample, unless there is a recent one.
-    pub(super) async fn refresh(&self, store: &impl RecordStore) -> Result<(), BackendError> {
-        if self.is_recent() {
+    /// Takes a sample, unless there is a recent one that was not asked for before `since`.
+    pub(super) async fn refresh(
+        &self,
+        store: &impl RecordStore,
+        since: Option<Moment>,
+    ) -> Result<(), BackendError> {
+        if self.is_recent(since) {
             return Ok(());
         }
         let _turn = self.sampling.lock().await;
-        if !self.is_recent() {
+        if !self.is_recent(since) {
             let asked = Moment::now();
             let stamp = store.now().await?;
             *lock(&self.sample) = Some((stamp, Span::since(asked)));
@@ -66,8 +70,10 @@ impl StoreClock {
         Ok(())
     }
 
-    fn is_recent(&self) -> bool {
-        lock(&self.sample).is_some_and(|(_, span)| span.asked.elapsed() < SAMPLE_LASTS)
+    fn is_recent(&self, since: Option<Moment>) -> bool {
+        lock(&self.sample).is_some_and(|(_, Span { asked, .. })| {
+            asked.elapsed() < SAMPLE_LASTS && since.is_none_or(|it| asked.until(&it).is_zero())
+        })
     }
 
     /// The store's time at `moment`, which may be before the sample.

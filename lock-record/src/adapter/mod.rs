@@ -100,7 +100,7 @@ impl<S: RecordStore> RecordBackend<S> {
     ///
     /// It touches no record.
     pub async fn sample_clock(&self) -> Result<(), BackendError> {
-        self.clock.refresh(&self.store).await
+        self.clock.refresh(&self.store, None).await
     }
 
     /// Checks that the store keeps the contract of [`RecordStore`]: it refuses three kinds of
@@ -122,9 +122,14 @@ impl<S: RecordStore> RecordBackend<S> {
     }
 
     fn state(&self, view: &View<S::Version>, moment: Moment) -> LockState<Notes> {
+        view.state(moment, self.earliest(view, moment))
+    }
+
+    /// None of the store's clocks is before this time at `moment`.
+    fn earliest(&self, view: &View<S::Version>, moment: Moment) -> Option<Duration> {
         let store_time = self.clock.at(moment).zip(self.margin);
         let earliest = store_time.map(|(time, margin)| time.earliest.saturating_sub(margin));
-        view.state(moment, earliest)
+        earliest.max(*lock(&view.judged_at))
     }
 
     /// Tokens follow the store's clock. For a new record, the wall clock chooses a point between
@@ -250,7 +255,7 @@ impl<S: RecordStore> ForceRelease for RecordBackend<S> {
         let all = self.store.list(prefix).await?;
         let span = Span::since(asked);
         if self.margin.is_some() {
-            self.clock.refresh(&self.store).await?;
+            self.clock.refresh(&self.store, None).await?;
         }
         let held = all.iter().filter_map(|stored| {
             let record = record_of(stored).ok()?;

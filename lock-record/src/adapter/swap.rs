@@ -86,7 +86,7 @@ impl<S: RecordStore> RecordBackend<S> {
             let is_new = view.version.is_none() && matches!(purpose, Purpose::Attempt);
             let is_own = matches!(purpose, Purpose::Entry(owner) if view.has_written(owner));
             if is_new || !is_own && self.margin.is_some_and(|margin| view.needs_clock(margin)) {
-                self.clock.refresh(&self.store).await?;
+                self.clock.refresh(&self.store, None).await?;
             }
             // An answer without a write is true for the time of the read.
             let moment = if is_guess {
@@ -95,6 +95,21 @@ impl<S: RecordStore> RecordBackend<S> {
                 view.span.asked
             };
             let mut state = self.state(&view, moment);
+            let by_watching = view.state(moment, None);
+            if state.entries.len() < by_watching.entries.len() {
+                // An entry has ended by its stamp alone. If the store's clock was set back, a
+                // sample from before that write would make it look old.
+                state = if is_own {
+                    by_watching
+                } else {
+                    self.clock
+                        .refresh(&self.store, view.all_written_by())
+                        .await?;
+                    let time = self.earliest(&view, moment);
+                    *lock(&view.judged_at) = time;
+                    view.state(moment, time)
+                };
+            }
             removed = state.entries.iter().map(|it| it.owner.clone()).collect();
             let step = step(&mut state, self.now(is_new))?;
             removed.retain(|owner| state.entries.iter().all(|it| it.owner != *owner));

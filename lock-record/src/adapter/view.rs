@@ -8,13 +8,14 @@
 //! The holder counts its deadline from before its request, so both bounds reach the ttl later. A
 //! takeover is a swap against the version that was judged, so it fails after a renewal.
 
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use lock_core::{Moment, Owner};
 
 use super::clock::{Span, at_fastest};
 use crate::format::{Notes, Record, StoredEntry};
+use crate::lock;
 use crate::rules::{Entry, LockState, Remaining};
 
 /// One version of a record, as this client has read or written it.
@@ -28,6 +29,9 @@ pub(super) struct View<V> {
     /// A write against this version. Without an answer it may have been applied, and a slow store
     /// has no time for a refused write, a read and another write.
     pub(super) next_write: OnceLock<OwnWrite>,
+    /// A time of the store at which an entry has ended. A later sample of the clock can be less
+    /// exact, and must not bring the entry back.
+    pub(super) judged_at: Mutex<Option<Duration>>,
 }
 
 /// When the last write of an entry has happened, on the clock of this client.
@@ -69,7 +73,9 @@ impl<V> View<V> {
                 is_own: own.is_some(),
             })
         };
+        let is_same = |view: &&Self| record.entries.iter().all(|it| view.time_of(it).is_some());
         Self {
+            judged_at: Mutex::new(earlier.filter(is_same).and_then(|it| *lock(&it.judged_at))),
             writes: record.entries.iter().map(time_of).collect(),
             record,
             version,
@@ -105,6 +111,12 @@ impl<V> View<V> {
     pub(super) fn has_written(&self, owner: &Owner) -> bool {
         self.entries()
             .any(|(entry, time)| time.is_own && entry.owner == *owner)
+    }
+
+    /// A moment after the last write of each entry.
+    pub(super) fn all_written_by(&self) -> Option<Moment> {
+        let times = self.writes.iter().map(|time| time.before);
+        times.min_by_key(|time| time.until(&self.span.answered))
     }
 
     /// Whether the store's clock could show that an entry is older than this client knows. It

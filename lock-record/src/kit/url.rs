@@ -50,7 +50,8 @@ impl Url {
         }
         let margin = options
             .get("margin")
-            .map(|it| humantime::parse_duration(it));
+            // humantime panics at one sum of several parts, which needs more characters.
+            .map(|it| humantime::parse_duration(if it.len() > 20 { "" } else { it }));
         let no_duration = |_| invalid_url("margin is a duration, such as 5s");
         Ok(Self {
             scheme: scheme.to_ascii_lowercase(),

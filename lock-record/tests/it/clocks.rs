@@ -178,3 +178,15 @@ fn a_stamp_that_is_not_rounded_up_is_found() {
     world(|it| (it.flaw, it.margin) = (Some(Flaw::HidesResolution), Some(Duration::ZERO)))
         .assert_overlaps();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_clock_that_is_set_back_gives_no_second_holder() {
+    let sim = Sim::new(USUAL, 1);
+    sim.state().jump = 40 * SECOND;
+    let earlier = sim.process();
+    let _other = earlier.lock("other").try_acquire().await.unwrap();
+    sleep(SECOND).await;
+    sim.state().jump = Duration::ZERO;
+    let _held = sim.process().lock("k").try_acquire().await.unwrap();
+    assert!(earlier.lock("k").try_acquire().await.unwrap_err().is_busy());
+}

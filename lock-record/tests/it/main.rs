@@ -7,6 +7,7 @@
     reason = "a test"
 )]
 
+mod bad_input;
 mod check;
 mod clocks;
 mod conformance;

@@ -2,6 +2,7 @@
 
 mod cluster;
 pub(crate) mod connection;
+mod hosts;
 mod opening;
 pub(crate) mod repetition;
 mod resent;

@@ -13,12 +13,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::{__plaintext_password as plaintext_password, Moment};
+use lock_core::{__plaintext_password as plaintext_password, BackendError, Moment};
 
 use crate::connect::dial::{Connected, connect};
 use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint};
 use crate::driver::{Client, Connection};
 use crate::errors::failure::{Failure, FailureKind};
+use crate::errors::request_failed;
 use crate::reply::Reply;
 use question::{Question, no_answer};
 pub(crate) use watcher::Switch;
@@ -53,6 +54,20 @@ impl<C: Client> Sentinels<C> {
     /// How to connect to the primary, wherever it is.
     pub(super) const fn primary(&self) -> &Endpoint<C::Settings> {
         &self.primary
+    }
+
+    /// Each sentinel, and the primary that it names.
+    pub(super) async fn ask_each(&self) -> Vec<(String, Result<Option<String>, BackendError>)> {
+        let question = self.watcher.question();
+        let asked = question.sentinels.iter().map(|sentinel| async {
+            let primary = question.ask(sentinel, &mut None).await;
+            let primary = primary.map_err(|failure| request_failed(&failure));
+            (
+                sentinel.address.to_string(),
+                primary.map(|it| Some(it.to_string())),
+            )
+        });
+        join_all(asked).await
     }
 
     /// Connects to the primary as `primary` says, and returns its endpoint and the signal of

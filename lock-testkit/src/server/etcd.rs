@@ -68,6 +68,24 @@ impl EtcdServer {
         server
     }
 
+    /// Starts `etcd grpc-proxy` before this server.
+    #[must_use]
+    pub fn grpc_proxy(&self) -> Self {
+        let mut proxy = Self::new(&[]);
+        let port = proxy.port();
+        proxy.arguments = vec![
+            "grpc-proxy".into(),
+            "start".into(),
+            format!("--endpoints=127.0.0.1:{}", self.port()),
+            format!("--listen-addr=127.0.0.1:{port}"),
+        ];
+        proxy.spawn();
+        super::eventually("the proxy listens", || {
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
+        });
+        proxy
+    }
+
     fn new(more: &[&str]) -> Self {
         let (port, peer_port) = (Port::free(), Port::free());
         let has_tls = more.iter().any(|it| it.starts_with("--cert-file"));

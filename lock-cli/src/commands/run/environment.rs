@@ -7,6 +7,7 @@ use fencelock::{DistributedLock, FencingToken, LockGuard, LockKey};
 use tokio::time::sleep;
 
 use crate::commands::run::held::Held;
+use crate::failure::Failure;
 use crate::options::args::Run;
 use crate::store::Store;
 
@@ -15,6 +16,23 @@ const TOKENS: &str = "FENCELOCK_TOKENS";
 
 /// The variable with the prefix of the innermost of these locks.
 const PREFIX: &str = "FENCELOCK_PREFIX";
+
+/// Refuses so many keys that Linux would not start the command with their variables.
+pub(crate) fn check_size(run: &Run) -> Result<(), Failure> {
+    const MAX_VARIABLE_BYTES: usize = 128 << 10;
+    /// An item of [`TOKENS`], with a token from a clock.
+    const MARK_BYTES: usize = 34;
+    let keys = run
+        .keys
+        .iter()
+        .flat_map(|key| [run.store.prefix.len(), key.len(), 1]);
+    let longest = run.keys.len().saturating_mul(MARK_BYTES).max(keys.sum());
+    if cfg!(target_os = "linux") && longest > MAX_VARIABLE_BYTES {
+        let why = "the keys do not fit into the command's variables: use fewer or shorter ones";
+        return Err(Failure::usage(why));
+    }
+    Ok(())
+}
 
 /// The variables of the command, in addition to those of this process.
 pub(crate) fn environment(run: &Run, held: &Held) -> Vec<(&'static str, String)> {

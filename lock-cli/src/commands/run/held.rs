@@ -4,9 +4,10 @@ use std::io::{self, IsTerminal as _};
 use std::slice;
 use std::time::Duration;
 
+use fencelock::backend::Capabilities;
 use fencelock::{
-    DistributedLock, Holder, JobState, LocalHandoff, LockError, LockGuard, LockOptions,
-    LockSetGuard, LossReason, Period, PeriodGuard, Released, RenewalPolicy,
+    DistributedLock, Holder, JobState, LocalHandoff, LockBackend as _, LockError, LockGuard,
+    LockOptions, LockSetGuard, LossReason, Period, PeriodGuard, Released, RenewalPolicy,
 };
 use tokio::time::timeout;
 
@@ -55,9 +56,11 @@ pub(crate) fn period(run: &Run) -> Result<Option<Period>, Failure> {
     Ok(Some(period))
 }
 
-fn options(run: &Run) -> LockOptions {
-    let mut renewal = RenewalPolicy::per_ttl(RENEWALS_PER_TTL);
+fn options(can: Capabilities, run: &Run) -> LockOptions {
     let hold = &run.hold;
+    // A bucket bills each write, and GCS allows one a second. A longer grace needs more renewals.
+    let saves_writes = can.pause.is_some() && !can.wakeups && hold.grace() <= divide(hold.ttl, 3);
+    let mut renewal = RenewalPolicy::per_ttl(if saves_writes { 3 } else { RENEWALS_PER_TTL });
     if let Some(limit) = hold.hold_at_most {
         renewal = renewal.hold_at_most(limit);
     }
@@ -172,7 +175,10 @@ async fn outer_lock(store: &Store, run: &Run) -> Option<DistributedLock> {
 /// The lock of the first `--key`.
 fn first_lock(store: &Store, run: &Run) -> DistributedLock {
     let name = run.keys.first().map_or("", String::as_str);
-    store.locks.lock(name).with_options(options(run))
+    store
+        .locks
+        .lock(name)
+        .with_options(options(store.backend.capabilities(), run))
 }
 
 /// `None` if the period is done.
@@ -193,7 +199,10 @@ async fn take(
         };
         return Ok(guard.map(|guard| Held::Job(Box::new(guard))));
     }
-    let mut locks = store.locks.all(&run.keys).with_options(options(run));
+    let mut locks = store
+        .locks
+        .all(&run.keys)
+        .with_options(options(store.backend.capabilities(), run));
     if run.shared {
         locks = locks.shared();
     } else if let Some(holders) = run.at_most {
@@ -337,6 +346,20 @@ mod tests {
     use super::*;
     use crate::options::args::{Arguments, Task};
 
+    #[tokio::test(start_paused = true)]
+    async fn a_bucket_gets_three_renewals_per_ttl() {
+        let arguments = ["fencelock", "run", "--key", "k", "--", "true"];
+        let Task::Run(run) = Arguments::try_parse_from(arguments).unwrap().task else {
+            panic!("it is another task");
+        };
+        let (store, mut bucket) = (Scripted::honest(), Capabilities::default());
+        bucket.pause = Some(Duration::from_secs(1));
+        let locks = Locks::new(store.clone()).with_options(options(bucket, &run));
+        let _guard = locks.lock("k").acquire().await.unwrap();
+        sleep(run.hold.ttl * 10).await;
+        assert!((29..=34).contains(&store.calls_of(Op::Renew).len()));
+    }
+
     /// The clock is virtual.
     #[tokio::test(start_paused = true)]
     async fn one_lost_connection_leaves_time_to_renew_the_lock() {
@@ -346,7 +369,7 @@ mod tests {
                 panic!("it is another task");
             };
             let store = Scripted::honest();
-            let locks = Locks::new(store.clone()).with_options(options(&run));
+            let locks = Locks::new(store.clone()).with_options(options(store.capabilities(), &run));
             let guard = locks.lock("k").acquire().await.unwrap();
             // Two requests are lost with the connection. The next one waits for another connection.
             store

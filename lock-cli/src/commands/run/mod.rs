@@ -52,6 +52,7 @@ pub(crate) async fn run(run: Run) -> Result<u8, Failure> {
 async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure> {
     check_times(run)?;
     check_names(run)?;
+    environment::check_size(run)?;
     // Before connecting, which may take until the next period.
     let period = held::period(run)?;
     // Waiting for a lock includes waiting for its store.

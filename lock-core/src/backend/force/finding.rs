@@ -10,7 +10,7 @@ use crate::types::error::{BackendError, BackendErrorCause, BackendErrorKind};
 #[non_exhaustive]
 pub struct Finding {
     /// What was checked, in one word: `connection`, `tls`, `rights`, `eviction`, `table`,
-    /// `migration`, `directory`, `lock`, `quorum`, or a word of another store.
+    /// `migration`, `directory`, `hosts`, `durability`, `lock`, `jobs`, `quorum`, or another word.
     pub topic: &'static str,
     /// How the check has ended.
     pub verdict: Verdict,
@@ -110,6 +110,32 @@ impl Finding {
                 Self::new("tls", Verdict::Warning, text, advice)
             }
         }
+    }
+
+    /// The findings about the hosts of one URL: none if all lead to one store. Each host has its
+    /// name, and the store that it leads to. That is `None` if the host answers and does not tell.
+    #[must_use]
+    pub fn of_hosts(hosts: Vec<(String, Result<Option<String>, BackendError>)>) -> Vec<Self> {
+        let (mut findings, mut stores) = (Vec::new(), Vec::new());
+        for (host, store) in hosts {
+            match store {
+                Ok(store) => stores.extend(store.map(|store| (host, store))),
+                Err(error) => {
+                    let text = format!("{host} cannot be used now: {error}");
+                    let advice = "start this host, or correct it in the URL";
+                    findings.push(Self::new("hosts", Verdict::Warning, text, advice));
+                }
+            }
+        }
+        stores.dedup_by(|(_, next), (_, store)| next == store);
+        if let [(one, _), (other, _), ..] = stores.as_slice() {
+            let text = format!(
+                "{one} and {other} lead to different stores, so a lock can have two holders"
+            );
+            let advice = "name only hosts of one cluster, with one primary";
+            findings.push(Self::new("hosts", Verdict::Failed, text, advice));
+        }
+        findings
     }
 
     /// Whether locks do not work.

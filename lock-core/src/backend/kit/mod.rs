@@ -9,6 +9,7 @@
 //! | [`within`] | limits the time of an operator's call |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
 //! | [`CredentialsSource`] | asks the application for user and password for each new connection |
+//! | [`read_credentials_file`] | reads a password or certificates, with a size limit |
 //! | [`Batches`] | lets requests that are ready at the same time go out together |
 //! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
 //! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
@@ -22,6 +23,7 @@ mod addresses;
 mod backoff;
 mod batches;
 mod credentials;
+mod files;
 mod hedging;
 mod operators;
 mod per_runtime;
@@ -37,6 +39,7 @@ pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
 pub use self::batches::{Batches, PendingRequest};
 pub use self::credentials::CredentialsSource;
+pub use self::files::read_credentials_file;
 pub use self::hedging::hedged;
 pub use self::operators::{OPERATOR_TIMEOUT, within};
 pub use self::per_runtime::{PerRuntime, current_runtime};

@@ -9,6 +9,8 @@ use lock_core::{AcquireRequest, Attempt, BackendError, BackendErrorKind, LockKey
 
 use super::{Backend, Transport};
 use crate::driver::Client;
+use crate::locks::scripts;
+use crate::reply::Reply;
 
 /// The ttl of the locks that try the rights.
 const TTL: Duration = Duration::from_secs(10);
@@ -22,6 +24,7 @@ impl<C: Client> Backend<C> {
                 return vec![Finding::not_connected(&error)];
             }
             findings.push(Finding::passed("connection", format!("{self} answers")));
+            findings.extend(deployment.diagnose_hosts().await);
             findings.push(deployment.diagnose_tls());
         }
         // Only the first attempt of a backend checks the rights.
@@ -32,6 +35,16 @@ impl<C: Client> Backend<C> {
         };
         findings.push(Box::pin(unchecked.diagnose_rights(key)).await);
         findings.push(self.diagnose_eviction().await);
+        if !self.is_native()
+            && let Ok(Ok(Reply::List(forgets))) =
+                self.try_run(&scripts::PERSISTENCE, &[], &[]).await
+            && !forgets.is_empty()
+        {
+            let text = "the server has no append-only file, so after a restart a lock can get a \
+                        second holder, and a job that is done can run again";
+            let advice = "set appendonly yes and appendfsync always";
+            findings.push(Finding::new("durability", Verdict::Warning, text, advice));
+        }
         findings
     }
 
@@ -45,10 +58,7 @@ impl<C: Client> Backend<C> {
                               +del +pexpire +pttl +time +publish +subscribe +unsubscribe +ping";
                 return rights(Verdict::Failed, &error.to_string(), advice);
             }
-            Err(error) => {
-                let advice = "check again when the server grants locks";
-                return rights(Verdict::Unknown, &error.to_string(), advice);
-            }
+            Err(error) => return unknown_rights(&error),
         }
         if self.is_ordered() && !self.has_queues() {
             let text = "waiters are served in no order, and locks cannot be shared";
@@ -59,6 +69,12 @@ impl<C: Client> Backend<C> {
         if self.has_clock()
             && let Err(error) = self.take_and_release(key, UNLIMITED).await
         {
+            if !matches!(
+                error.kind(),
+                BackendErrorKind::Permanent | BackendErrorKind::Unsupported
+            ) {
+                return unknown_rights(&error);
+            }
             let text = format!("locks cannot be shared: {error}");
             let advice = "give the user +zadd +zrangebyscore +zrem +zscore +zcount +zrange \
                           +pexpireat";
@@ -77,4 +93,13 @@ impl<C: Client> Backend<C> {
             Attempt::Busy(_) => Ok(()),
         }
     }
+}
+
+fn unknown_rights(error: &BackendError) -> Finding {
+    Finding::new(
+        "rights",
+        Verdict::Unknown,
+        error,
+        "check again when the server grants locks",
+    )
 }

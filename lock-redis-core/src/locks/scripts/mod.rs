@@ -93,6 +93,7 @@ scripts! {
 
     /// No keys, no arguments.
     EVICTION: "prelude", "eviction";
+    PERSISTENCE: "persistence";
 }
 
 /// How many locks one call takes or releases. In a longer call, each lock would cost the server

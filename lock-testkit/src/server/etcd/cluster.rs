@@ -16,8 +16,18 @@ impl EtcdCluster {
     /// Starts the members, and waits until they have a leader.
     #[must_use]
     pub fn start() -> Self {
+        Self::start_behind(|port| port)
+    }
+
+    /// The same, with proxies between the members. `proxy` maps a member's port to its proxy's.
+    #[must_use]
+    pub fn start_behind(proxy: impl FnMut(u16) -> u16) -> Self {
         let mut members = [(); 3].map(|()| EtcdServer::new(&["--pre-vote"]));
-        let peers = Peers::start(&members.each_ref().map(|it| it.peer_port.number()));
+        let ports = members
+            .each_ref()
+            .map(|it| it.peer_port.number())
+            .map(proxy);
+        let peers = Peers::start(&ports);
         for (member, port) in members.iter_mut().zip(&peers.ports) {
             member.join(*port, &peers.ports);
             member.spawn();

@@ -1,0 +1,49 @@
+//! Bad input for parsers.
+
+const PIECES: [&str; 28] = [
+    "",
+    ":",
+    "/",
+    "://",
+    "@",
+    "?",
+    "&",
+    "=",
+    "#",
+    ",",
+    ";",
+    "[",
+    "]",
+    "%",
+    "%ff",
+    "%00",
+    " ",
+    "\n",
+    "\0",
+    "'",
+    "\"",
+    "\\",
+    "ü",
+    "-1",
+    ".",
+    "0",
+    "18446744073709551615",
+    "18446744073709551615s 1000ms",
+];
+
+/// 2,000 copies of `valid`, each with up to three changes. They are the same in each run.
+pub fn mutations(valid: &str) -> impl Iterator<Item = String> {
+    let mut random = fastrand::Rng::with_seed(1);
+    (0..2000).map(move |_| {
+        let mut text: Vec<_> = valid.chars().collect();
+        for _ in 0..random.u8(1..=3) {
+            let start = random.usize(..=text.len());
+            let end = start.saturating_add(random.usize(..4)).min(text.len());
+            text.splice(
+                start..end,
+                random.choice(PIECES).unwrap_or_default().chars(),
+            );
+        }
+        text.into_iter().collect()
+    })
+}
