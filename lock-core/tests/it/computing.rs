@@ -93,3 +93,17 @@ fn limits_end_the_lock_of_a_holder_that_hangs() {
         });
     }
 }
+
+#[tokio::test]
+async fn a_renewal_without_a_connection_is_not_repeated_after_the_release() {
+    let backend = backend();
+    backend.on(Op::Renew).next(Effect::Ask);
+    let locks = often_renewed(locks(&backend));
+    let guard = locks.lock("k").acquire().await.unwrap();
+    let renewal = backend.next_call().await;
+    drop(guard);
+    sleep(600 * MS).await;
+    renewal.fail(lock_core::BackendError::transient("cannot connect"));
+    sleep(SECOND).await;
+    assert_eq!(backend.calls_of(Op::Renew).len(), 1);
+}

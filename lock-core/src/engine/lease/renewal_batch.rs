@@ -107,11 +107,10 @@ impl RenewalBatch {
         let mut answers = request(store, &self.renewals, timeout).await;
         let mut sent_at = vec![sent; self.renewals.len()];
         // Twice, because the first renewal on a server may have to load its script.
-        for is_repeated in [false, true] {
+        for _ in 0..2 {
             let is_connecting =
                 sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(may_lack_connection);
-            let has_ended = || self.renewals.iter().any(|it| it.lease.check().is_err());
-            if !is_connecting || !threads::is_here() || is_repeated && has_ended() {
+            if !is_connecting || !threads::is_here() {
                 break;
             }
             let resent = Moment::now();
@@ -149,7 +148,8 @@ impl RenewalBatch {
             loop {
                 timer::sleep(SLOW_CONNECTION).await;
                 let answers = request_again(&self.store, &self.renewals, timeout).await;
-                if !answers.is_empty() && !answers.iter().any(may_lack_connection) {
+                if answers.len() == self.renewals.len() && !answers.iter().any(may_lack_connection)
+                {
                     return Some(answers);
                 }
             }
@@ -196,11 +196,25 @@ async fn request(store: &StoreHandle, renewals: &[Renewal], timeout: Duration) -
     answers.unwrap_or_default()
 }
 
+/// Leaves out the leases that have ended since the first request.
 async fn request_again(store: &StoreHandle, renewals: &[Renewal], timeout: Duration) -> Answers {
-    for Renewal { lease, ttl } in renewals {
+    let live = renewals.iter().map(|renewal| {
+        let Renewal { lease, ttl } = renewal;
+        lease.check().ok()?;
         lease.state().record_request(Moment::now(), *ttl);
+        Some(renewal.clone())
+    });
+    let live: Vec<_> = live.collect();
+    let to_send: Vec<_> = live.iter().flatten().cloned().collect();
+    let mut answers = Vec::new().into_iter();
+    if !to_send.is_empty() {
+        answers = request(store, &to_send, timeout).await.into_iter();
     }
-    request(store, renewals, timeout).await
+    let answers = live.iter().map_while(|renewal| match renewal {
+        Some(_) => answers.next(),
+        None => Some(Err(BackendError::permanent("the lease has ended"))),
+    });
+    answers.collect()
 }
 
 /// The outcome is unknown if only some members of a quorum have a connection.
