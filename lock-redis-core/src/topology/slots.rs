@@ -1,6 +1,6 @@
 //! Which node of a cluster has which slot.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use lock_core::{LockKey, Moment};
@@ -31,6 +31,8 @@ pub(super) struct SlotMap {
     ranges: Vec<Range>,
     /// Slots that have moved since the ranges were read.
     moved: HashMap<u16, Address>,
+    /// The ids of the nodes that have slots.
+    primaries: HashSet<Vec<u8>>,
     /// When the ranges were read, or [`begin_refresh`](Self::begin_refresh) returned `true`.
     refreshed: Option<Moment>,
 }
@@ -64,6 +66,20 @@ impl SlotMap {
         self.refreshed = Some(Moment::now());
     }
 
+    /// Reads the ids in a reply to `CLUSTER SLOTS`. Returns whether a primary has lost all its
+    /// slots. A node that only has a new address keeps its id.
+    pub(super) fn replace_primaries(&mut self, reply: &Reply) -> bool {
+        let ids =
+            items(reply)
+                .iter()
+                .filter_map(|range| match items(items(range).get(2)?).get(2)? {
+                    Reply::Text(id) => Some(id.clone()),
+                    _ => None,
+                });
+        let former = std::mem::replace(&mut self.primaries, ids.collect());
+        !former.is_subset(&self.primaries)
+    }
+
     /// Whether the caller must read the ranges again, because they are old. Returns `true` once per
     /// [`REFRESH_INTERVAL`].
     pub(super) fn begin_refresh(&mut self) -> bool {
@@ -73,6 +89,13 @@ impl SlotMap {
             self.refreshed = Some(Moment::now());
         }
         begins
+    }
+}
+
+fn items(reply: &Reply) -> &[Reply] {
+    match reply {
+        Reply::List(items) => items,
+        _ => &[],
     }
 }
 
@@ -170,6 +193,19 @@ mod tests {
         assert_eq!(slot("foo{}{bar}"), slot("foo{}{bar}"));
         assert_ne!(slot("foo{}{bar}"), slot("bar"));
         assert_eq!(slot("foo{{bar}}zap"), slot("{bar"));
+    }
+
+    #[test]
+    fn a_new_address_is_no_failover() {
+        let mut map = SlotMap::default();
+        let mut has_failed_over = |port, id: &str| {
+            let owner = vec![Reply::Nil, Reply::Number(port), Reply::Text(id.into())];
+            let range = vec![Reply::Number(0), Reply::Number(9), Reply::List(owner)];
+            map.replace_primaries(&Reply::List(vec![Reply::List(range)]))
+        };
+        assert!(!has_failed_over(1, "a"));
+        assert!(!has_failed_over(2, "a"));
+        assert!(has_failed_over(3, "b"));
     }
 
     #[test]

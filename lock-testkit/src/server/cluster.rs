@@ -101,6 +101,14 @@ impl RedisCluster {
             ok(&replica.cli(&["CLUSTER", "REPLICATE", master]));
         }
         self.wait_until_up();
+        // A cluster that needs no full coverage is up before that.
+        super::eventually("all nodes know all slots", || {
+            let mut infos = self.nodes.iter().map(|it| it.cli(&["CLUSTER", "INFO"]));
+            infos.all(|it| {
+                it.text()
+                    .contains(&format!("cluster_slots_assigned:{SLOTS}"))
+            })
+        });
         super::eventually("all nodes know the replicas, which are linked", || {
             let known =
                 |node: &RedisServer| lines(node).iter().filter(|line| line.flag("slave")).count();

@@ -14,6 +14,7 @@ use super::{Cluster, Wait};
 use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::Client;
 use crate::errors::{cannot_connect, no_connection_within};
+use crate::reply::Reply;
 use crate::topology::slots::{self, Range};
 
 impl<C: Client> Cluster<C> {
@@ -118,12 +119,13 @@ impl<C: Client> Cluster<C> {
     }
 
     /// Keeps the nodes that have slots, and the seeds.
-    fn replace_slots(&self, ranges: Vec<Range>) {
+    fn replace_slots(&self, ranges: Vec<Range>, reply: &Reply) {
+        let has_failed_over = self.slots().replace_primaries(reply);
         let former_owners = self.slots().owners();
         let mut state = self.state();
         state.nodes.retain(|address, node| {
             let has_slots = ranges.iter().any(|(_, _, owner)| owner == address);
-            if !has_slots && former_owners.contains(address) {
+            if has_failed_over && !has_slots && former_owners.contains(address) {
                 node.demotions.fetch_add(1, Ordering::Relaxed);
             }
             has_slots || self.info.seeds.contains(address)
@@ -149,9 +151,9 @@ impl<C: Client> Cluster<C> {
         let mut last = BackendError::transient("no node of the cluster is known");
         while let Some(answer) = answers.next().await {
             match answer {
-                Ok(ranges) => {
+                Ok((ranges, reply)) => {
                     is_answered.store(true, Ordering::Relaxed);
-                    self.replace_slots(ranges);
+                    self.replace_slots(ranges, &reply);
                     return Ok(());
                 }
                 Err(error) => last = error,
@@ -165,7 +167,7 @@ impl<C: Client> Cluster<C> {
         address: &Address,
         wait: Wait,
         is_answered: &AtomicBool,
-    ) -> Result<Vec<Range>, BackendError> {
+    ) -> Result<(Vec<Range>, Reply), BackendError> {
         let node = self.node(address);
         let open = node.open(wait).await?;
         // Requests wait for this, so it must also find out which connections do not answer.
@@ -175,7 +177,7 @@ impl<C: Client> Cluster<C> {
         let reply = sent.await;
         let reply = reply.map_err(|failure| cannot_connect(&address.to_string(), &failure))?;
         match slots::parse_ranges(&reply, address) {
-            Some(ranges) if !ranges.is_empty() => Ok(ranges),
+            Some(ranges) if !ranges.is_empty() => Ok((ranges, reply)),
             Some(_) => Err(BackendError::transient(
                 "the cluster has no slots yet, or its nodes have no host names (`cluster-announce-hostname`)",
             )),
