@@ -34,7 +34,8 @@ const PACE: Duration = Duration::from_millis(2500);
 pub(crate) struct Connector {
     url: Url,
     credentials: Option<CredentialsSource>,
-    /// The index of the member that is tried first: the last one that has answered.
+    /// The index of the member that is tried first. It follows that of the last connection, which
+    /// is replaced because its member is gone, silent or without a leader.
     preferred: AtomicUsize,
     /// The id of the cluster of the last connection, or 0.
     cluster: AtomicU64,
@@ -65,6 +66,12 @@ impl Connector {
             preferred: AtomicUsize::new(0),
             cluster: AtomicU64::new(0),
         })
+    }
+
+    /// The next connection goes to the same member, which only needs another login.
+    pub(super) fn prefer(&self, member: &Member) {
+        let index = self.url.members.iter().position(|it| it == member);
+        self.preferred.store(index.unwrap_or(0), Ordering::Relaxed);
     }
 
     const fn uses_tls(&self) -> bool {
@@ -247,7 +254,9 @@ impl Connect for Connector {
         let open = |(index, member): (usize, Member)| async move {
             let opened = self.open(&member, login).await;
             match &opened {
-                Ok(_) => self.preferred.store(index, Ordering::Relaxed),
+                Ok(_) => self
+                    .preferred
+                    .store(index.saturating_add(1), Ordering::Relaxed),
                 Err(error) => drop(failures().insert(index, error.to_string())),
             }
             opened

@@ -99,6 +99,9 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(status) => status,
             };
+            if error::needs_login(&status) {
+                self.connector().prefer(&open.member);
+            }
             if error::ends_connection(&status) {
                 self.0.discard(&open);
             }

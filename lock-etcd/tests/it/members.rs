@@ -118,3 +118,14 @@ async fn no_lock_relies_on_a_lease_that_a_former_leader_knew() {
     assert!(remaining(&client, &extended).await > 2 * LASTING);
     assert!(remaining(&client, &released).await > LASTING / 2);
 }
+
+#[tokio::test]
+async fn the_request_after_a_timeout_goes_to_another_member() {
+    need_etcd!();
+    let (frozen, other) = (EtcdServer::start(), SHARED.port());
+    let client = connect(&format!("{},127.0.0.1:{other}", frozen.url())).await;
+    frozen.pause();
+    let _ = timeout(2 * SECOND, client.inspect(&key("k"))).await;
+    let answer = timeout(10 * SECOND, client.inspect(&key("k"))).await;
+    answer.unwrap().unwrap();
+}
