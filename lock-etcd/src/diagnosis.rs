@@ -3,6 +3,8 @@
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::{BackendError, BackendErrorKind, LockKey, Owner};
 
+use crate::client::messages::{LeaseGrant, Txn};
+use crate::client::{Effect, Keys};
 use crate::locks::Store;
 
 pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
@@ -24,7 +26,12 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
         Err(error) => Finding::new("rights", Verdict::Unknown, error, "run the check again"),
     };
     let mut findings = vec![Finding::passed("connection", answers)];
-    findings.extend(connector.diagnose_hosts().await);
+    let lease = store.client.call(LeaseGrant { ttl: 60 }, Effect::None);
+    let lease = lease.await.map_or(0, |lease| lease.id);
+    findings.extend(connector.diagnose_hosts(lease).await);
+    if !rights.is_failure() {
+        findings.extend(diagnose_limit(store, key).await);
+    }
     findings.extend([connector.diagnose_tls(), rights]);
     if key.prefix().chars().skip(1).any(|it| it == '/') {
         let text = "slashes inside the prefix are stored as %2F, so these locks do not exclude \
@@ -33,6 +40,24 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
         findings.push(Finding::new("prefix", Verdict::Warning, text, advice));
     }
     findings
+}
+
+/// Sends as many conditions as a full batch of renewals.
+async fn diagnose_limit(store: &Store, key: &LockKey) -> Option<Finding> {
+    let condition = Keys::one(&store.folder.directory(key).slot(0)).are_absent();
+    let transaction = Txn {
+        compare: vec![condition; 64],
+        ..Txn::default()
+    };
+    let error = store.client.call(transaction, Effect::None).await.err();
+    let error = error.filter(|error| error.kind() == BackendErrorKind::Permanent)?;
+    let text = format!("a process with many locks cannot renew them: {error}");
+    Some(Finding::new(
+        "limits",
+        Verdict::Warning,
+        text,
+        "set --max-txn-ops to 64 or more",
+    ))
 }
 
 fn not_connected(error: &BackendError) -> Finding {

@@ -132,7 +132,10 @@ impl Entry {
     pub(crate) fn holder(&self) -> Holder {
         let Some(value) = &self.value else {
             let key = String::from_utf8_lossy(&self.stored.key);
-            return Holder::new().with_id(Some(Owner::id_of(&key)));
+            let label = self.is_nested.then(|| format!("the lock {key} below it"));
+            return Holder::new()
+                .with_id(Some(Owner::id_of(&key)))
+                .with_label(label);
         };
         Holder::new()
             .with_label(Owner::label_in(&value.owner).map(str::to_owned))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::Role;
-use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails, Verdict};
 use lock_core::backend::kit::{OPERATOR_TIMEOUT, within};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
@@ -138,8 +138,16 @@ impl ForceRelease for PostgresBackend {
         within(OPERATOR_TIMEOUT, self.store.details(key)).await
     }
 
-    async fn diagnose(&self, _: &LockKey) -> Vec<Finding> {
-        self.store.database.diagnose().await
+    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        let mut findings = self.store.database.diagnose().await;
+        if let Some(listener) = self.listener.as_ref().filter(|it| it.has_own_url())
+            && !findings.iter().any(Finding::is_failure)
+            && let Err(error) = within(OPERATOR_TIMEOUT, listener.subscribe(key, None)).await
+        {
+            let advice = "name the database of the locks in the URL for wake-ups";
+            findings.push(Finding::new("wakeups", Verdict::Warning, error, advice));
+        }
+        findings
     }
 
     async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {

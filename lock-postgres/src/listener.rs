@@ -109,6 +109,10 @@ impl Listener {
         *lock(&self.0.hears)
     }
 
+    pub(crate) fn has_own_url(&self) -> bool {
+        self.0.locks.is_some()
+    }
+
     pub(crate) fn channel(&self) -> u32 {
         self.0.channel
     }

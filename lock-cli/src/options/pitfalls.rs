@@ -82,7 +82,9 @@ pub(crate) fn print_without_secrets(error: &clap::Error) -> std::io::Result<()> 
     use std::io::Write as _;
     let secret = error.context().find_map(|(_, value)| match value {
         ContextValue::String(text)
-            if text.contains("://") || text.contains("password") && text.contains('=') =>
+            if text.contains("://")
+                || text.contains(':') && text.contains('@')
+                || text.contains("password") && text.contains('=') =>
         {
             Some(text)
         }

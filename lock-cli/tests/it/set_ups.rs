@@ -1,15 +1,15 @@
 //! `fencelock check` names each wrong set-up, and finds nothing on a healthy store.
 
-use lock_testkit::server::{Port, PostgresServer};
+use lock_testkit::server::{Port, PostgresServer, RedisCluster, RedisOptions};
 use serde_json::Value;
 
 use crate::common::{Stage, told};
 
 /// `expected` has the topic and the verdict of each finding that is not ok.
 #[track_caller]
-fn assert_finds(stage: &Stage, url: &str, prefix: &str, expected: &str) {
-    let mut check = stage.tool(["check", "--json", "--prefix", prefix, "--url", url]);
-    let output = check.output().unwrap();
+fn assert_finds(stage: &Stage, url: &str, option: &str, expected: &str) {
+    let mut check = stage.tool(["check", "--json", "--url", url]);
+    let output = check.args(option.split_whitespace()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     let findings = printed
         .lines()
@@ -40,11 +40,55 @@ fn on_redis() {
             "SADD {fencelock-check}:fencelock:done1 data",
             "jobs:warning",
         ),
-        ("CONFIG SET maxmemory 1", "rights:unknown lock:failed"),
+        (
+            "CONFIG SET maxmemory 1",
+            "rights:unknown limits:warning lock:failed",
+        ),
     ] {
         stage.server.cli(&change.split(' ').collect::<Vec<_>>());
         assert_finds(&stage, &stage.server.url(), "", expected);
     }
+}
+
+#[test]
+fn on_a_redis_cluster() {
+    let (stage, down) = (Stage::new(), Port::free());
+    let [cluster, other] = [2, 1].map(|it| RedisCluster::with(&RedisOptions::new(), it, 0));
+    let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let beside = |port| {
+        format!(
+            "redis-cluster://localhost:{},127.0.0.1:{port}",
+            first.port()
+        )
+    };
+    for (node, expected) in [
+        (&other.nodes[0], "durability:warning durability:warning"),
+        (first, "durability:warning"),
+        (second, ""),
+    ] {
+        node.cli(&["CONFIG", "SET", "appendonly", "yes"]);
+        node.cli(&[
+            "CONFIG",
+            "SET",
+            "cluster-preferred-endpoint-type",
+            "unknown-endpoint",
+        ]);
+        // A cluster can name nodes on other machines.
+        let expected = format!("tls:warning {expected}");
+        assert_finds(&stage, &beside(second.port()), "", expected.trim());
+    }
+    assert_finds(
+        &stage,
+        &beside(down.number()),
+        "",
+        "hosts:warning tls:warning",
+    );
+    assert_finds(
+        &stage,
+        &beside(other.nodes[0].port()),
+        "",
+        "hosts:failed tls:warning",
+    );
 }
 
 #[test]
@@ -72,6 +116,14 @@ fn on_postgres() {
     ] {
         assert_finds(&stage, &url, "", expected);
     }
+    for (url, expected) in [(server.url(), ""), (other.url(), "wakeups:warning")] {
+        assert_finds(
+            &stage,
+            &server.url(),
+            &format!("--wakeup-url={url}"),
+            expected,
+        );
+    }
     server.sql("ALTER TABLE fencelock SET UNLOGGED");
     assert_finds(
         &stage,
@@ -88,21 +140,28 @@ fn on_etcd() {
     if !EtcdServer::is_here() {
         return;
     }
-    let (stage, server, other, down) = (
-        Stage::new(),
-        EtcdServer::start(),
-        EtcdServer::start(),
-        Port::free(),
-    );
+    let (stage, down) = (Stage::new(), Port::free());
+    // Both get the same cluster id, as two machines with the default settings do.
+    let peer = format!("http://127.0.0.1:{}", down.number());
+    let [server, other] = ["--max-txn-ops=64", "--max-txn-ops=63"].map(|limit| {
+        let advertised = format!("--initial-advertise-peer-urls={peer}");
+        EtcdServer::start_with(&[
+            limit,
+            "--name=a",
+            &advertised,
+            &format!("--initial-cluster=a={peer}"),
+        ])
+    });
     let proxy = server.grpc_proxy();
     let beside = |port| format!("{},127.0.0.1:{port}", server.url());
-    for (url, prefix, expected) in [
+    for (url, option, expected) in [
         (proxy.url(), "", ""),
-        (beside(proxy.port()), "/shop:", ""),
-        (server.url(), "/locks/shop/", "prefix:warning"),
+        (other.url(), "", "limits:warning"),
+        (beside(proxy.port()), "--prefix=/shop:", ""),
+        (server.url(), "--prefix=/locks/shop/", "prefix:warning"),
         (beside(down.number()), "", "hosts:warning"),
         (beside(other.port()), "", "hosts:failed"),
     ] {
-        assert_finds(&stage, &url, prefix, expected);
+        assert_finds(&stage, &url, option, expected);
     }
 }

@@ -94,6 +94,12 @@ fn bad_input_is_a_usage_error_without_a_secret() {
     for (typed, part) in [
         ("check redis://:hunter2@127.0.0.1", "--url"),
         ("redis://:hunter2@127.0.0.1", "--url"),
+        ("check :hunter2@127.0.0.1", "--url"),
+        ("list --url redis+unix:///x&pass=hunter2", "separator"),
+        (
+            "list --url sentinel://127.0.0.1?sentinelServiceName=m;password=hunter2",
+            "separator",
+        ),
         ("list --password-file /dev/zero", "4 MiB"),
         (
             "run -k k --wait 18446744073709551615s1000ms -- true",

@@ -11,7 +11,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::{Connect, CredentialsSource, Resolver, first_to_answer, warn};
+use lock_core::backend::kit::{
+    Connect, CredentialsSource, Resolver, first_to_answer, warn, within,
+};
 use lock_core::backend::plaintext_password;
 use lock_core::{BackendError, BackendErrorKind};
 use tokio::net::TcpStream;
@@ -21,7 +23,7 @@ use tonic::{Code, Status};
 use super::connection::Connection;
 use super::error::{Effect, classify, root_cause};
 use super::keys::Keys;
-use super::messages::Authenticate;
+use super::messages::{Authenticate, LeaseTimeToLive};
 use super::tls::Tls;
 use crate::url::{Member, Url, invalid};
 
@@ -84,13 +86,18 @@ impl Connector {
         Finding::tls(self.uses_tls(), is_local, "use etcds://")
     }
 
-    /// Connects to each of several members.
-    pub(crate) async fn diagnose_hosts(&self) -> Vec<Finding> {
+    /// Connects to each of several members. Servers with default settings have the same cluster id,
+    /// so each is also asked whether it knows `lease`.
+    pub(crate) async fn diagnose_hosts(&self, lease: i64) -> Vec<Finding> {
         let cluster_of = async |member| {
             let login = self.login().await?;
-            let opened = timeout(CONNECT_TIMEOUT, self.open(member, &login)).await;
-            let connection = opened.map_err(|_| self.no_answer())??;
-            Ok(connection.cluster.map(|id| id.to_string()))
+            let ask = async {
+                let connection = self.open(member, &login).await?;
+                let left = connection.call(LeaseTimeToLive { id: lease }).await;
+                let left = left.map_err(|status| self.refusal(&status, member))?.ttl;
+                Ok(Some(format!("{:?} {}", connection.cluster, left > 0)))
+            };
+            within(CONNECT_TIMEOUT, ask).await
         };
         let members = &self.url.members;
         if members.len() == 1 {

@@ -164,9 +164,10 @@ impl Reader {
         if name != "application_name" && value.contains("://") {
             return Err("put a blank between two URLs".to_owned());
         }
-        if name != "application_name" && value.to_ascii_lowercase().contains("password=") {
+        let has = |word| value.to_ascii_lowercase().contains(word);
+        if !matches!(name, "application_name" | "options") && (has("password=") || has("pwd=")) {
             return Err(format!(
-                "`{name}` contains `password=`: check the separator before it"
+                "`{name}` contains a password: check the separator before it"
             ));
         }
         let value = match (name, self.values.remove(name)) {

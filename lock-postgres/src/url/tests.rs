@@ -45,6 +45,7 @@ fn a_url_that_tokio_postgres_accepts_keeps_its_meaning() {
     for url in [
         "postgres://app:a?b=c#d%ff@one:1,[::1]:2,%2Frun:3/my%20shop",
         "postgres://app@one:1,two:2/?options=-c%20search_path%3Da&application_name=a+b",
+        "postgres://db:1?options=-c%20app.password%3Dx",
         "postgres://db:1?keepalives_retries=3&connect_timeout=4&channel_binding=require",
         "postgres://?host=one&host=two&port=1&port=2&options=-ca=b&options=-cc=d",
         r"host=one,two port=1 password='a \'b\' c' load_balance_hosts=random",
@@ -206,6 +207,7 @@ fn no_error_of_a_damaged_url_has_its_password() {
 fn a_password_inside_another_value_is_refused() {
     for url in [
         "postgres://db/shop&password=hunter2",
+        "postgres://db/shop;pwd=hunter2",
         "postgres://db?user=a;password=hunter2",
         "host=db user= password=hunter2",
     ] {

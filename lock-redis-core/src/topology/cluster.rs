@@ -309,7 +309,7 @@ impl<C: Client> Cluster<C> {
         Arc::clone(node)
     }
 
-    fn slots(&self) -> MutexGuard<'_, SlotMap> {
+    pub(super) fn slots(&self) -> MutexGuard<'_, SlotMap> {
         let slots = self.info.slots.lock();
         slots.unwrap_or_else(PoisonError::into_inner)
     }

@@ -21,7 +21,7 @@ impl<C: Client> Deployment<C> {
                         slots: Mutex::default(),
                     }));
                     let owners = cluster.owners().await;
-                    let first = owners.map(|all| all.first().map(|it| it.address.to_string()));
+                    let first = owners.map(|_| cluster.slots().least_primary_id());
                     (seed.to_string(), first)
                 });
                 join_all(asked).await

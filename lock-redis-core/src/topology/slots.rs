@@ -80,6 +80,11 @@ impl SlotMap {
         !former.is_subset(&self.primaries)
     }
 
+    /// Identifies the cluster, whatever names its hosts have.
+    pub(super) fn least_primary_id(&self) -> Option<String> {
+        String::from_utf8(self.primaries.iter().min()?.clone()).ok()
+    }
+
     /// Whether the caller must read the ranges again, because they are old. Returns `true` once per
     /// [`REFRESH_INTERVAL`].
     pub(super) fn begin_refresh(&mut self) -> bool {

@@ -115,11 +115,15 @@ impl EtcdServer {
     /// Names the ports at which the members reach this one, and each other.
     fn join(&mut self, own: u16, all: &[u16]) {
         let all: Vec<_> = all.iter().map(|it| format!("{it}={}", http(*it))).collect();
-        self.arguments.extend([
-            format!("--name={own}"),
-            format!("--initial-advertise-peer-urls={}", http(own)),
-            format!("--initial-cluster={}", all.join(",")),
-        ]);
+        // In front, so that the arguments of the test override them.
+        self.arguments.splice(
+            ..0,
+            [
+                format!("--name={own}"),
+                format!("--initial-advertise-peer-urls={}", http(own)),
+                format!("--initial-cluster={}", all.join(",")),
+            ],
+        );
     }
 
     fn spawn(&mut self) {

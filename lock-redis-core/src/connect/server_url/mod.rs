@@ -101,6 +101,15 @@ pub(crate) fn parse<S: Clone>(
     let Some(url) = urls.first() else {
         return Err(invalid_url(wrong_part(ParseError::EmptyHost)));
     };
+    // Errors repeat these parts.
+    let shown = [url.path(), parameters.primary.as_deref().unwrap_or("")]
+        .concat()
+        .to_ascii_lowercase();
+    if shown.contains("pass=") || shown.contains("password=") {
+        return Err(invalid_url(
+            "a password follows a wrong separator: write redis+unix:///path?db=1&pass=PASSWORD",
+        ));
+    }
     let (protocol, may_fall_back) = match parameters.protocol.as_deref() {
         None => (Protocol::Resp3, true),
         Some("2" | "resp2") => (Protocol::Resp2, false),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::UNLIMITED;
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::{AcquireRequest, Attempt, BackendError, BackendErrorKind, LockKey, Owner};
@@ -21,7 +22,11 @@ impl<C: Client> Backend<C> {
         let mut findings = Vec::new();
         if let Transport::Managed(deployment) = &self.transport {
             if let Err(error) = deployment.connect().await {
-                return vec![Finding::not_connected(&error)];
+                findings.push(Finding::not_connected(&error));
+                // Sentinels of different stores can be the cause.
+                let hosts = deployment.diagnose_hosts().await.into_iter();
+                findings.extend(hosts.filter(Finding::is_failure));
+                return findings;
             }
             findings.push(Finding::passed("connection", format!("{self} answers")));
             findings.extend(deployment.diagnose_hosts().await);
@@ -34,18 +39,44 @@ impl<C: Client> Backend<C> {
             ..self.clone()
         };
         findings.push(Box::pin(unchecked.diagnose_rights(key)).await);
-        findings.push(self.diagnose_eviction().await);
-        if !self.is_native()
-            && let Ok(Ok(Reply::List(forgets))) =
-                self.try_run(&scripts::PERSISTENCE, &[], &[]).await
-            && !forgets.is_empty()
-        {
-            let text = "the server has no append-only file, so after a restart a lock can get a \
-                        second holder, and a job that is done can run again";
-            let advice = "set appendonly yes and appendfsync always";
-            findings.push(Finding::new("durability", Verdict::Warning, text, advice));
+        let servers = self.servers().await.unwrap_or_else(|_| vec![self.clone()]);
+        let mut evictions = join_all(servers.iter().map(Self::diagnose_eviction)).await;
+        evictions.sort_by_key(|finding| finding.verdict != Verdict::Passed);
+        findings.extend(evictions.pop());
+        if !self.is_native() {
+            findings.extend(
+                join_all(servers.iter().map(Self::diagnose_server))
+                    .await
+                    .concat(),
+            );
         }
         findings
+    }
+
+    async fn diagnose_server(&self) -> Vec<Finding> {
+        let Ok(Ok(Reply::List(flaws))) = self.try_run(&scripts::PERSISTENCE, &[], &[]).await else {
+            return Vec::new();
+        };
+        let forgets = format!(
+            "{self} has no append-only file, so after a restart a lock can get a second holder, \
+             and a job that is done can run again"
+        );
+        let warning = |topic, text, advice| Finding::new(topic, Verdict::Warning, text, advice);
+        let warnings = [
+            warning(
+                "durability",
+                forgets,
+                "set appendonly yes and appendfsync always",
+            ),
+            warning(
+                "limits",
+                format!("{self} is full"),
+                "delete data, or raise maxmemory",
+            ),
+        ];
+        let all = flaws.iter().zip(warnings);
+        all.filter_map(|(flaw, it)| matches!(flaw, Reply::Number(1)).then_some(it))
+            .collect()
     }
 
     async fn diagnose_rights(&self, key: &LockKey) -> Finding {
