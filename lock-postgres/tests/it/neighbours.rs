@@ -56,17 +56,3 @@ async fn a_row_without_an_end_is_listed_and_released() {
     assert_eq!(backend.details(&key).await.unwrap().holders.len(), 1);
     assert!(backend.force_release(&key).await.unwrap().is_some());
 }
-
-#[cfg(feature = "sqlx-0_9")]
-#[tokio::test]
-async fn sqlx_reads_escaped_bytes() {
-    let server = PostgresServer::start_with(&["bytea_output=escape"]);
-    client_of(&server.url()).await;
-    let pool = sqlx_0_9::PgPool::connect_lazy(&server.url()).unwrap();
-    let (backend, key) = (
-        lock_postgres::PostgresBackend::from_sqlx(&pool).unwrap(),
-        key("\\x41 ü"),
-    );
-    take(&backend, &key, &owner()).await;
-    assert_eq!(backend.list("", 9).await.unwrap()[0].0, key);
-}

@@ -180,3 +180,13 @@ async fn a_checked_transaction_commits_only_under_its_lock() {
         assert_eq!(listens.is_ok(), url == server.url());
     }
 }
+
+#[tokio::test]
+async fn sqlx_reads_escaped_bytes() {
+    let server = PostgresServer::start_with(&["bytea_output=escape"]);
+    client_of(&server.url()).await;
+    let backend = PostgresBackend::from_sqlx(&pool(&server.url())).unwrap();
+    let key = key("\\x41 ü");
+    take(&backend, &key, &owner()).await;
+    assert_eq!(backend.list("", 9).await.unwrap()[0].0, key);
+}
