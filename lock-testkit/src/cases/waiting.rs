@@ -329,7 +329,9 @@ pub async fn a_waiter_is_served_although_wakeups_are_lost<F: Fixture>(fixture: F
         client.on(Op::Subscribe).always(effect);
         let options = LockOptions::default().with_recheck(OP / 5);
         let lock = locks.lock(key.name()).with_options(options);
-        let lock = lock.with_op_timeout(OP).with_retry(eager());
+        // Only a subscription that hangs needs a short timeout.
+        let op_timeout = holder.wakeups().map_or(ANSWER, |_| OP);
+        let lock = lock.with_op_timeout(op_timeout).with_retry(eager());
         let waiter = Handle::current().spawn(async move { lock.acquire().await });
         sleep(50 * MILLISECOND).await;
         assert_eq!(release(&holder, &key, &me).await, Ownership::Held);
