@@ -45,8 +45,7 @@ pub(super) fn s3(bucket: &Bucket) -> Client {
     let builder = builder.with_http_connector(Connector { authorities });
     let builder = builder.with_retry(RETRIES).with_bucket_name(&url.name);
     let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
-    let built = bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()));
-    built.map_err(|error| error.with_advice("for a keyless login, set GOOGLE_BEARER_TOKEN"))
+    bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()))
 }
 
 #[cfg(feature = "gcs")]
@@ -66,7 +65,8 @@ pub(super) fn gcs(bucket: &Bucket) -> Client {
     let builder = builder.with_http_connector(Connector::default());
     let builder = builder.with_retry(RETRIES).with_bucket_name(&url.name);
     let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
-    bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()))
+    let built = bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()));
+    built.map_err(|error| error.with_advice("for a keyless login, set GOOGLE_BEARER_TOKEN"))
 }
 
 #[cfg(feature = "azure")]
