@@ -47,7 +47,7 @@
 //! | Where are readers and semaphores handled? | In the store: each attempt says how many holders it accepts ([`AcquireRequest::at_most`]). In the wait queue of this process, several of them are the head together (`engine/queue/group.rs`). |
 //! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `types/error/mod.rs` decides. `engine/acquire/wait.rs` gives up if it is false. For Redis, see `errors/server_error.rs` in `lock-redis-core`. |
 //! | How does a waiter learn that the lock is free? | From the previous holder in the same process: `engine/queue/`. From the store: `engine/acquire/wait.rs` waits for a wake-up, and also tries again on a timer. `engine/subscription.rs` keeps the subscription and the place in the store's queue, which the next waiter of this process inherits. |
-//! | Why does no process starve on a store without a queue? | An overtaken waiter claims the next turn (`engine/acquire/claim.rs`), and a process that takes the lock again and again checks for claims (`engine/queue/claim_check.rs`). |
+//! | Why does no process starve on a store without a queue? | An overtaken waiter claims the next turn (`engine/acquire/claim.rs`), and a process that takes the lock again and again checks for claims (`engine/fairness/claim_check.rs`). |
 //! | How does a job know that its day is done? | `api/once/` notes each run in a helper entry beside the lock. |
 //! | How is one attempt sent? | `engine/acquire/attempt.rs` |
 //! | What do all locks on one backend have in common? | `engine/context.rs`: the handle of the store, the wait queues, and a schedule per runtime |

@@ -49,7 +49,7 @@ impl EtcdBackend {
         Self::builder(url).connect_lazy()
     }
 
-    /// Waiters are not woken by a watch, but try again from time to time.
+    /// Waiters poll. They use no watch, and get no place in the FIFO queue.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         self.wakeups = None;
@@ -60,7 +60,7 @@ impl EtcdBackend {
 #[async_trait]
 impl LockBackend for EtcdBackend {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
-        self.store.attempt(request).await
+        self.store.attempt(request, self.wakeups.is_some()).await
     }
 
     async fn renew<'a>(
@@ -82,6 +82,7 @@ impl LockBackend for EtcdBackend {
         Capabilities::new()
             .with_fencing(true)
             .with_wakeups(self.wakeups.is_some())
+            .with_order(self.wakeups.is_some())
             .with_hand_over(true)
             .with_any_ttl(true)
             .with_survives_restart(true)

@@ -78,13 +78,10 @@ impl EtcdBackendBuilder {
         let no_thread = || BackendError::transient("the system has no thread left");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         let client = Client::new(runtime.clone(), connector);
+        let store = Arc::new(Store::new(client, folder));
         Ok(EtcdBackend {
-            store: Arc::new(Store::new(client.clone(), folder.clone())),
-            wakeups: Some(Arc::new(Watches {
-                client,
-                folder,
-                runtime,
-            })),
+            store: Arc::clone(&store),
+            wakeups: Some(Arc::new(Watches { store, runtime })),
         })
     }
 }

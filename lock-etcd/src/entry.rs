@@ -6,7 +6,11 @@
 //! ```
 //!
 //! A transaction cannot look into a value, but it can check how a value begins. So the limit of
-//! holders and the owner come first.
+//! holders and the owner come first. A waiter has this value:
+//!
+//! ```text
+//! fencelock waiter=9151314442816847872 limit=1 barrier=false
+//! ```
 
 use std::str::FromStr;
 
@@ -54,10 +58,6 @@ impl Value {
 
     /// Ignores further fields, which a later version may add.
     fn decode(value: &[u8]) -> Option<Self> {
-        fn field<T: FromStr>(line: &str, name: &str) -> Option<T> {
-            let value = line.split(' ').find_map(|it| it.strip_prefix(name));
-            value?.parse().ok()
-        }
         let (first_line, line) = str::from_utf8(value).ok()?.rsplit_once('\n')?;
         let first_line = first_line.strip_prefix("fencelock limit=")?;
         let (limit, owner) = first_line.split_once(" owner=")?;
@@ -84,6 +84,41 @@ impl Value {
         let more = self.tokens.saturating_sub(1);
         let last = self.first.saturating_add(more.into());
         FencingRange::new(FencingToken::new(self.first), FencingToken::new(last))
+    }
+}
+
+fn field<T: FromStr>(line: &str, name: &str) -> Option<T> {
+    let value = line.split(' ').find_map(|it| it.strip_prefix(name));
+    value?.parse().ok()
+}
+
+/// The value of a waiter's key. That key is named after its lease, as those of etcd's Go client, so
+/// versions without the queue do not take it for one of our holders.
+#[derive(Clone, Copy)]
+pub(crate) struct Waiter {
+    pub(crate) id: u64,
+    pub(crate) limit: u32,
+    /// Later waiters stay behind this one, even if the lock has room for all.
+    pub(crate) is_barrier: bool,
+}
+
+impl Waiter {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let Self {
+            id,
+            limit,
+            is_barrier,
+        } = self;
+        format!("fencelock waiter={id} limit={limit} barrier={is_barrier}").into()
+    }
+
+    fn decode(value: &[u8]) -> Option<Self> {
+        let line = str::from_utf8(value).ok()?.strip_prefix("fencelock ")?;
+        Some(Self {
+            id: field(line, "waiter=")?,
+            limit: field(line, "limit=")?,
+            is_barrier: field(line, "barrier=")?,
+        })
     }
 }
 
@@ -148,17 +183,30 @@ impl Entry {
 pub(crate) struct Entries {
     /// The oldest first.
     pub(crate) all: Vec<Entry>,
+    /// Our waiters, the oldest first. They are not among `all`.
+    pub(crate) waiters: Vec<(KeyValue, Waiter)>,
     has_data: bool,
 }
 
 impl Entries {
     pub(crate) fn decode(directory: &Directory, mut stored: Vec<KeyValue>) -> Self {
         stored.sort_by_key(|it| it.create_revision);
-        let count = stored.len();
-        let all = stored.into_iter();
-        let all: Vec<_> = all.filter_map(|it| Entry::decode(directory, it)).collect();
-        let has_data = all.len() < count;
-        Self { all, has_data }
+        let (mut all, mut waiters, mut has_data) = (Vec::new(), Vec::new(), false);
+        for stored in stored {
+            let waiter = Waiter::decode(&stored.value);
+            if let Some(waiter) = waiter.filter(|_| stored.key == directory.waiter(stored.lease)) {
+                waiters.push((stored, waiter));
+            } else if let Some(entry) = Entry::decode(directory, stored) {
+                all.push(entry);
+            } else {
+                has_data = true;
+            }
+        }
+        Self {
+            all,
+            waiters,
+            has_data,
+        }
     }
 
     /// Fails if the directory has keys that are no part of a lock.

@@ -1,7 +1,7 @@
 //! The keys of a lock in etcd. They are a stored format.
 //!
 //! As with `etcdctl lock`, each holder has one key in the directory `<folder><lock>/`. Our keys
-//! there are `fencelock-<slot>`, and those of etcd's Go client are the ids of their leases in hex.
+//! there are `fencelock-<slot>`. Those of waiters and of etcd's Go client are their leases in hex.
 
 use lock_core::LockKey;
 
@@ -46,6 +46,10 @@ impl Directory {
     /// The beginning of our keys.
     pub(crate) fn ours(&self) -> Vec<u8> {
         format!("{}{OURS}", self.0).into()
+    }
+
+    pub(crate) fn waiter(&self, lease: i64) -> Vec<u8> {
+        format!("{}{lease:x}", self.0).into()
     }
 
     /// The slot of an entry is less than its limit of holders. So an exclusive lock has slot 0.

@@ -26,7 +26,7 @@
 //! |---|---|
 //! | `backend`, `builder` | the public types, and the traits of lock-core |
 //! | `locks/` | the lock operations, and the leases of etcd |
-//! | `watch` | waking waiters |
+//! | `watch`, `line` | waking waiters, and their order |
 //! | `layout`, `entry` | the keys and the values in etcd |
 //! | `client/` | the connection, the messages, and what an error means for a request |
 //! | `diagnosis` | the checks of `fencelock check` |
@@ -40,6 +40,7 @@ mod entry;
 #[doc = include_str!("guide.md")]
 pub mod guide {}
 mod layout;
+mod line;
 mod locks;
 mod url;
 mod watch;

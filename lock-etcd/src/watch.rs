@@ -1,4 +1,6 @@
 //! Wakes waiters when a key of their lock is deleted: by a release, or at the end of its lease.
+//!
+//! A waiter in the queue watches only its predecessor, so a release wakes only the first ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +11,13 @@ use lock_core::backend::kit::Backoff;
 use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::client::messages::Watch;
-use crate::client::{Client, Events, Keys};
-use crate::layout::Folder;
+use crate::client::{Events, Keys};
+use crate::entry::{Entries, Waiter};
+use crate::layout::Directory;
+use crate::line::Line;
+use crate::locks::{Store, Ticket};
 
 /// A watch that lasts this long has worked, and is replaced without a long pause.
 const STABLE: Duration = Duration::from_secs(5);
@@ -21,8 +25,7 @@ const STABLE: Duration = Duration::from_secs(5);
 /// Each subscription is a stream of the backend's connection, with a task that reads it.
 #[derive(Debug)]
 pub(crate) struct Watches {
-    pub(crate) client: Client,
-    pub(crate) folder: Folder,
+    pub(crate) store: Arc<Store>,
     pub(crate) runtime: SharedRuntime,
 }
 
@@ -31,43 +34,108 @@ impl Wakeups for Watches {
     async fn subscribe(
         &self,
         key: &LockKey,
-        _: Option<&Place>,
+        place: Option<&Place>,
     ) -> Result<Box<dyn Wakeup>, BackendError> {
-        let watch = Keys::beginning_with(self.folder.directory(key).as_bytes()).watch_deletions();
-        let events = self.client.watch(&watch).await?;
-        let notify = Arc::new(Notify::new());
-        let task = follow(self.client.clone(), watch, events, Arc::clone(&notify));
-        let task = self.runtime.handle().spawn(task);
+        let (ticket, notify) = (place.and_then(Ticket::parse), Arc::new(Notify::new()));
+        let mut watcher = Watcher {
+            store: Arc::clone(&self.store),
+            directory: self.store.folder.directory(key),
+            waiter: ticket.map(|ticket| ticket.waiter),
+            predecessor: None,
+            notify: Arc::clone(&notify),
+        };
+        if let Some(Ticket {
+            waiter,
+            ttl,
+            claim: 0,
+        }) = ticket
+        {
+            let entered = self.store.enqueue(&watcher.directory, waiter, ttl, None);
+            watcher.look_at(&entered.await?);
+        }
+        let events = watcher.watch().await?;
+        let task = self.runtime.handle().spawn(watcher.follow(events));
         Ok(Box::new(Subscription { notify, task }))
     }
 
-    async fn leave(&self, _: &LockKey, _: &Place) -> Result<(), BackendError> {
-        Ok(())
+    async fn leave(&self, key: &LockKey, place: &Place) -> Result<(), BackendError> {
+        let Some(ticket) = Ticket::parse(place) else {
+            return Ok(());
+        };
+        self.store
+            .leave(&self.store.folder.directory(key), ticket.waiter)
+            .await
     }
 }
 
-/// A new watch begins at the present, because earlier revisions may be compacted. So the waiter is
-/// woken after each gap.
-async fn follow(client: Client, watch: Watch, mut events: Events, notify: Arc<Notify>) {
-    let mut backoff = Backoff::default();
-    loop {
-        let start = Moment::now();
-        while events.next().await {
-            notify.notify_one();
+struct Watcher {
+    store: Arc<Store>,
+    directory: Directory,
+    waiter: Option<Waiter>,
+    /// The key to watch. `None` for the whole directory.
+    predecessor: Option<Vec<u8>>,
+    notify: Arc<Notify>,
+}
+
+impl Watcher {
+    /// Wakes the waiter if it can go on. Returns whether it has the same predecessor as before.
+    fn look_at(&mut self, entries: &Entries) -> bool {
+        let line = self.waiter.map(|waiter| Line::new(entries, waiter));
+        if line
+            .as_ref()
+            .is_some_and(|it| it.has_room(true) || it.must_go_back())
+        {
+            self.notify.notify_one();
         }
-        drop(events);
-        notify.notify_one();
-        if start.elapsed() >= STABLE {
-            backoff.reset();
-        }
-        events = loop {
-            sleep(backoff.next_pause()).await;
-            // The time limit lets a silent connection be replaced.
-            if let Ok(Ok(events)) = tokio::time::timeout(STABLE, client.watch(&watch)).await {
-                break events;
+        let predecessor = line
+            .and_then(|it| it.predecessor())
+            .map(|it| it.key.clone());
+        std::mem::replace(&mut self.predecessor, predecessor) == self.predecessor
+    }
+
+    /// A watch begins at the present: earlier revisions may be compacted, and etcd takes up to
+    /// 100 ms to replay them. So a read must follow.
+    async fn watch(&mut self) -> Result<Events, BackendError> {
+        loop {
+            let keys = match &self.predecessor {
+                Some(key) => Keys::one(key),
+                None => Keys::beginning_with(self.directory.as_bytes()),
+            };
+            let events = self.store.client.watch(&keys.watch_deletions()).await?;
+            if self.waiter.is_none() || self.look_at(&self.store.read(&self.directory).await?.0) {
+                return Ok(events);
             }
-        };
-        notify.notify_one();
+        }
+    }
+
+    async fn follow(mut self, mut events: Events) {
+        let mut backoff = Backoff::default();
+        loop {
+            let start = Moment::now();
+            while events.next().await {
+                if self.predecessor.take().is_none() {
+                    self.notify.notify_one();
+                } else if let Ok(Ok(next)) = timeout(STABLE, self.watch()).await {
+                    events = next;
+                } else {
+                    break;
+                }
+            }
+            drop(events);
+            // Events may be lost until the next watch.
+            self.notify.notify_one();
+            if start.elapsed() >= STABLE {
+                backoff.reset();
+            }
+            events = loop {
+                sleep(backoff.next_pause()).await;
+                // The time limit lets a silent connection be replaced.
+                if let Ok(Ok(events)) = timeout(STABLE, self.watch()).await {
+                    break events;
+                }
+            };
+            self.notify.notify_one();
+        }
     }
 }
 

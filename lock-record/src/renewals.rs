@@ -1,5 +1,7 @@
 //! A batch of renewals, on a store that renews one lock with each request.
 
+use std::time::Duration;
+
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lock_core::{BackendError, Ownership, RenewRequest};
@@ -9,7 +11,7 @@ use tokio::time::timeout;
 const AT_ONCE: usize = 32;
 
 /// Implements [`LockBackend::renew`](lock_core::LockBackend::renew) with a function for one
-/// renewal, which it calls for 32 locks at a time.
+/// renewal, which it runs for 32 locks at a time.
 ///
 /// A slow key does not cost the others their answers: this returns before the caller's
 /// [patience](RenewRequest::patience) ends.
@@ -28,22 +30,38 @@ pub async fn renew_each<'a, F>(
 where
     F: Future<Output = Result<Ownership, BackendError>>,
 {
-    let no_answer = Err(BackendError::unknown("no answer to a renewal in time"));
-    let mut answers = vec![no_answer; renewals.len()];
+    let mut answers = vec![Err(no_answer()); renewals.len()];
+    let mut requests = Vec::new();
+    for (request, answer) in renewals.iter().zip(&mut answers) {
+        let renewal = renew(request);
+        requests.push(async move { *answer = renewal.await });
+    }
+    run_in_time(requests, renewals.iter().filter_map(|it| it.patience).min()).await;
+    answers
+}
+
+pub(crate) fn no_answer() -> BackendError {
+    BackendError::unknown("no answer to a renewal in time")
+}
+
+/// Runs [`AT_ONCE`] requests at a time. If there are several, returns before `patience` ends.
+pub(crate) async fn run_in_time(
+    requests: Vec<impl Future<Output = ()>>,
+    patience: Option<Duration>,
+) {
+    let patience = patience.filter(|_| requests.len() > 1);
     let work = async {
         let mut running = FuturesUnordered::new();
-        for (request, answer) in renewals.iter().zip(&mut answers) {
+        for request in requests {
             if running.len() == AT_ONCE {
                 running.next().await;
             }
-            let renewal = renew(request);
-            running.push(async move { *answer = renewal.await });
+            running.push(request);
         }
         while running.next().await.is_some() {}
     };
-    match renewals.iter().filter_map(|request| request.patience).min() {
-        Some(patience) if renewals.len() > 1 => drop(timeout(patience.mul_f64(0.9), work).await),
-        _ => work.await,
+    match patience {
+        Some(patience) => drop(timeout(patience.mul_f64(0.9), work).await),
+        None => work.await,
     }
-    answers
 }

@@ -54,8 +54,7 @@ impl Arguments {
 
     pub(crate) fn wants(&self, name: &str) -> bool {
         let begins = |wanted: &String| name.starts_with(wanted.as_str());
-        let is_chosen = self.workloads.is_empty() || self.workloads.iter().any(begins);
-        is_chosen && (!self.headline || crate::headline::needs(name))
+        self.workloads.is_empty() || self.workloads.iter().any(begins)
     }
 
     /// The number of turns of each contestant. `usual` is enough for a reliable figure.

@@ -10,6 +10,7 @@ pub(crate) mod ours;
 pub(crate) mod postgres;
 pub(crate) mod raw;
 pub(crate) mod rivals;
+mod token_list;
 
 use crate::client::{Again, Workload};
 
@@ -40,6 +41,7 @@ pub(crate) fn on_postgres(workload: &mut impl Workload) {
     workload.add::<ours::OnPostgres>();
     workload.add::<ours::OnPostgres<true>>();
     workload.add::<postgres::Advisory>();
+    workload.add::<postgres::Advisory<true>>();
     workload.add::<postgres::DistributedLock>();
 }
 
@@ -52,6 +54,7 @@ pub(crate) fn contended(workload: &mut impl Workload) {
     workload.add::<ours::OnFred>();
     workload.add::<rivals::DistributedLock>();
     workload.add::<rivals::DistributedLock<2>>();
+    workload.add::<token_list::TokenList>();
 }
 
 /// For waiters of one key on several servers.
@@ -64,6 +67,7 @@ pub(crate) fn contended_on_quorum(workload: &mut impl Workload) {
 /// For waiters of one key on PostgreSQL. Each has a process, and so a session, of its own.
 pub(crate) fn contended_on_postgres(workload: &mut impl Workload) {
     workload.add::<postgres::Advisory>();
+    workload.add::<postgres::Advisory<true>>();
     workload.add::<ours::OnPostgres>();
     workload.add::<postgres::DistributedLock>();
 }

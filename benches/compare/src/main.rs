@@ -74,7 +74,7 @@ fn main() -> ExitCode {
     let (mut reached, mut sections) = (Vec::new(), String::new());
     let mut outcomes = headline::Outcomes::new();
     for entry in suite::entries() {
-        if !arguments.wants(entry.name) {
+        if !arguments.wants(entry.name) || arguments.headline && !headline::needs(entry.name) {
             continue;
         }
         eprintln!("{:>4} s: {}", start.elapsed().as_secs(), entry.name);

@@ -63,9 +63,8 @@ pub(crate) struct Grants {
     /// In the order in which they were given. The last one of each waiter came after `end`.
     pub(crate) all: Vec<Grant>,
     pub(crate) end: Duration,
-    /// The number of commands that the clients sent for all grants. Not known of a quorum, nor
-    /// after a warm-up.
-    pub(crate) commands: Option<u64>,
+    /// The number of commands that the clients sent for each grant, on a single Redis.
+    pub(crate) commands: Option<f64>,
 }
 
 impl Crowd {
@@ -96,7 +95,7 @@ impl Crowd {
             output.read_line(&mut line).expect("text");
             assert_eq!(line.trim(), READY, "a process of waiters failed");
         }
-        let is_counted = environment.server.url() == url && self.habit != Habit::Working;
+        let is_counted = url.starts_with("redis:") && !url.contains(' ');
         let before = environment.commands(C::SENDS);
         // These waiters have few turns each. In their first ones, which do not count, they open the
         // connections and prepare the statements that only waiting needs.
@@ -118,12 +117,13 @@ impl Crowd {
             let status = child.wait().expect("a child of this process");
             assert!(status.success(), "a process of waiters failed: {status}");
         }
+        let commands = (environment.commands(C::SENDS) - before) as f64 / all.len() as f64;
         all.retain(|grant| grant.granted >= start);
         all.sort_by_key(|grant| grant.granted);
         Grants {
             all,
             end,
-            commands: is_counted.then(|| environment.commands(C::SENDS) - before),
+            commands: is_counted.then_some(commands),
         }
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod files;
 pub(crate) mod flow;
 pub(crate) mod held;
 pub(crate) mod memory;
+pub(crate) mod neighbour;
 pub(crate) mod pairs;
 pub(crate) mod passed;
 pub(crate) mod quorum;

@@ -39,6 +39,10 @@ pub struct AcquireRequest<'a> {
     /// How long the store keeps the waiter's place, and its turn, without a further attempt. It is
     /// 3 s, or up to 30 s for a distant waiter. For that, [`Busy::recheck`] is at most a second.
     pub max_silence: Duration,
+    /// `Some` if the attempt follows a wake-up. If the waiter is next in line, the store may hold
+    /// its answer back for this long, and apply the attempt when the lock comes free. It may ignore
+    /// this. The time is at most 50 ms, and zero on a slow store.
+    pub park_for: Option<Duration>,
 }
 
 /// The default of [`AcquireRequest::max_silence`].
@@ -65,6 +69,7 @@ impl<'a> AcquireRequest<'a> {
             at_most: 1,
             waits: true,
             max_silence: USUAL_SILENCE,
+            park_for: None,
         }
     }
 

@@ -45,7 +45,7 @@ pub mod threaded;
 ///
 /// A backend translates these methods into the store's commands. lock-core decides when to try
 /// again, when to renew and when a lock is lost, and it limits the time of each call. So a backend
-/// never waits for a holder, and starts no request that lock-core has not asked for, except to keep
+/// leaves the waiting to lock-core, and starts no request that it has not asked for, except to keep
 /// its own connections and data in order.
 ///
 /// The connections are the backend's job, and the [`kit`] does most of it: it opens them in tasks,
@@ -162,7 +162,8 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///    `fencing::a_grant_has_at_least_one_token_and_no_more_than_requested`,
     ///    `fencing::tokens_rise_over_a_thousand_grants`, `fencing::tokens_rise_across_expiry`,
     ///    `fencing::tokens_rise_across_eviction`, `outages::tokens_rise_across_a_restart`
-    /// 5. Never waits for the holder. `waiting::a_wait_of_zero_is_one_attempt`
+    /// 5. Waits for the holder no longer than [`AcquireRequest::park_for`]. After a busy answer,
+    ///    nothing is parked. `waiting::a_wait_of_zero_is_one_attempt`
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError>;
 
     /// Renews one or thousands of entries, in as few commands as the store allows.

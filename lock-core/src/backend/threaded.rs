@@ -129,7 +129,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
         let (place, from) = (request.place.cloned(), request.from.cloned());
         let (ttl, tokens, at_most, waits) =
             (request.ttl, request.tokens, request.at_most, request.waits);
-        let max_silence = request.max_silence;
+        let (max_silence, park_for) = (request.max_silence, request.park_for);
         self.call(move |backend| {
             backend.try_acquire(AcquireRequest {
                 key: &key,
@@ -141,6 +141,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
                 at_most,
                 waits,
                 max_silence,
+                park_for,
             })
         })
         .await?

@@ -2,6 +2,7 @@
 
 pub(crate) mod acquire;
 pub(crate) mod context;
+pub(crate) mod fairness;
 pub(crate) mod lease;
 pub(crate) mod queue;
 pub(crate) mod refusal;

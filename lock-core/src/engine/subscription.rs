@@ -20,6 +20,8 @@ pub(crate) struct StoreSession {
     pub(crate) subscription: Subscription,
     /// How long the last attempt took.
     pub(crate) round_trip: Duration,
+    /// For the next attempt, if it follows a wake-up.
+    pub(crate) park_for: Option<Duration>,
 }
 
 /// A subscription to wake-ups.

@@ -1,13 +1,14 @@
-//! Attempts and hand-overs. A busy lock costs only reads.
+//! Attempts and hand-overs.
 
-use lock_core::{AcquireRequest, Attempt, BackendError, Grant, Owner};
+use lock_core::{AcquireRequest, Attempt, BackendError, FencingRange, Grant, Owner};
 
 use super::leases::seconds;
-use super::{Outcome, Store, all, has_no_new_key};
-use crate::client::messages::Compare;
+use super::{Outcome, Store, Ticket, all, has_no_new_key};
+use crate::client::messages::{Compare, KeyValue};
 use crate::client::{Effect, Keys};
-use crate::entry::{Entries, Entry, Value};
+use crate::entry::{Entries, Value, Waiter};
 use crate::layout::Directory;
+use crate::line::Line;
 
 /// The write that grants a lock.
 struct Plan {
@@ -16,47 +17,144 @@ struct Plan {
     value: Value,
 }
 
+/// A reader raises a barrier after the holder that it wanted to join has left so many times.
+const MISSES_BEFORE_BARRIER: u8 = 2;
+
+/// What an attempt knows, between its requests.
+struct Round {
+    directory: Directory,
+    entries: Entries,
+    term: u64,
+    ticket: Ticket,
+    /// Whether the caller waits in the queue if the lock is busy.
+    waits: bool,
+}
+
 impl Store {
+    /// Without `has_queue`, the caller gets no place.
     pub(crate) async fn attempt(
         &self,
         request: AcquireRequest<'_>,
+        has_queue: bool,
     ) -> Result<Attempt, BackendError> {
-        let granted = |value: &Value| Ok(Attempt::Granted(Grant::new(Some(value.fencing()))));
-        let (directory, ttl) = (self.folder.directory(request.key), seconds(request.ttl));
-        let (mut entries, term) = self.read(&directory).await?;
-        let mut unused = None;
+        let directory = self.folder.directory(request.key);
+        let waits = has_queue && request.waits && request.from.is_none();
+        let kept = request.place.filter(|_| waits).and_then(Ticket::parse);
+        // A quorum needs no tokens, and has claims of its own.
+        let heeds_claim = waits && request.tokens > 0 && kept.is_none_or(|it| it.claim != 0);
+        let claim = heeds_claim.then(|| request.key.__helper("next")).flatten();
+        let (entries, term, claim) = self.read_with_claim(&directory, claim).await?;
+        let mut ticket = kept.unwrap_or_else(|| Ticket::new(&request, claim));
+        ticket.waiter.limit = request.at_most.max(1);
+        if claim != 0 && claim == ticket.claim && entries.of(request.owner).is_none() {
+            entries.check()?;
+            return self.busy_outside(&entries, ticket).await.map(Attempt::Busy);
+        }
+        let mut round = Round {
+            directory,
+            entries,
+            term,
+            ticket,
+            waits,
+        };
+        if let Some(fencing) = self.take(&request, &mut round).await? {
+            return Ok(Attempt::Granted(Grant::new(Some(fencing))));
+        }
+        let Round {
+            directory, entries, ..
+        } = &round;
+        if kept.is_some() {
+            let busy = self.busy_inside(directory, entries, ticket, seconds(request.max_silence));
+            return busy.await.map(Attempt::Busy);
+        }
+        if round.ticket.waiter.is_barrier {
+            self.leave(directory, ticket.waiter).await?;
+        }
+        Ok(Attempt::Busy(if waits {
+            self.busy_outside(entries, ticket).await?
+        } else {
+            self.busy(entries).await?
+        }))
+    }
+
+    /// Writes the entry. `None` if the lock is busy.
+    async fn take(
+        &self,
+        request: &AcquireRequest<'_>,
+        round: &mut Round,
+    ) -> Result<Option<FencingRange>, BackendError> {
+        let (ttl, term) = (seconds(request.ttl), round.term);
+        let (mut unused, mut misses) = (None, 0_u8);
         // The loop repeats only after the write of another client.
         loop {
+            let Round {
+                directory,
+                entries,
+                ticket,
+                ..
+            } = &*round;
             if let Some((_, value)) = entries.of(request.owner) {
-                return granted(value);
+                return Ok(Some(value.fencing()));
             }
             entries.check()?;
+            let line = Line::new(entries, ticket.waiter);
             let plan = match request.from {
-                Some(from) => hand_over(&directory, &entries, &request, from),
-                None => join(&directory, &entries, &request),
+                Some(from) => hand_over(directory, entries, request, from),
+                None if line.has_room(round.waits) => join(directory, entries, request, line.own),
+                None => None,
             };
             let Some(plan) = plan else {
                 if let Some((lease, _)) = unused {
                     self.leases.put_back(lease, ttl, term);
                 }
-                return Ok(Attempt::Busy(self.busy(&entries).await?));
+                return Ok(None);
             };
+            if misses >= MISSES_BEFORE_BARRIER && !ticket.waiter.is_barrier {
+                let barrier = Waiter {
+                    is_barrier: true,
+                    ..ticket.waiter
+                };
+                round.entries = self
+                    .enqueue(directory, barrier, ticket.ttl, line.own)
+                    .await?;
+                round.ticket.waiter = barrier;
+                continue;
+            }
             let (lease, is_spare) = match unused {
                 Some(lease) => lease,
                 None => *unused.insert(self.leases.reuse_or_grant(ttl, term).await?),
             };
             let value = Value { term, ..plan.value };
-            let put = plan.key.put(value.encode(), Some(lease));
-            let change = self.change(&directory, plan.conditions, [put], Effect::Changes);
-            match change.await? {
+            let mut changes = vec![plan.key.put(value.encode(), Some(lease))];
+            changes.extend(line.own.map(|own| Keys::one(&own.key).delete()));
+            match self
+                .change(directory, plan.conditions, changes, Effect::Changes)
+                .await?
+            {
                 Outcome::Applied(put) if is_spare && put.term() != term => {
                     return Err(BackendError::unknown("etcd has changed its leader"));
                 }
-                Outcome::Applied(put) => return granted(&value.written_in(put.revision())),
-                Outcome::Refused(now) => entries = now,
+                Outcome::Applied(put) => {
+                    if let Some(own) = line.own {
+                        self.waiter_leases.put_back(own.lease, ticket.ttl, 0);
+                    }
+                    return Ok(Some(value.written_in(put.revision()).fencing()));
+                }
+                Outcome::Refused(now) => {
+                    let is_miss = request.from.is_none() && has_other_holders(entries, &now);
+                    misses = misses.saturating_add(is_miss.into());
+                    round.entries = now;
+                }
             }
         }
     }
+}
+
+/// Whether the newest holder has left, or the lock was free. If that happens in each round trip, a
+/// distant reader can only join after a barrier has stopped the nearby ones.
+fn has_other_holders(before: &Entries, now: &Entries) -> bool {
+    let newest = before.ours().last();
+    newest.is_none_or(|(_, newest)| now.ours().all(|(_, it)| it.owner != newest.owner))
 }
 
 fn new_value(request: &AcquireRequest<'_>, limit: u32, other: Option<&Value>) -> Value {
@@ -71,30 +169,39 @@ fn new_value(request: &AcquireRequest<'_>, limit: u32, other: Option<&Value>) ->
     }
 }
 
-/// `None` if the lock has no room.
-fn join(directory: &Directory, entries: &Entries, request: &AcquireRequest<'_>) -> Option<Plan> {
-    let limit = request.at_most.max(1);
-    let limits = || entries.all.iter().map(Entry::limit);
-    if u32::try_from(entries.all.len()).ok()? >= limits().fold(limit, u32::min) {
-        return None;
-    }
+/// For a lock that has room. `own` is the caller's key in the queue.
+fn join(
+    directory: &Directory,
+    entries: &Entries,
+    request: &AcquireRequest<'_>,
+    own: Option<&KeyValue>,
+) -> Option<Plan> {
+    let (limit, holders) = (
+        request.at_most.max(1),
+        Keys::beginning_with(&directory.ours()),
+    );
     let start = fastrand::u32(..limit);
     let mut slots = (start..limit).chain(0..start).map(|it| directory.slot(it));
     let key = Keys::one(&slots.find(|key| entries.all.iter().all(|it| it.stored.key != *key))?);
     let other = entries.ours().last();
-    let mut conditions = Vec::new();
+    let mut conditions = Vec::from_iter(own.map(KeyValue::is_unchanged));
+    if other.is_none() && entries.waiters.is_empty() {
+        conditions.push(all(directory).are_absent());
+    } else {
+        // `etcdctl lock` has no key here. It would not wait for our new one.
+        conditions.extend(all(directory).have_values_beginning_with("fencelock "));
+        conditions.extend(other.is_none().then(|| holders.are_absent()));
+    }
     if let Some((stored, _)) = other {
         // While this holder stays, the lock was never free, and its tokens are the newest.
         conditions.extend([stored.is_unchanged(), key.are_absent()]);
-        if limits().all(|it| it == limit) {
+        if entries.all.iter().all(|it| it.limit() == limit) {
             // Holders with one limit have as many slots, so they need not join one at a time.
             let beginning = Value::beginning_with_limit(limit);
-            conditions.extend(all(directory).have_values_beginning_with(&beginning));
+            conditions.extend(holders.have_values_beginning_with(&beginning));
         } else {
             conditions.push(has_no_new_key(directory, entries));
         }
-    } else {
-        conditions.push(all(directory).are_absent());
     }
     Some(Plan {
         conditions,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use lock_core::backend::force::{HolderDetails, LockDetails};
+use lock_core::backend::force::{HolderDetails, LockDetails, WaiterDetails};
 use lock_core::{BackendError, Busy, Holder, LockKey};
 
 use super::Store;
@@ -26,15 +26,19 @@ impl Store {
         Ok(longest(self.describe_all(&entries.holders()).await?))
     }
 
-    /// etcd has no clock that tells the age of a key, and no queue of our waiters.
+    /// etcd has no clock that tells the age of a key.
     pub(crate) async fn details(&self, lock: &LockKey) -> Result<LockDetails, BackendError> {
         let (entries, _) = self.read(&self.folder.directory(lock)).await?;
         entries.check()?;
+        let waiters = entries.waiters.iter();
+        let waiters = waiters
+            .map(|(_, it)| WaiterDetails::new(None, Some(it.limit)))
+            .collect();
         let entries = entries.holders();
         let holders = self.describe_all(&entries).await?.into_iter().zip(entries);
         let holders =
             holders.map(|(holder, it)| HolderDetails::new(holder, None, Some(it.limit())));
-        Ok(LockDetails::new(holders.collect(), None))
+        Ok(LockDetails::new(holders.collect(), Some(waiters)))
     }
 
     /// Names only the newest holder, because waiters ask often.

@@ -5,6 +5,7 @@ mod force;
 mod holders;
 mod leases;
 mod list;
+mod queue;
 mod releases;
 mod renewals;
 mod turns;
@@ -17,6 +18,7 @@ use crate::entry::Entries;
 use crate::layout::{Directory, Folder};
 pub(crate) use holders::longest;
 use leases::Leases;
+pub(crate) use queue::Ticket;
 use turns::Turns;
 
 #[derive(Debug)]
@@ -24,6 +26,8 @@ pub(crate) struct Store {
     pub(crate) client: Client,
     pub(crate) folder: Folder,
     leases: Leases,
+    /// A late copy can give such a lease a key, so no holder may keep it alive.
+    waiter_leases: Leases,
     moves: Turns,
 }
 
@@ -31,6 +35,7 @@ impl Store {
     pub(crate) fn new(client: Client, folder: Folder) -> Self {
         Self {
             leases: Leases::new(client.clone()),
+            waiter_leases: Leases::new(client.clone()),
             moves: Turns::new(),
             client,
             folder,
@@ -38,7 +43,7 @@ impl Store {
     }
 
     /// Also returns the term of etcd's leader.
-    async fn read(&self, directory: &Directory) -> Result<(Entries, u64), BackendError> {
+    pub(crate) async fn read(&self, directory: &Directory) -> Result<(Entries, u64), BackendError> {
         let found = self
             .client
             .call(all(directory).range(), Effect::None)
@@ -79,6 +84,8 @@ fn all(directory: &Directory) -> Keys {
 }
 
 fn has_no_new_key(directory: &Directory, entries: &Entries) -> Compare {
-    let newest = entries.all.iter().map(|it| it.stored.mod_revision).max();
+    let waiters = entries.waiters.iter().map(|(stored, _)| stored);
+    let keys = entries.all.iter().map(|it| &it.stored).chain(waiters);
+    let newest = keys.map(|it| it.mod_revision).max();
     all(directory).are_not_newer_than(newest.unwrap_or(0))
 }

@@ -14,7 +14,7 @@ use crate::support::{SHARED, connect, leases_in, need_etcd, wait_until_saved};
 
 lock_testkit::conformance!(Etcd);
 
-/// `Ability::Mending` also needs the age of a holder and the waiters, which etcd does not know.
+/// `Ability::Mending` also needs the age of holders and waiters, which etcd does not know.
 #[tokio::test(flavor = "multi_thread")]
 async fn force_with_a_condition_passes_its_cases() {
     need_etcd!();
@@ -65,7 +65,7 @@ fn directory(key: &LockKey) -> String {
 
 impl Fixture for Etcd {
     type Backend = EtcdBackend;
-    const GAPS: &'static [Gap] = &[Gap::Order];
+    const GAPS: &'static [Gap] = &[];
     const ALSO: &'static [Ability] = &[Ability::Shared, Ability::Counted, Ability::EachHolder];
     // etcd counts in seconds, and grants at least two.
     const RESOLUTION: Duration = Duration::from_secs(2);

@@ -122,3 +122,24 @@ async fn force_takes_the_lock_from_its_holder_and_leaves_the_waiters() {
     client.force_release(&key).await.unwrap().unwrap();
     waiters[1].gets_the_lock().await;
 }
+
+#[tokio::test]
+async fn our_waiter_goes_behind_a_later_etcdctl() {
+    need_etcd!();
+    let guard = locks(&url()).await.lock("back").acquire().await.unwrap();
+    let (lock, mut waiter) = (
+        locks(&url()).await.lock("back"),
+        tokio::task::JoinSet::new(),
+    );
+    waiter.spawn(async move { lock.acquire().await });
+    eventually("it is queued", async || {
+        keys_in("/etcdctl/back/").len() == 2
+    })
+    .await;
+    let etcdctl = Etcdctl::lock("back").await;
+    guard.release().await.unwrap();
+    etcdctl.gets_the_lock().await;
+    assert!(timeout(2 * SECOND, waiter.join_next()).await.is_err());
+    etcdctl.unlock();
+    assert!(waiter.join_next().await.unwrap().unwrap().is_ok());
+}

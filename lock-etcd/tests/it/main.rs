@@ -15,6 +15,7 @@ mod keys;
 mod late_copies;
 mod members;
 mod network;
+mod queue;
 mod requests;
 mod support;
 #[cfg(feature = "tls-ring")]

@@ -1,8 +1,9 @@
 //! Attempts. Exclusive ones without a place go out together, and that answers most of them. The
-//! others need the general statement, one at a time.
+//! others need the general statement.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lock_core::{
@@ -10,16 +11,12 @@ use lock_core::{
     Grant, Holder, LockKey, Owner, Place,
 };
 
-use super::blockers::Blockers;
+use super::general::{Group, Outcome, Try};
 use super::{Found, Store, failed_together};
 use crate::connections::Route;
-use crate::database::{Database, WAITS};
-use crate::error::{row_is_locked, unexpected_answer};
+use crate::database::Database;
 use crate::statement::Argument::{self, Number};
 use crate::statement::{self, Layout};
-
-/// How many times an attempt waits for a locked row. After that the lock is busy.
-const WAITS_OF_ATTEMPT: u32 = 3;
 
 /// When to try again if the row stays locked.
 const RECHECK_LOCKED: Duration = Duration::from_millis(100);
@@ -65,6 +62,8 @@ impl Store {
     ) -> Result<Attempt, BackendError> {
         let pending = self.attempts.begin();
         let is_exclusive = request.at_most == 1 && request.from.is_none();
+        self.expects_short_release
+            .store(is_exclusive, Ordering::Relaxed);
         let layout = if is_exclusive {
             self.database.ready().await?
         } else {
@@ -99,94 +98,81 @@ impl Store {
             }
         }
         // Boxed, because it is large.
-        Box::pin(self.attempt_alone(request, queueing)).await
+        Box::pin(self.attempt_in_turn(request, queueing)).await
     }
 
-    async fn attempt_alone(
+    async fn attempt_in_turn(
         &self,
         request: &AcquireRequest<'_>,
         queueing: Queueing,
     ) -> Result<Attempt, BackendError> {
-        let place = request.place.and_then(read_place);
-        let (place, silence, channel) = match (self.queueing(queueing), place) {
-            (Queueing::Ignores, _) => (FIRST, Duration::ZERO, 0),
-            (Queueing::Expects(channel) | Queueing::Uses(channel), Some(place))
-                if request.from.is_none() =>
-            {
-                (place, request.max_silence, channel)
-            }
-            _ => (LAST, Duration::ZERO, 0),
+        let place = request
+            .place
+            .and_then(read_place)
+            .filter(|_| request.from.is_none());
+        let (place, silence, channel) = match self.queueing(queueing) {
+            Queueing::Ignores => (FIRST, Duration::ZERO, 0),
+            Queueing::Expects(channel) | Queueing::Uses(channel) => match place {
+                Some(place) => (place, request.max_silence, channel),
+                None => (LAST, Duration::ZERO, channel),
+            },
         };
+        if !silence.is_zero()
+            && let Some(token) = self.take(request, place).await?
+        {
+            return Ok(self.granted(token, queueing));
+        }
+        let (key, owner, ttl) = (request.key, request.owner.clone(), request.ttl);
+        let group = Group {
+            at_most: request.at_most,
+            channel,
+            hand_over: request.from.map(|from| (from.clone(), owner.clone())),
+        };
+        let one = Try {
+            owner,
+            ttl,
+            place,
+            silence,
+        };
+        let send = |tries| self.try_all(key, &group, tries);
+        let outcome = self
+            .attempts_by_key
+            .run((key, group.clone()), one, Duration::MAX, send);
+        Ok(match outcome.await? {
+            Outcome::Granted(token) => self.granted(token, queueing),
+            Outcome::Busy(holder, ..) if request.from.is_some() => Attempt::Busy(Busy::new(holder)),
+            Outcome::Busy(holder, now, recheck) => {
+                let busy = Busy::new(holder).with_recheck(recheck.clamp(RECHECK.0, RECHECK.1));
+                self.busy(request, queueing, busy, now)
+            }
+            Outcome::Locked(holder) => {
+                let mut busy = Busy::new(holder).with_recheck(RECHECK_LOCKED);
+                busy.place = request.place.cloned();
+                Attempt::Busy(busy)
+            }
+        })
+    }
+
+    /// Sends the short statement if the waiter was woken, and has time for a miss.
+    async fn take(
+        &self,
+        request: &AcquireRequest<'_>,
+        place: i64,
+    ) -> Result<Option<FencingToken>, BackendError> {
+        if request.at_most != 1 || request.park_for.is_none_or(|time| time.is_zero()) {
+            return Ok(None);
+        }
         let arguments = vec![
             request.key.into(),
             request.owner.into(),
             request.ttl.into(),
-            Number(request.at_most.into()),
             Number(place),
-            silence.into(),
-            request.from.into(),
-            Number(channel.into()),
         ];
-        // A lock with several holders can have room, so its locked row does not make it busy.
-        let is_exclusive = request.at_most == 1 && request.from.is_none();
-        let mut waits = if is_exclusive {
-            WAITS_OF_ATTEMPT
-        } else {
-            WAITS
-        };
-        for _ in 0..WAITS {
-            let rows = self
-                .database
-                .run_on_row(&statement::ATTEMPT, arguments.clone(), waits);
-            let row = match rows.await {
-                Err(failure) if failure.is_conflict() && is_exclusive => {
-                    // This fails if the whole table is locked, which does not make a lock busy.
-                    let holder = match self.inspect(request.key).await? {
-                        Some(holder) => holder,
-                        None if waits == WAITS => break,
-                        // The other transaction may not be a grant, or may never commit.
-                        None => {
-                            waits = WAITS;
-                            continue;
-                        }
-                    };
-                    let mut busy = Busy::new(holder).with_recheck(RECHECK_LOCKED);
-                    busy.place = request.place.cloned();
-                    return Ok(Attempt::Busy(busy));
-                }
-                rows => rows?.pop().ok_or_else(unexpected_answer)?,
-            };
-            let found = Found::read(&row);
-            let holder = match row.text(4) {
-                Some("granted") => return Ok(self.granted(found.token, queueing)),
-                // Another client has created the row at the same time.
-                Some("overtaken") => continue,
-                Some("blocked") if request.from.is_some() => return Err(row_is_locked()),
-                Some("blocked") => {
-                    let blockers = self.blockers(request.key).await.ok().flatten();
-                    blockers.unwrap_or_else(Blockers::unknown).holder()
-                }
-                // The waiter in front may be blocked.
-                Some("stalled") => {
-                    let blockers = self.blockers(request.key).await.ok().flatten();
-                    blockers.map(|it| it.holder()).unwrap_or_default()
-                }
-                Some("busy") => found.holder().unwrap_or_default(),
-                _ => return Err(unexpected_answer()),
-            };
-            let busy = Busy::new(holder);
-            if request.from.is_some() {
-                return Ok(Attempt::Busy(busy));
-            }
-            let recheck = Duration::from_micros(row.unsigned(6)).clamp(RECHECK.0, RECHECK.1);
-            return Ok(self.busy(
-                request,
-                queueing,
-                busy.with_recheck(recheck),
-                row.unsigned(5),
-            ));
+        let rows = self.database.run(Route::Any, &statement::TAKE, arguments);
+        match rows.await {
+            Err(failure) if failure.is_conflict() => Ok(None),
+            rows => Ok(rows?.first().map(|row| FencingToken::new(row.unsigned(0)))),
         }
-        Err(row_is_locked())
     }
 
     /// An unmigrated table has no queue.

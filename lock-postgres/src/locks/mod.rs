@@ -3,12 +3,14 @@
 mod attempts;
 mod blockers;
 mod found;
+mod general;
 mod operator;
 mod releases;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use lock_core::backend::kit::Batches;
+use lock_core::backend::kit::{Batches, Combiner};
 use lock_core::{BackendError, Holder, LockKey, Ownership, Renew, RenewRequest};
 
 pub(crate) use self::attempts::{Queueing, read_place};
@@ -30,13 +32,23 @@ pub(crate) struct Store {
     /// `None` is the answer to a request that must be sent alone.
     attempts: Batches<(), attempts::Request, Option<attempts::Answer>>,
     releases: Batches<(), releases::Request, Option<Ownership>>,
+    /// The statements that wait for a row. Renewals do not wait for their turns.
+    attempts_by_key: Combiner<general::Group, general::Try, general::Outcome>,
+    releases_by_key: Combiner<(), releases::Request, Ownership>,
+    /// Whether the last attempt was exclusive, and no short release has missed since. A miss costs
+    /// a round trip.
+    expects_short_release: AtomicBool,
     _cleaning: Option<Task<()>>,
 }
 
 impl Store {
     pub(crate) fn new(transport: Transport, table: TableName) -> Arc<Self> {
         let database = Arc::new(Database::new(transport, table));
+        let attempts_by_key = Combiner::default();
         Arc::new(Self {
+            releases_by_key: Combiner::beside(&attempts_by_key),
+            attempts_by_key,
+            expects_short_release: AtomicBool::new(false),
             attempts: Batches::new(MAX_TOGETHER).with_max_in_flight(FURTHER / 2),
             releases: Batches::new(MAX_TOGETHER).with_max_in_flight(FURTHER / 2),
             _cleaning: database.start_cleaning(CLEANING_INTERVAL),

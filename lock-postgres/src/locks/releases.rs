@@ -1,14 +1,15 @@
 //! Releases, and waiters that leave the queue. Those that are ready together share a statement.
 
-use std::slice;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use lock_core::{BackendError, LockKey, Owner, Ownership};
 
 use super::{Store, failed_together, ownership};
 use crate::connections::Route;
 use crate::database::{Database, WAITS};
-use crate::error::{code, row_is_locked, unexpected_answer};
+use crate::error::{Failure, code, row_is_locked};
 use crate::listener::payload;
 use crate::statement;
 use crate::statement::Argument::{self, Number, Word};
@@ -54,7 +55,9 @@ impl Store {
     async fn remove(&self, request: Request) -> Result<Ownership, BackendError> {
         let pending = self.releases.begin();
         self.database.ready().await?;
+        let key = &request.key;
         if !pending.is_alone()
+            && !self.releases_by_key.is_busy(key)
             && let Some(answer) = self
                 .releases
                 .join((), request.clone(), &self.database, together)
@@ -62,25 +65,66 @@ impl Store {
         {
             return Ok(ownership);
         }
+        let send = |requests| self.remove_all(key, requests);
+        self.releases_by_key
+            .run((key, ()), request.clone(), Duration::MAX, send)
+            .await
+    }
+
+    async fn remove_all(
+        &self,
+        key: &LockKey,
+        requests: Vec<Request>,
+    ) -> Result<Vec<Ownership>, BackendError> {
         let run = |wakes, waits| {
-            let arguments = arguments(slice::from_ref(&request), wakes);
+            let arguments = arguments(&requests, wakes);
             self.database
                 .run_on_row(&statement::RELEASE, arguments, waits)
         };
-        let rows = match run(true, 1).await {
+        let rows = match self.free(&requests).await {
+            Ok(true) => return Ok(vec![Ownership::Held]),
+            Ok(false) => run(true, 1).await,
+            Err(failure) => Err(failure),
+        };
+        let rows = match rows {
             // The server's one lock for `NOTIFY` may be busy, or its queue of messages full.
             // Neither may keep the lock from being released.
             Err(failure) if failure.is_conflict() || failure.has_code(code::LIMIT_EXCEEDED) => {
-                let rows = run(false, WAITS - 1).await;
-                if rows.is_ok() && request.wakes {
-                    self.wake(&request.key).await;
+                let rows = run(false, WAITS - 1).await?;
+                if requests.iter().any(|request| request.wakes) {
+                    self.wake(key).await;
                 }
                 rows
             }
-            rows => rows,
+            rows => rows?,
         };
-        let row = rows?.pop().ok_or_else(unexpected_answer)?;
-        ownership(&row)?.ok_or_else(row_is_locked)
+        rows.iter()
+            .map(|row| ownership(row)?.ok_or_else(row_is_locked))
+            .collect()
+    }
+
+    /// Sends the short statement, if it probably fits. Returns whether it has released the lock.
+    async fn free(&self, requests: &[Request]) -> Result<bool, Failure> {
+        let [
+            Request {
+                key,
+                owner: Some(owner),
+                wakes: true,
+                ..
+            },
+        ] = requests
+        else {
+            return Ok(false);
+        };
+        if !self.is_migrated() || !self.expects_short_release.swap(false, Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let arguments = vec![key.into(), owner.into(), message(key, true)];
+        let rows = self.database.run(Route::Any, &statement::FREE, arguments);
+        let is_released = !rows.await?.is_empty();
+        self.expects_short_release
+            .store(is_released, Ordering::Relaxed);
+        Ok(is_released)
     }
 }
 

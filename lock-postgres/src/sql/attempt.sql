@@ -1,7 +1,7 @@
--- Any attempt at one lock. $1: key, $2: owner, $3: ttl in microseconds, $4: limit of holders,
--- $5: place, $6: microseconds for which a refused waiter keeps it, $7: owner to replace, or empty,
--- $8: number of the waiter's channel.
--- Returns the holder, the outcome, the time, and the microseconds until the next attempt.
+-- Any attempts at one lock. $1: key, $4: limit of holders, $7: owner to replace, or empty,
+-- $8: number of the waiters' channel. Arrays of $2: different owners, $3: ttls in microseconds,
+-- $5: places, $6: microseconds for which a refused waiter keeps its place.
+-- Returns for each the holder, the outcome, the time, and the microseconds until the next attempt.
 WITH asked AS MATERIALIZED (
   SELECT $1 AS key WHERE :is_ready
 ), l AS MATERIALIZED (
@@ -10,29 +10,42 @@ WITH asked AS MATERIALIZED (
 ), held AS MATERIALIZED (
   SELECT entry.* FROM l, LATERAL (:entries) AS entry
 ), waiting AS MATERIALIZED (
-  SELECT waiter.* FROM l, LATERAL (:queue) AS waiter WHERE place <> $5
-), ahead AS MATERIALIZED (
-  SELECT ends, at_most FROM held UNION ALL SELECT ends, at_most FROM waiting WHERE place < $5
-), facts AS MATERIALIZED (
-  SELECT EXISTS (SELECT FROM held WHERE id = $2) AS is_repeated,
-    NOT EXISTS (SELECT FROM held WHERE id <> $7) AS is_alone,
+  SELECT waiter.* FROM l, LATERAL (:queue) AS waiter WHERE place <> ALL ($5)
+), tries AS MATERIALIZED (
+  -- An attempt fits if the lock has room for it, and for all waiters and attempts before it.
+  SELECT * FROM (
+    SELECT id, ttl, place, silence, number, is_repeated, min(ends) OVER turns AS next_end,
+      NOT is_repeated AND CASE WHEN $7 <> '' THEN $7 IN (SELECT id FROM held)
+        ELSE count(*) FILTER (WHERE NOT is_repeated) OVER turns <= min(at_most) OVER turns
+      END AS fits
+    FROM (
+      SELECT *, id IN (SELECT id FROM held) AS is_repeated, NULL::timestamptz AS ends, $4 AS at_most
+      FROM unnest((SELECT $2), (SELECT $3), (SELECT $5), (SELECT $6))
+        WITH ORDINALITY AS one(id, ttl, place, silence, number)
+      UNION ALL SELECT NULL, 0, -1, 0, 0, false, ends, at_most FROM held
+      UNION ALL SELECT NULL, 0, place, 0, 0, false, ends, at_most FROM waiting
+    ) AS line WINDOW turns AS (ORDER BY place, number)
+  ) AS line WHERE number > 0
+), decision AS MATERIALIZED (
+  SELECT is_alone,
     coalesce(
       (SELECT at_most FROM held WHERE id = $7), $4, -- if migrated
       1
     ) AS at_most,
-    CASE WHEN $7 <> '' THEN EXISTS (SELECT FROM held WHERE id = $7)
-      ELSE (SELECT count(*) < least(min(at_most), $4) FROM ahead) END AS fits
-), decision AS MATERIALIZED (
-  SELECT facts.*, CASE
-    WHEN is_repeated OR NOT fits THEN false
-    WHEN NOT is_alone OR l.key IS NULL THEN true
-    -- A new token needs the row lock that conflicts with the check in a transaction.
-    ELSE EXISTS (SELECT FROM :table WHERE key = $1 FOR UPDATE SKIP LOCKED)
-  END AS wins FROM facts, l
+    CASE
+      WHEN NOT EXISTS (SELECT FROM tries WHERE fits) THEN false
+      WHEN NOT is_alone OR l.key IS NULL THEN true
+      -- A new token needs the row lock that conflicts with the check in a transaction.
+      ELSE EXISTS (SELECT FROM :table WHERE key = $1 FOR UPDATE SKIP LOCKED)
+    END AS wins
+  FROM l, (SELECT NOT EXISTS (SELECT FROM held WHERE id <> $7) AS is_alone) AS facts
 ), holding AS (
-  SELECT * FROM held WHERE id <> $7
+  SELECT held.* FROM held, decision WHERE id <> $7 OR NOT wins
   UNION ALL
-  SELECT $2, t + $3 * interval '1 us', at_most, t FROM decision, l
+  SELECT id, t + ttl * interval '1 us', at_most, t FROM tries, decision, l WHERE fits AND wins
+), refused AS (
+  SELECT place, t + silence * interval '1 us' AS ends, $4 AS at_most, $8 AS channel
+  FROM tries, decision, l WHERE silence > 0 AND NOT (is_repeated OR fits AND wins)
 ), written AS (
   INSERT INTO :table (
     holders, waiters, -- if migrated
@@ -41,34 +54,35 @@ WITH asked AS MATERIALIZED (
   SELECT
     CASE WHEN NOT wins THEN holders -- if migrated
       WHEN at_most > 1 THEN (SELECT jsonb_agg(holding) FROM holding) END, -- if migrated
-    (SELECT jsonb_agg(waiter) FROM ( -- if migrated
-      SELECT * FROM waiting -- if migrated
-      UNION ALL SELECT $5, t + $6 * interval '1 us', $4, $8 WHERE NOT wins -- if migrated
-    ) AS waiter), -- if migrated
+    (SELECT jsonb_agg(it) FROM (TABLE waiting UNION ALL TABLE refused) AS it), -- if migrated
     $1,
-    CASE WHEN NOT wins THEN owner WHEN at_most = 1 THEN $2 ELSE :shared END,
+    CASE WHEN NOT wins THEN owner
+      WHEN at_most = 1 THEN (SELECT id FROM tries WHERE fits) ELSE :shared END,
     CASE WHEN wins THEN (SELECT max(ends) FROM holding) ELSE ends END,
     CASE WHEN wins AND is_alone THEN greatest(token + 1, :microseconds) ELSE token END
-  FROM decision, l WHERE wins OR $6 > 0 AND NOT is_repeated
+  FROM decision, l WHERE wins OR EXISTS (TABLE refused)
   ON CONFLICT (key) DO UPDATE SET
     holders = excluded.holders, waiters = excluded.waiters, -- if migrated
     owner = excluded.owner, ends = excluded.ends, token = excluded.token
   -- Otherwise another client has created the row meanwhile.
   WHERE (SELECT key IS NOT NULL FROM l)
   RETURNING token
+), holder AS MATERIALIZED (
+  SELECT id, ends, count(*) OVER () - 1 AS others FROM holding ORDER BY ends DESC LIMIT 1
 )
-SELECT coalesce((SELECT token FROM written), token), holder.*,
+SELECT coalesce((SELECT token FROM written), token), holder.id,
+  (date_part('epoch', least(holder.ends, t + '1000 years') - t) * 1e6)::bigint, others,
   CASE
-    WHEN is_repeated OR wins AND EXISTS (SELECT FROM written) THEN 'granted'
-    WHEN wins THEN 'overtaken'
+    WHEN wins AND NOT EXISTS (SELECT FROM written) THEN 'overtaken'
+    WHEN is_repeated OR fits AND wins THEN 'granted'
     WHEN fits THEN 'blocked'
     WHEN holder.id IS NULL AND $7 = '' AND t - l.ends >= :passing THEN 'stalled'
     ELSE 'busy'
   END,
   :microseconds,
   -- The pause grows with the time for which the lock has been blocked.
-  (date_part('epoch', CASE WHEN fits THEN t - l.ends ELSE (SELECT min(ends) FROM ahead) - t END)
+  (date_part('epoch', CASE WHEN fits THEN t - l.ends ELSE least(next_end, t + '1 s') - t END)
     * 1e6)::bigint,
   -- The row stays locked until the commit, and only a grant must wait for the disk.
   CASE WHEN NOT wins THEN set_config('synchronous_commit', 'off', true) END
-FROM decision, l LEFT JOIN LATERAL (:last_entry) AS holder ON true
+FROM tries, decision, l LEFT JOIN holder ON true ORDER BY number

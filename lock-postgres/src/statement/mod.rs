@@ -32,6 +32,7 @@ pub(crate) use self::table_name::TableName;
 
 const BYTES: Type = Type::BYTEA;
 const NUMBER: Type = Type::INT8;
+const NUMBERS: Type = Type::INT8_ARRAY;
 const ARRAYS: [Type; 3] = [Type::BYTEA_ARRAY, Type::BYTEA_ARRAY, Type::INT8_ARRAY];
 const RENEWALS: &[Type] = &[
     Type::BYTEA_ARRAY,
@@ -61,8 +62,19 @@ macro_rules! statement {
 pub(crate) static ACQUIRE: Statement = statement!("acquire", &ARRAYS);
 pub(crate) static ATTEMPT: Statement = statement!(
     "attempt",
-    &[BYTES, BYTES, NUMBER, NUMBER, NUMBER, NUMBER, BYTES, NUMBER]
+    &[
+        BYTES,
+        Type::BYTEA_ARRAY,
+        NUMBERS,
+        NUMBER,
+        NUMBERS,
+        NUMBERS,
+        BYTES,
+        NUMBER
+    ]
 );
+pub(crate) static TAKE: Statement = statement!("take", &[BYTES, BYTES, NUMBER, NUMBER]);
+pub(crate) static FREE: Statement = statement!("free", &[BYTES, BYTES, Type::TEXT]);
 pub(crate) static RENEW: Statement = statement!("renew", RENEWALS);
 pub(crate) static RENEW_UNLOCKED: Statement = statement!("renew", RENEWALS).skipping_locked_rows();
 pub(crate) static RELEASE: Statement = statement!("release", RELEASES);

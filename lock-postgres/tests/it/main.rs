@@ -17,6 +17,7 @@ mod batches;
 mod begin_checked;
 mod borrowed;
 mod check;
+mod combining;
 mod conformance;
 mod connections;
 mod contention;

@@ -2,6 +2,7 @@
 
 mod cache;
 mod clock;
+mod steps;
 mod swap;
 mod view;
 
@@ -19,12 +20,12 @@ use lock_core::{
 use crate::check::{self, CheckError};
 use crate::format::Notes;
 use crate::lock;
-use crate::renewals::renew_each;
 use crate::rules::{LockState, Now, Step};
 use crate::store::RecordStore;
 use cache::Cache;
 pub(crate) use clock::at_fastest;
 use clock::{Span, StoreClock};
+use steps::ReadySteps;
 use swap::{Purpose, record_of};
 use view::View;
 
@@ -40,6 +41,7 @@ pub struct RecordBackend<S: RecordStore> {
     margin: Option<Duration>,
     wall_clock: Box<dyn Fn() -> Duration + Send + Sync>,
     clock: StoreClock,
+    ready: ReadySteps,
     views: Mutex<Cache<Arc<View<S::Version>>>>,
 }
 
@@ -51,6 +53,7 @@ impl<S: RecordStore> RecordBackend<S> {
             margin: Some(DEFAULT_MARGIN),
             wall_clock: Box::new(|| UNIX_EPOCH.elapsed().unwrap_or_default()),
             clock: StoreClock::default(),
+            ready: ReadySteps::new(),
             views: Mutex::new(Cache::new()),
         }
     }
@@ -158,35 +161,18 @@ impl<S: RecordStore> fmt::Debug for RecordBackend<S> {
 #[async_trait]
 impl<S: RecordStore> LockBackend for RecordBackend<S> {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
-        let purpose = request.from.map_or(Purpose::Attempt, Purpose::Entry);
-        let request = request.with_place(None);
-        let step = |state: &mut LockState<_>, now| {
-            let mut step = state.attempt(&request, now, || None)?;
-            // The answer names the entry that lasts longest. A semaphore has room when the first
-            // one ends, and no wake-up tells of that.
-            if let (Attempt::Busy(busy), 2..) = (&mut step.answer, request.at_most) {
-                let ends = state.entries.iter().map(|entry| entry.remaining.most);
-                busy.recheck = ends.min();
-            }
-            Ok(step)
-        };
-        self.run(request.key, purpose, step).await
+        self.attempt(request).await
     }
 
     async fn renew<'a>(
         &self,
         renewals: &'a [RenewRequest<'a>],
     ) -> Vec<Result<Ownership, BackendError>> {
-        let renew = |request: &'a RenewRequest<'a>| {
-            let step = move |state: &mut LockState<_>, _| Ok(state.renew(request));
-            self.run(request.key, Purpose::Entry(request.owner), step)
-        };
-        renew_each(renewals, renew).await
+        self.renew_by_key(renewals).await
     }
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
-        let step = |state: &mut LockState<_>, _| Ok(state.release(owner));
-        self.run(key, Purpose::Entry(owner), step).await
+        self.remove(key, owner.clone()).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {

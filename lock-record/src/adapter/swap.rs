@@ -25,8 +25,8 @@ const MAX_PAUSE_ROUNDS: u32 = 8;
 #[derive(Clone, Copy)]
 pub(super) enum Purpose<'a> {
     Attempt,
-    /// A renewal, a release or a hand-over of this owner's entry.
-    Entry(&'a Owner),
+    /// Renewals, releases or hand-overs of the entries of these owners.
+    Entries(&'a [Owner]),
     Inspection,
     Force,
 }
@@ -84,7 +84,7 @@ impl<S: RecordStore> RecordBackend<S> {
                 break;
             }
             let is_new = view.version.is_none() && matches!(purpose, Purpose::Attempt);
-            let is_own = matches!(purpose, Purpose::Entry(owner) if view.has_written(owner));
+            let is_own = matches!(purpose, Purpose::Entries(owners) if view.has_written(owners));
             if is_new || !is_own && self.margin.is_some_and(|margin| view.needs_clock(margin)) {
                 self.clock.refresh(&self.store, None).await?;
             }
@@ -144,7 +144,7 @@ impl<S: RecordStore> RecordBackend<S> {
         let view = lock(&self.views).get(key).cloned()?;
         let is_likely = match purpose {
             Purpose::Attempt => view.span.answered.elapsed() < SAMPLE_LASTS,
-            Purpose::Entry(_) => true,
+            Purpose::Entries(_) => true,
             Purpose::Inspection | Purpose::Force => false,
         };
         (is_likely && view.is_good_guess()).then_some(view)

@@ -104,13 +104,15 @@ impl<V> View<V> {
     pub(super) fn is_good_guess(&self) -> bool {
         self.version.is_some()
             && self.next_write.get().is_none()
-            && matches!(self.writes[..], [] | [WriteTime { is_own: true, .. }])
+            && self.writes.iter().all(|time| time.is_own)
     }
 
-    /// Whether this client has made the last write of the entry of `owner`.
-    pub(super) fn has_written(&self, owner: &Owner) -> bool {
-        self.entries()
-            .any(|(entry, time)| time.is_own && entry.owner == *owner)
+    /// Whether this client has made the last write of the entry of each owner.
+    pub(super) fn has_written(&self, owners: &[Owner]) -> bool {
+        owners.iter().all(|owner| {
+            self.entries()
+                .any(|(entry, time)| time.is_own && entry.owner == *owner)
+        })
     }
 
     /// A moment after the last write of each entry.

@@ -164,3 +164,21 @@ async fn after_a_write_without_an_answer_a_renewal_takes_two_requests() {
     sleep(150 * SECOND).await;
     assert_eq!(counts(&sim), [1, 1, 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_readers_of_one_process_share_their_requests() {
+    for latency in [50 * MS, 100 * MS] {
+        let sim = Sim::new(Config { latency, ..USUAL }, 1);
+        let lock = sim.process().lock("k").shared();
+        let guards = join_all((0..50).map(async |_| lock.try_acquire().await.unwrap())).await;
+        assert!(counts(&sim).iter().sum::<u32>() <= 20);
+        let churn = async |_| {
+            for _ in 0..60 {
+                lock.try_acquire().await.unwrap().release().await.unwrap();
+                sleep(300 * MS).await;
+            }
+        };
+        join_all((0..40).map(churn)).await;
+        assert!(guards.iter().all(|guard| guard.is_held()));
+    }
+}

@@ -94,10 +94,12 @@ impl ScriptReply {
 
     /// Whether the owner has the lock already, and its fencing token is not known.
     pub(crate) fn is_unnumbered(reply: &Reply) -> bool {
-        let Reply::List(parts) = reply else {
-            return false;
-        };
-        matches!(parts.first(), Some(Reply::Text(word)) if word == b"unnumbered")
+        begins_with(reply, b"unnumbered")
+    }
+
+    /// Whether the next release may grant the attempt.
+    pub(crate) fn is_parked(reply: &Reply) -> bool {
+        begins_with(reply, b"parked")
     }
 
     /// What a busy reply says to a waiter: when to try again, and its arrival in the queue, which
@@ -190,6 +192,13 @@ impl ScriptReply {
             _ => Err(errors::unexpected_reply()),
         }
     }
+}
+
+fn begins_with(reply: &Reply, word: &[u8]) -> bool {
+    let Reply::List(parts) = reply else {
+        return false;
+    };
+    matches!(parts.first(), Some(Reply::Text(first)) if first == word)
 }
 
 /// The token of the text that is the usual answer to an attempt. If several were sent together,

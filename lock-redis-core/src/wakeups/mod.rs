@@ -1,5 +1,6 @@
 //! The waiters of a backend, and how a message wakes them.
 
+mod parking;
 mod registry;
 mod subscriptions;
 
@@ -12,9 +13,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::kit::{PerRuntime, Quoted};
-use lock_core::{BackendError, Deadline, LockKey, Moment, Wakeup};
+use lock_core::{AcquireRequest, BackendError, Deadline, LockKey, Moment, Wakeup};
 
-use self::registry::{Channels, LeftWaiters, Registration, WakeupRegistry};
+pub(crate) use self::parking::Parking;
+use self::registry::{Channels, LeftWaiters, Registration, Turn, WakeupRegistry};
 use crate::connect::endpoint::Address;
 use crate::driver::Client;
 use crate::locks::keys;
@@ -122,9 +124,41 @@ impl<C: Client> RedisWakeups<C> {
         }
     }
 
+    /// Whether this backend has ever had a place in a queue.
+    pub(crate) fn has_waited(&self) -> bool {
+        self.waiters.load(Ordering::Relaxed) > 0
+    }
+
+    /// `None` if this attempt of `waiter` must not be parked.
+    pub(crate) async fn prepare_parking(
+        &self,
+        request: &AcquireRequest<'_>,
+        waiter: &str,
+    ) -> Option<Parking> {
+        let time = request
+            .park_for
+            .filter(|time| time.as_millis() > 0 && request.at_most == 1)?;
+        let channels = self.channels(request.key, true).ok()?;
+        let registry = Box::pin(self.registries.current(&channels.all))
+            .await
+            .ok()?;
+        let nonce = self.seed.hash_one(request.owner);
+        let turn = Turn {
+            number: number(waiter),
+            nonce: Some(nonce),
+            ..Turn::default()
+        };
+        let subscription = registry.waiters.subscribe(channels.iter(), turn);
+        Some(Parking {
+            time,
+            nonce,
+            subscription,
+        })
+    }
+
     /// Whether this runtime is subscribed to the messages for waiters in the queue of `key`.
     pub(crate) fn is_listening(&self, key: &LockKey) -> bool {
-        if self.waiters.load(Ordering::Relaxed) == 0 {
+        if !self.has_waited() {
             return false;
         }
         self.channels(key, true)

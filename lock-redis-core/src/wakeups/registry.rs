@@ -2,7 +2,7 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
@@ -60,11 +60,15 @@ impl Channels {
 }
 
 /// What a waiter's wake-ups say about its turn.
+#[derive(Default)]
 pub(super) struct Turn {
     /// The number of a waiter that is in the lock's queue.
     pub(super) number: Option<u64>,
     /// How many milliseconds the waiter lets others try first after its next wake-up.
     pub(super) delay: AtomicU64,
+    /// The nonce of an attempt that may be parked, and the first token of its grant.
+    pub(super) nonce: Option<u64>,
+    pub(super) granted: OnceLock<u64>,
 }
 
 impl<C: Client> WakeupRegistry<C> {
@@ -98,8 +102,8 @@ impl<C: Client> WakeupRegistry<C> {
             self.waiters.wake_if(channel, is_meant);
             return;
         };
-        // A `ping` has no delay. It only asks whether there is a subscriber.
         let (Ok(number), Ok(delay)) = (number.parse(), delay.parse()) else {
+            self.wake_for_parking(channel, number, delay);
             return;
         };
         let mut state = self.state();
@@ -125,6 +129,21 @@ impl<C: Client> WakeupRegistry<C> {
         if let Some((_, leave_again)) = left {
             leave_again();
         }
+    }
+
+    /// Handles the messages of `lua/parked.lua`. A `ping` only asks whether there is a subscriber.
+    fn wake_for_parking(&self, channel: &str, number: &str, message: &str) -> Option<bool> {
+        if message == "next" {
+            let called = (Some(number.parse().ok()?), None);
+            return Some(
+                self.waiters
+                    .wake_if(channel, |turn| (turn.number, turn.nonce) == called),
+            );
+        }
+        let (nonce, token) = message.strip_prefix("granted ")?.split_once(' ')?;
+        let (nonce, token) = (nonce.parse().ok()?, token.parse().ok()?);
+        let is_meant = |turn: &Turn| turn.nonce == Some(nonce) && turn.granted.set(token).is_ok();
+        Some(self.waiters.wake_if(channel, is_meant))
     }
 
     /// Records that the subscription to `channel` is in force.
@@ -207,10 +226,11 @@ impl<C: Client> Registration<C> {
         number: Option<u64>,
     ) -> Self {
         let mut state = registry.state();
-        let delay = AtomicU64::new(0);
-        let subscription = registry
-            .waiters
-            .subscribe(channels.iter(), Turn { number, delay });
+        let turn = Turn {
+            number,
+            ..Turn::default()
+        };
+        let subscription = registry.waiters.subscribe(channels.iter(), turn);
         if let Some(index) = state.early.iter().position(|early| Some(*early) == number) {
             state.early.remove(index);
             registry

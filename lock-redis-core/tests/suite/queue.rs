@@ -4,6 +4,7 @@ mod absent_waiters;
 mod costs;
 mod flow;
 mod order;
+mod parked;
 mod shared;
 mod wakeups;
 mod without_queue;
@@ -116,8 +117,13 @@ async fn share(backend: &Backend, key: &LockKey, owner: &Owner) -> Result<Attemp
 
 /// How many waiters the server has for a lock.
 fn queued(server: &RedisServer, key: &str) -> usize {
-    let members = server.cli(&["ZCARD", &format!("{{{key}}}:fencelock:queue")]);
-    usize::try_from(members.integer()).unwrap() / 2
+    let members = server.cli(&[
+        "ZCOUNT",
+        &format!("{{{key}}}:fencelock:queue"),
+        "1e15",
+        "+inf",
+    ]);
+    usize::try_from(members.integer()).unwrap()
 }
 
 /// Puts a thousand waiters of one client in front of all others. They count as alive for 3 s.

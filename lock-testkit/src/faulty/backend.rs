@@ -130,6 +130,7 @@ impl Interceptor {
                     .with_from(from.as_ref())
                     .with_at_most(sent.at_most);
                 (request.waits, request.max_silence) = (sent.waits, sent.max_silence);
+                request.park_for = sent.park_for;
                 Reply::Acquire(self.inner.try_acquire(request).await)
             }
             Request::Renew(renewals) => {

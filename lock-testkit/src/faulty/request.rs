@@ -75,6 +75,7 @@ pub(super) struct SentRequest {
     pub(super) waits: bool,
     /// [`AcquireRequest::max_silence`]
     pub(super) max_silence: Duration,
+    pub(super) park_for: Option<Duration>,
 }
 
 /// One [`RenewRequest`].
@@ -203,6 +204,7 @@ impl From<AcquireRequest<'_>> for SentRequest {
             at_most: request.at_most,
             waits: request.waits,
             max_silence: request.max_silence,
+            park_for: request.park_for,
             request: request.into(),
         }
     }
@@ -216,6 +218,7 @@ impl From<Request> for SentRequest {
             at_most: 1,
             waits: true,
             max_silence: Duration::ZERO,
+            park_for: None,
         }
     }
 }

@@ -100,20 +100,29 @@ impl Client for Raw {
 }
 
 /// An advisory lock of the session. Tasks can share a session, because each has a key of its own.
+/// With `WRITES`, each grant also commits a row, as a lock must that survives a crash.
 #[derive(Clone)]
-pub(crate) struct Advisory(Sessions);
+pub(crate) struct Advisory<const WRITES: bool = false>(Sessions);
 
-impl Client for Advisory {
+impl<const WRITES: bool> Client for Advisory<WRITES> {
     type Held = String;
 
     fn name() -> String {
-        "advisory lock".to_owned()
+        let write = if WRITES { " and one durable write" } else { "" };
+        format!("advisory lock{write}")
     }
 
     async fn connect(target: &Target) -> Self {
-        let take = "SELECT pg_advisory_lock(hashtextextended($1, 0))";
+        let table = "SELECT pg_advisory_xact_lock(0);
+            CREATE TABLE IF NOT EXISTS tokens (key text PRIMARY KEY, token bigint)";
+        let take = if WRITES {
+            "INSERT INTO tokens SELECT $1, 1 FROM pg_advisory_lock(hashtextextended($1, 0))
+             ON CONFLICT (key) DO UPDATE SET token = tokens.token + 1"
+        } else {
+            "SELECT pg_advisory_lock(hashtextextended($1, 0))"
+        };
         let give_back = "SELECT pg_advisory_unlock(hashtextextended($1, 0))";
-        Self(Sessions::open(target, "", take, give_back).await)
+        Self(Sessions::open(target, table, take, give_back).await)
     }
 
     async fn take(&self, key: &str) -> String {

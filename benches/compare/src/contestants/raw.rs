@@ -41,7 +41,7 @@ pub(crate) struct Redis {
     ttl: i64,
 }
 
-async fn redis(url: &str) -> MultiplexedConnection {
+pub(super) async fn redis(url: &str) -> MultiplexedConnection {
     let client = redis::Client::open(url).expect("a URL");
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(Some(PATIENCE))

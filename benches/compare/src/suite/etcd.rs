@@ -1,10 +1,16 @@
 //! The workloads on etcd.
 
-use super::{Entry, pairs};
-use crate::goal::Bound::AtMost;
+use super::{Entry, GRANTS, pairs};
+use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
+use crate::workloads::contended::GAP;
 use crate::workloads::etcd;
 use crate::workloads::pairs::{Keys, TIME};
+
+const OURS: &str = "fencelock (etcd)";
+const LOCK_CALL: &str = "etcd's lock call";
+const CROWD_NOTE: &str =
+    "It needs `--features etcd`. Each process releases the lock at once, and asks for it again.";
 
 pub(super) const ENTRIES: &[Entry] = &[
     Entry {
@@ -16,13 +22,28 @@ pub(super) const ENTRIES: &[Entry] = &[
             let pairs = pairs(environment, arguments, 1, Keys::OneEach, 100, TIME);
             etcd::one(pairs, arguments)
         },
-        goals: &[Goal::of("fencelock (etcd)", TIME, AtMost(1.2)).over("raw tonic")],
+        goals: &[Goal::of(OURS, TIME, AtMost(1.2)).over("raw tonic")],
     },
     Entry {
         name: "etcd-crowd",
-        note: "It needs `--features etcd`. Each process releases the lock at once, and asks for it \
-               again. etcd's lock call has a queue, and wakes one waiter. fencelock wakes all.",
-        run: etcd::crowd,
+        note: CROWD_NOTE,
+        run: |environment, arguments| etcd::crowd(environment, arguments, 16),
+        goals: &[
+            Goal::of(OURS, GAP, AtMost(2.5)).over(LOCK_CALL),
+            Goal::of(OURS, "longest wait, ms", AtMost(2.0)).over(LOCK_CALL),
+            Goal::of(OURS, GRANTS, AtLeast(1.0)).over(LOCK_CALL),
+        ],
+    },
+    Entry {
+        name: "etcd-waiters-4",
+        note: CROWD_NOTE,
+        run: |environment, arguments| etcd::crowd(environment, arguments, 4),
+        goals: &[],
+    },
+    Entry {
+        name: "etcd-waiters-40",
+        note: CROWD_NOTE,
+        run: |environment, arguments| etcd::crowd(environment, arguments, 40),
         goals: &[],
     },
 ];

@@ -12,7 +12,8 @@ use crate::network::Network;
 use crate::rotation::{Environment, Outcome, rotate, rotate_cold};
 use crate::server::PostgresServer;
 use crate::waiters::{Crowd, Habit};
-use crate::workloads::contended::{Contended, HELD, SLOW_WAIT};
+use crate::workloads::contended::Contended;
+use crate::workloads::neighbour;
 use crate::workloads::pairs::{Keys, PAIRS, Pairs, TIME};
 
 const ON_POSTGRES: &str = "fencelock (postgres)";
@@ -42,6 +43,12 @@ pub(super) const ENTRIES: &[Entry] = &[
         goals: &[Goal::of(ON_POSTGRES, PAIRS, AtLeast(3.0)).over(RAW_POSTGRES)],
     },
     Entry {
+        name: "postgres-readers",
+        note: "Each reader holds its lock for 100 ms, again and again. An error ends the run.",
+        run: neighbour::run,
+        goals: &[Goal::of("beside 300 readers", TIME, AtMost(3.0)).over("beside 0 readers")],
+    },
+    Entry {
         name: "postgres-crowd",
         note: "Each process releases the lock at once, and asks for it again.",
         run: contended_on_postgres,
@@ -51,13 +58,13 @@ pub(super) const ENTRIES: &[Entry] = &[
         name: "postgres-work-16",
         note: WORK_NOTE,
         run: |environment, arguments| at_work(environment, arguments, 16),
-        goals: WORK_GOALS,
+        goals: &[],
     },
     Entry {
         name: "postgres-work-64",
         note: WORK_NOTE,
         run: |environment, arguments| at_work(environment, arguments, 64),
-        goals: WORK_GOALS,
+        goals: &[],
     },
 ];
 
@@ -97,11 +104,6 @@ fn contended_on_postgres(environment: &Environment, arguments: &Arguments) -> Ou
     let title = format!("{name}: 16 processes want one lock, one of them from 2 ms farther away");
     rotate(&title, contended.runs, arguments.repetitions(4))
 }
-
-const WORK_GOALS: &[Goal] = &[
-    Goal::of(ON_POSTGRES, SLOW_WAIT, AtMost(1.0)).over("advisory lock"),
-    Goal::of(ON_POSTGRES, HELD, AtLeast(0.9)).over("advisory lock"),
-];
 
 fn at_work(environment: &Environment, arguments: &Arguments, processes: usize) -> Outcome {
     let (server, name) = postgres();

@@ -11,7 +11,7 @@ use crate::goal::Goal;
 use crate::network::Network;
 use crate::rotation::{Environment, Outcome, rotate, rotate_cold};
 use crate::waiters::{Crowd, Habit};
-use crate::workloads::contended::{Contended, HELD, SLOW_WAIT};
+use crate::workloads::contended::{Contended, GAP, HELD, SLOW_WAIT};
 use crate::workloads::flow;
 use crate::workloads::flow::{IN_USE, ONE_CLIENT, OWN_CLIENTS, RECOVERY};
 use crate::workloads::held::Held;
@@ -211,14 +211,23 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry {
         name: "redis-work-16",
         note: WORK_NOTE,
-        run: |environment, arguments| at_work(environment, arguments, 16),
+        run: |environment, arguments| at_work(environment, arguments, 16, 0.5),
         goals: WORK_GOALS,
     },
     Entry {
         name: "redis-work-64",
         note: WORK_NOTE,
-        run: |environment, arguments| at_work(environment, arguments, 64),
+        run: |environment, arguments| at_work(environment, arguments, 64, 0.5),
         goals: WORK_GOALS,
+    },
+    Entry {
+        name: "redis-work-far",
+        note: WORK_NOTE,
+        run: |environment, arguments| at_work(environment, arguments, 16, 2.0),
+        goals: &[
+            Goal::of(OURS, GAP, AtMost(1.4)).over(FLOOR),
+            Goal::of(OURS, HELD, AtLeast(0.85)).over(FLOOR),
+        ],
     },
 ];
 
@@ -244,17 +253,28 @@ fn contended(
     rotate(title, contended.runs, arguments.repetitions(6))
 }
 
+const FLOOR: &str = "a token in a list";
+
 const WORK_GOALS: &[Goal] = &[
+    Goal::of(OURS, HELD, AtLeast(0.88)).over(FLOOR),
+    Goal::of(OURS, COMMANDS, AtMost(3.3)),
     Goal::of(OURS, SLOW_WAIT, AtMost(1.0)).over("rslock, 10 ms"),
     Goal::of(OURS, HELD, AtLeast(0.9)).over("rslock, 10 ms"),
     Goal::of(OURS, SLOW_WAIT, AtMost(1.0)).over("distributed-lock, 2 ms"),
     Goal::of(OURS, HELD, AtLeast(0.9)).over("distributed-lock, 2 ms"),
 ];
 
-fn at_work(environment: &Environment, arguments: &Arguments, processes: usize) -> Outcome {
-    let network = Network::start(environment.server.port());
+fn at_work(
+    environment: &Environment,
+    arguments: &Arguments,
+    processes: usize,
+    round_trip_ms: f64,
+) -> Outcome {
+    let each_way = Duration::from_secs_f64(round_trip_ms / 2e3);
+    let network = Network::with_delay(environment.server.port(), each_way);
     let mut crowd = working(environment, arguments, network.url.clone(), processes);
     contestants::contended(&mut crowd);
-    let title = format!("Redis, 0.5 ms away: {processes} processes work under one lock");
+    let title =
+        format!("Redis, {round_trip_ms} ms away: {processes} processes work under one lock");
     rotate_cold(&title, crowd.runs, arguments.repetitions(3))
 }

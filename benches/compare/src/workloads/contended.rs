@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::client::{Client, Workload};
+use crate::measure::Spread;
 use crate::rotation::{Environment, Run, Sample};
 use crate::waiters::{Crowd, Grants, Habit, longest_wait};
 
@@ -11,6 +12,9 @@ pub(crate) const HELD: &str = "time held, %";
 
 /// The time within which 99 of 100 waiters get the lock.
 pub(crate) const SLOW_WAIT: &str = "99th percentile of the wait, ms";
+
+/// The median time from the start of a release to the grant in another process that was waiting.
+pub(crate) const GAP: &str = "release to grant, ms";
 
 /// The crowd takes an exclusive lock again and again.
 pub(crate) struct Contended<'a> {
@@ -72,13 +76,20 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
             .unwrap_or_default();
         sample.set(SLOW_WAIT, slow.as_secs_f64() * 1e3);
     }
+    let turns = grants
+        .all
+        .windows(2)
+        .filter(|it| it[1].requested < it[0].done);
+    let gaps = turns.map(|it| it[1].granted.saturating_sub(it[0].done).as_secs_f64() * 1e3);
+    if let Some(gaps) = Spread::of(gaps.collect()) {
+        sample.set(GAP, gaps.median);
+    }
     sample.set("owner changes a second", changes as f64 / seconds);
     sample.set("acquisitions a second", owners.len() as f64 / seconds);
     sample.set("Jain index", jain(&by_waiter));
     sample.set("never served", unserved as f64);
     sample.set("longest wait, ms", longest_wait(&grants.all));
-    if let Some(commands) = grants.commands {
-        let each = commands as f64 / grants.all.len() as f64;
+    if let Some(each) = grants.commands {
         sample.set("commands an acquisition", each);
     }
     sample

@@ -90,7 +90,7 @@ fn compare(
 }
 
 /// Tasks that hold their locks again and again.
-struct Users {
+pub(super) struct Users {
     counts: Arc<Counts>,
     tasks: JoinSet<()>,
 }
@@ -109,7 +109,7 @@ struct Observation {
 }
 
 impl Users {
-    fn start(locks: Vec<DistributedLock>, hold: Duration) -> Self {
+    pub(super) fn start(locks: Vec<DistributedLock>, hold: Duration) -> Self {
         let (counts, mut tasks) = (Arc::<Counts>::default(), JoinSet::new());
         for lock in locks {
             let counts = Arc::clone(&counts);
@@ -142,7 +142,7 @@ impl Users {
         }
     }
 
-    async fn stop(mut self) {
+    pub(super) async fn stop(mut self) {
         if let Some(ended) = self.tasks.try_join_next() {
             panic!("a user has failed: {ended:?}");
         }

@@ -11,6 +11,7 @@
 //! | [`CredentialsSource`] | asks the application for user and password for each new connection |
 //! | [`read_credentials_file`] | reads a password or certificates, with a size limit |
 //! | [`Batches`] | lets requests that are ready at the same time go out together |
+//! | [`Combiner`] | sends one request at a time for each key, with all steps that are ready |
 //! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
 //! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
 //! | [`Silence`] | decides when a connection that the application owns counts as lost |
@@ -22,6 +23,7 @@
 mod addresses;
 mod backoff;
 mod batches;
+mod combiner;
 mod credentials;
 mod files;
 mod hedging;
@@ -38,6 +40,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
 pub use self::batches::{Batches, PendingRequest};
+pub use self::combiner::Combiner;
 pub use self::credentials::CredentialsSource;
 pub use self::files::read_credentials_file;
 pub use self::hedging::hedged;

@@ -231,6 +231,8 @@ impl PendingAttempt {
         } else {
             1
         };
+        let session = head.as_mut().and_then(|head| head.session.as_mut());
+        let park_for = session.and_then(|session| session.park_for.take());
         let session = head.as_ref().and_then(|head| head.session.as_deref());
         let session = session.filter(|_| self.waits);
         let place = session.and_then(|session| session.place.as_ref());
@@ -239,7 +241,7 @@ impl PendingAttempt {
             .with_place(place.map(PlaceGuard::place))
             .with_from(self.from.as_ref())
             .with_at_most(self.at_most);
-        request.waits = self.waits;
+        (request.waits, request.park_for) = (self.waits, park_for.filter(|_| self.waits));
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
         let answer = self.context.store.backend.try_acquire(request);
         let timeout = self.timeout;

@@ -6,7 +6,7 @@
 //! 1. A waiter that was overtaken creates a *claim*: an ordinary entry under a helper key of the
 //!    lock. Its attempts keep the claim alive, and the end of its wait releases the claim.
 //! 2. A process that takes the lock again and again reads that key now and then
-//!    (`engine/queue/claim_check.rs`). If it finds a claim, it sends no attempt until that claim is
+//!    (`fairness/claim_check.rs`). If it finds a claim, it sends no attempt until that claim is
 //!    gone.
 //!
 //! A claim only delays attempts. Mutual exclusion does not depend on it.

@@ -3,7 +3,22 @@
 use std::time::Duration;
 
 use super::claim::MAX_CLAIMANT_PAUSE;
-use crate::policy::MIN_DELAY;
+use crate::policy::{MIN_DELAY, ResolvedOptions, validity};
+use crate::runtime::duration::divide;
+
+/// A process that freezes while its attempt is parked can block the lock for a ttl.
+const MAX_PARKING: Duration = Duration::from_millis(50);
+
+/// How long the store may park an attempt. Two round trips must fit beside it, without a timeout
+/// or a late grant.
+pub(super) fn parking_time(options: &ResolvedOptions, round_trip: Duration) -> Duration {
+    let until_late = validity(options.ttl()).saturating_sub(options.min_validity());
+    let share = divide(options.op_timeout().min(until_late), 4);
+    if round_trip > share {
+        return Duration::ZERO;
+    }
+    share.min(MAX_PARKING)
+}
 
 /// What ends a pause, unless a wake-up comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +82,20 @@ mod tests {
     const SHORT: Duration = Duration::from_secs(2);
     const REGULAR: Duration = Duration::from_secs(5);
     const LONG: Duration = Duration::from_secs(9);
+
+    #[test]
+    fn parking_leaves_time_for_the_answer() {
+        let (ms, usual) = (Duration::from_millis, crate::LockOptions::default);
+        for (options, round_trip, expected) in [
+            (usual(), ms(1), ms(50)..=ms(50)),
+            (usual(), ms(1900), ms(0)..=ms(0)),
+            (usual().with_ttl(ms(10)), ms(0), ms(0)..=ms(2)),
+            (usual().with_min_validity(ms(29_650)), ms(1), ms(1)..=ms(13)),
+        ] {
+            let time = parking_time(&ResolvedOptions::new(&options).unwrap(), round_trip);
+            assert!(expected.contains(&time), "{time:?}");
+        }
+    }
 
     #[test]
     fn the_earliest_reason_ends_the_pause() {

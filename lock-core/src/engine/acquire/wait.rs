@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Acquirer;
 use super::attempt::FailedAttempt;
 use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
-use super::pause::{Situation, WakeReason};
+use super::pause::{Situation, WakeReason, parking_time};
 use crate::engine::lease::{QueueHead, QueuedWaiter};
 use crate::engine::queue::{AttemptFailure, Turn};
 use crate::engine::refusal::Refusal;
@@ -226,6 +226,10 @@ impl<'a> RetryLoop<'a> {
             .pause(pause, subscription.filter(|_| has_wakeups))
             .await?;
         self.end_pause(woken, reason);
+        if woken && let Some(session) = &mut head.session {
+            let time = parking_time(&self.acquirer.resolved, session.round_trip);
+            session.park_for = Some(time.min(self.time_left().unwrap_or(time)));
+        }
         Ok(head)
     }
 

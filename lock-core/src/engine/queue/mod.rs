@@ -66,8 +66,8 @@
 //!
 //! If the store keeps no queue, a head sometimes waits before its first attempt:
 //!
-//! - for a few milliseconds, so that nearby processes get the lock: see `hold_streak.rs`;
-//! - while a waiter of another process has claimed the next turn: see `claim_check.rs`.
+//! - for a few milliseconds, so that nearby processes get the lock: see `fairness/hold_streak.rs`;
+//! - while a waiter of another process has claimed the next turn: see `fairness/claim_check.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -82,12 +82,10 @@ use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
 mod after_unlock;
-mod claim_check;
 mod failure;
 mod group;
 mod head;
 mod heartbeat;
-mod hold_streak;
 mod shard;
 mod snapshot;
 mod state;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use super::claim_check::StoppedTimers;
 use super::group::HeadGroup;
 use super::heartbeat::Heartbeat;
 use super::state::{Promotion, QueueState, WaitQueue, doublings};
 use super::{AfterUnlock, Holding, OFFER_TIMEOUT};
+use crate::engine::fairness::claim_check::StoppedTimers;
 use crate::engine::subscription::StoreSession;
 use crate::runtime::clock::Moment;
 use crate::telemetry::catch_panic;

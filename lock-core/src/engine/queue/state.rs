@@ -5,12 +5,12 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
-use super::claim_check::ClaimTimer;
 use super::group::HeadGroup;
 use super::heartbeat::Heartbeat;
-use super::hold_streak::HoldStreak;
 use super::waiter_list::Waiters;
 use super::{AfterUnlock, AttemptFailure, HandoffRequirements, Holding};
+use crate::engine::fairness::claim_check::ClaimTimer;
+use crate::engine::fairness::hold_streak::HoldStreak;
 use crate::engine::subscription::StoreSession;
 use crate::runtime::clock::Moment;
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use futures_util::future::BoxFuture;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, FencingRange, Grant, Holder,
     LockKey, MAX_TOKENS, Owner, Ownership,
@@ -17,6 +18,7 @@ use crate::locks::native::AclCheck;
 use crate::locks::replicas::{Granted, Replicas};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
+use crate::wakeups::Parking;
 
 /// The operations of [`LockBackend`](lock_core::LockBackend). The client crates' types implement
 /// that trait with these, so that the trait boxes each future once and not twice.
@@ -73,7 +75,13 @@ impl<C: Client> Backend<C> {
         };
         let usual = [owner, &ttl, &keep, self.publish()];
         let waiter = queue.as_ref().and_then(|_| self.waiter(request));
-        let (tokens, limit, silence, all);
+        let parking = match (&self.wakeups, &waiter) {
+            (Some(wakeups), Some(waiter)) => {
+                wakeups.prepare_parking(request, waiter.parts().0).await
+            }
+            _ => None,
+        };
+        let (tokens, limit, mut silence, all);
         let checked = self.rights_checked.load(Ordering::Relaxed);
         let is_usual = request.tokens <= 1 && request.from.is_none() && request.at_most == 1;
         let args = if checked && is_usual && waiter.is_none() {
@@ -82,6 +90,9 @@ impl<C: Client> Backend<C> {
             tokens = argument(request.tokens.clamp(1, MAX_TOKENS));
             let from = request.from.map_or("", Owner::expose);
             (limit, silence) = (limit_of(request), milliseconds(request.max_silence));
+            if let Some(parking) = &parking {
+                silence = format!("{silence} {} {}", parking.time.as_millis(), parking.nonce);
+            }
             let (member, arrival) = waiter.as_ref().map_or(("", ""), QueuedWaiter::parts);
             let rights = std::iter::once(&usual[3]).chain(self.rights());
             let rights = rights.filter(|_| !checked).copied();
@@ -92,7 +103,7 @@ impl<C: Client> Backend<C> {
             &all
         };
         let unanswered = self.leave_unless_answered(key, waiter.as_ref());
-        let reply = self.run_in_order(&scripts::ACQUIRE, keys, queue.is_some(), args);
+        let reply = self.run_in_order(&scripts::ACQUIRE, keys, 2, args);
         let reply = match reply.await {
             Err(error) if is_unsettled => return Err(after_unsettled_attempt(error)),
             reply => reply?,
@@ -101,6 +112,9 @@ impl<C: Client> Backend<C> {
             waiter.answered();
         }
         let reply = self.check_order(reply);
+        if let Some(parking) = parking.filter(|_| ScriptReply::is_parked(&reply)) {
+            return self.finish_parked(*request, parking).await;
+        }
         if request.tokens == 0 && ScriptReply::is_unnumbered(&reply) {
             // An earlier copy of the request took the lock.
             return Ok(Attempt::Granted(Grant::default()));
@@ -157,6 +171,23 @@ impl<C: Client> Backend<C> {
 
 /// Steps of the operations.
 impl<C: Client> Backend<C> {
+    /// Waits for the grant of a parked attempt. Without one, a copy of the attempt finds the grant,
+    /// takes the free lock, or ends the parking.
+    fn finish_parked<'a>(
+        &'a self,
+        mut request: AcquireRequest<'a>,
+        parking: Parking,
+    ) -> BoxFuture<'a, Result<Attempt, BackendError>> {
+        Box::pin(async move {
+            if let Some(fencing) = parking.grant(request.tokens).await {
+                return self.granted(&request, fencing).await;
+            }
+            request.park_for = None;
+            let answer = self.try_acquire_alone(&request, false).await;
+            answer.map_err(|error| error.with_kind(BackendErrorKind::Unknown))
+        })
+    }
+
     /// The answer to a granted attempt, once enough replicas have the grant.
     async fn granted(
         &self,

@@ -206,21 +206,20 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Runs a script. The last of `keys` is the wait queue if `has_queue`. While a cluster moves
-    /// the slot, the queue may be on another node than the lock: then the script runs without it.
+    /// Runs a script. Keys after the `needed` ones are for the wait queue. While a cluster moves
+    /// the slot, they may be on another node than the lock: then the script runs without them.
     pub(super) async fn run_in_order(
         &self,
         script: &Script,
         keys: &[&str],
-        has_queue: bool,
+        needed: usize,
         args: &[&str],
     ) -> Result<Reply, BackendError> {
         let mut reply = self.try_run(script, keys, args).await?;
-        if has_queue
-            && self.is_cluster()
+        if self.is_cluster()
             && let Err(refusal) = &reply
             && refusal.is_split()
-            && let Some((_queue, others)) = keys.split_last()
+            && let Some((others, [_, ..])) = keys.split_at_checked(needed)
         {
             let is_resent = refusal.may_be_resent();
             let sent = Box::pin(self.try_run(script, others, args)).await;
@@ -236,8 +235,14 @@ impl<C: Client> Backend<C> {
         args: &[&str],
     ) -> Result<Ownership, BackendError> {
         let queue = self.queue(key)?;
-        let keys: Vec<_> = [key.as_str()].into_iter().chain(queue.as_deref()).collect();
-        let reply = self.run_in_order(&scripts::RELEASE, &keys, queue.is_some(), args);
+        // Only a client that has waited pays for the key with which it can grant a parked attempt.
+        let has_waited = self.wakeups.as_ref().is_some_and(|it| it.has_waited());
+        let fence = (queue.is_some() && has_waited)
+            .then(|| self.fence(key))
+            .transpose()?;
+        let keys = [Some(key.as_str()), queue.as_deref(), fence.as_deref()];
+        let keys: Vec<_> = keys.into_iter().flatten().collect();
+        let reply = self.run_in_order(&scripts::RELEASE, &keys, 1, args);
         let released = ScriptReply::parse_ownerships(&reply.await?, 1).pop();
         released.unwrap_or_else(|| Err(unexpected_reply()))
     }

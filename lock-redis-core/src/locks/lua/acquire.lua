@@ -1,6 +1,7 @@
 -- Reads: MARK, RECHECK, admit, answer, arrival, busy, call, check, clock, count, expire_with_last,
 --   fence, from, keep, keep_queue, last_token, least, limit, lock, look, made, max_silence,
---   may_queue, me, owner, ownership, publish, queue, reserve, taken, tokens, ttl, wake.
+--   may_queue, me, nonce, owner, ownership, park_for, publish, queue, reserve, taken, tokens, ttl,
+--   wake.
 -- Sets: arrival, count, least, made, queue, taken.
 --
 -- Takes a lock in all cases that acquire_free.lua has left open, or queues the waiter.
@@ -102,6 +103,16 @@ local function recheck(state, head, ms)
   return math.min(next - ms, RECHECK)
 end
 
+-- Parks the attempt if its waiter was called, or withdraws a parked one: see parked.lua.
+local function park(ms)
+  local slot = redis.pcall('ZRANGEBYSCORE', queue, '-1', '-1')[1]
+  if not slot or slot:match('^%?(%S+)') ~= me then return end
+  call('ZREM', queue, slot)
+  if slot ~= '?' .. me or nonce == '' or keep == '' then return end
+  local terms = string.format(' %.0f %s %s %d %s ', ms + park_for, ttl, keep, tokens, nonce)
+  return redis.pcall('ZADD', queue, '-1', slot .. terms .. owner) == 1
+end
+
 -- The answer to a waiter. With a place it enters the queue. Without one it learns its arrival, and
 -- enters with the next attempt. If the queue cannot be written, it waits without a place. `head`:
 -- see ownership.
@@ -118,6 +129,7 @@ local function wait(state, head)
     local entered = redis.pcall('ZADD', queue, arrival, me, ms + max_silence, '!' .. me)
     if type(entered) ~= 'number' then arrival = '' end
     pcall(keep_queue, queue, max_silence)
+    if limit == 1 and park(ms) then return {'parked'} end
   end
   reply[6], reply[7] = math.floor(recheck(state, head, ms)), arrival
   return reply

@@ -1,6 +1,6 @@
 -- Reads: nothing.
--- Sets: arrival, fence, from, keep, limit, lock, max_silence, me, owner, publish, queue, tokens,
---   ttl, wake.
+-- Sets: arrival, fence, from, keep, limit, lock, max_silence, me, nonce, owner, park_for, publish,
+--   queue, tokens, ttl, wake.
 --
 -- Names the keys and arguments of an attempt.
 --
@@ -15,14 +15,17 @@
 --   6       owner to take over from, or ''
 --   7       how many may hold the lock together
 --   8, 9    waiter and its arrival, or '': see queue.lua
---   10      how long the waiter counts as alive (ms)
+--   10      how long the waiter counts as alive (ms). Perhaps with spaces between them: how long
+--           the attempt may be parked (ms), and its nonce. See parked.lua
 --   11..    other commands that the user needs: see rights.lua
 --
 -- An exclusive lock with one token and without a place in the queue needs only the first four.
 local lock, fence, queue = KEYS[1], KEYS[2], KEYS[3]
 local owner, ttl, keep, publish = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local tokens, from, limit = tonumber(ARGV[5] or 1), ARGV[6] or '', tonumber(ARGV[7] or 1)
-local me, arrival, max_silence = ARGV[8] or '', ARGV[9] or '', tonumber(ARGV[10] or 0)
+local me, arrival = ARGV[8] or '', ARGV[9] or ''
+local max_silence, park_for, nonce = (ARGV[10] or '0'):match('^(%d+) ?(%d*) ?(%d*)')
+max_silence = tonumber(max_silence)
 -- The name of the counter ends with `fence`.
 local wake = fence:sub(1, -6) .. 'wake'
 

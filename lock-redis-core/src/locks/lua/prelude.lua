@@ -7,6 +7,7 @@
 -- A script returns an array that starts with a word:
 --   granted FIRST LAST | held | absent | taken
 --   busy HEAD PTTL LAST OTHERS, and for waiters RECHECK (ms) ARRIVAL, see acquire.lua
+--   parked                   the next release may grant the attempt, see parked.lua
 --   unordered REPLY          the user may not use the wait queue
 --   renewed LETTERS REPLY..  see answer_each
 --   released LETTERS REPLY.. the same

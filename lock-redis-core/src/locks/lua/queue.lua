@@ -8,6 +8,7 @@
 --   LIMIT:CLIENT.NUMBER    the waiter's arrival (us), which is above 1e15
 --   !LIMIT:CLIENT.NUMBER   the time until which it counts as alive (ms), plus WOKEN if it was woken
 --   window                 once for the queue: a time (ms), see serve.lua
+--   ?WAITER ..             once for the queue: -1, see parked.lua
 --
 -- All leading waiters for which the lock has room are woken together. Their room is kept until they
 -- take it or count as dead. A waiter tries again after RECHECK at the latest, and each attempt says

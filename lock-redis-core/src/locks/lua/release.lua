@@ -6,6 +6,7 @@
 -- are served in order. ARGV: two for each lock, owner or '' and wake channel; then 'PUBLISH',
 -- 'SPUBLISH' or '', and perhaps a waiter that leaves the queue of the first lock. An error of a
 -- wake-up does not matter, because waiters also try again by themselves.
+-- A single lock can have its fencing counter as the third key, for parked.lua.
 --
 -- In the same script, release_held.lua and serve.lua run before this, and have returned already if
 -- that was enough. The functions that this file calls are in the files before it.

@@ -1,4 +1,4 @@
--- Reads: admit, awaited, count, keep_queue, others, publish, size.
+-- Reads: admit, awaited, count, keep_queue, others, pass_on, publish, size.
 -- Sets: count, least, serve.
 --
 -- Wakes the next waiters of each lock that release_held.lua has released, and returns the answer if
@@ -26,9 +26,11 @@ end
 local now
 local function serve_released(i)
   now = now or redis.call('TIME')
+  local fence, us = size == 1 and KEYS[3], now[1] * 1000000 + now[2]
+  if pass_on(KEYS[i], KEYS[size + i], fence, ARGV[2 * i], us) then return true end
   -- The lock is free.
   count, least = 0, math.huge
-  return serve(KEYS[size + i], ARGV[2 * i], true, now[1] * 1000 + math.floor(now[2] / 1000))
+  return serve(KEYS[size + i], ARGV[2 * i], true, math.floor(us / 1000))
 end
 
 for _, i in ipairs(awaited or {}) do

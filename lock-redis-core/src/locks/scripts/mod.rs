@@ -69,7 +69,7 @@ scripts! {
 
     /// KEYS: locks, at most [`MAX_TOGETHER`], then perhaps their wait queues. ARGV: for each lock
     /// owner and wake channel; then [`PUBLISH`] or nothing, perhaps a waiter that leaves the queue.
-    RELEASE: "no_queues", "release_many", "release_held", "queue", "serve",
+    RELEASE: "no_queues", "release_many", "release_held", "queue", "parked", "serve",
     "prelude", "holders", "release";
 
     /// KEYS: lock, fencing counter. ARGV: owner.

@@ -28,23 +28,23 @@ const MAX_STOPPED: usize = 8;
 
 /// The timer for the next check of one lock.
 #[derive(Clone, Copy)]
-pub(super) struct ClaimTimer {
+pub(crate) struct ClaimTimer {
     due: Deadline,
     /// How often this process has released the lock at the store since the timer started.
     releases: u8,
 }
 
 impl ClaimTimer {
-    pub(super) fn is_due(&self, now: Moment) -> bool {
+    pub(crate) fn is_due(&self, now: Moment) -> bool {
         self.releases >= MIN_RELEASES && self.due.left(&now).is_zero()
     }
 
-    pub(super) fn count_release(&mut self) {
+    pub(crate) fn count_release(&mut self) {
         self.releases = self.releases.saturating_add(1);
     }
 
     /// Schedules the next check, after one that took `round_trip`.
-    pub(super) fn reset(&mut self, now: Moment, round_trip: Duration) {
+    pub(crate) fn reset(&mut self, now: Moment, round_trip: Duration) {
         let interval = round_trip.saturating_mul(ROUND_TRIPS);
         self.due = now.after(interval.clamp(INTERVALS.0, INTERVALS.1));
     }
@@ -53,7 +53,7 @@ impl ClaimTimer {
 /// The timers of the wait queues that have ended last, oldest first. The queue of a single task
 /// ends with each release, but the task's next acquisition must continue the timer.
 #[derive(Default)]
-pub(super) struct StoppedTimers(VecDeque<StoppedTimer>);
+pub(crate) struct StoppedTimers(VecDeque<StoppedTimer>);
 
 struct StoppedTimer {
     /// The hash of the key. Two keys with the same hash only cause an early check.
@@ -63,7 +63,7 @@ struct StoppedTimer {
 }
 
 impl StoppedTimers {
-    pub(super) fn stop(&mut self, key: &LockKey, timer: ClaimTimer, at: Moment) {
+    pub(crate) fn stop(&mut self, key: &LockKey, timer: ClaimTimer, at: Moment) {
         if self.0.len() >= MAX_STOPPED {
             self.0.pop_front();
         }
@@ -72,7 +72,7 @@ impl StoppedTimers {
     }
 
     /// Continues the timer of `key` with the time that it had left, or starts a new timer.
-    pub(super) fn start(&mut self, key: &LockKey, now: Moment) -> ClaimTimer {
+    pub(crate) fn start(&mut self, key: &LockKey, now: Moment) -> ClaimTimer {
         let hash = key.short_hash();
         let index = self.0.iter().rposition(|stopped| stopped.key == hash);
         let (left, releases) = match index.and_then(|index| self.0.remove(index)) {

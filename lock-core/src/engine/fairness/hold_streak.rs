@@ -30,7 +30,7 @@ const REMEMBERED: Duration = Duration::from_secs(1);
 const ALONE_FACTOR: u32 = 4;
 
 /// How long this process has had a lock without a pause.
-pub(super) struct HoldStreak {
+pub(crate) struct HoldStreak {
     since: Moment,
     /// When this process last released the lock at the store.
     released: Moment,
@@ -41,7 +41,7 @@ pub(super) struct HoldStreak {
 }
 
 impl HoldStreak {
-    pub(super) fn new(now: Moment) -> Self {
+    pub(crate) fn new(now: Moment) -> Self {
         Self {
             since: now,
             released: now,
@@ -51,13 +51,13 @@ impl HoldStreak {
     }
 
     /// Ends the streak, because another process has the lock.
-    pub(super) fn interrupted(&mut self, now: Moment) {
+    pub(crate) fn interrupted(&mut self, now: Moment) {
         (self.since, self.others_seen) = (now, Some(now));
     }
 
     /// Records a release at the store. If the streak is over, the next waiter of this process must
     /// pause before it requests the lock.
-    pub(super) fn released(&mut self, handoff: LocalHandoff, now: Moment) {
+    pub(crate) fn released(&mut self, handoff: LocalHandoff, now: Moment) {
         let others_want_it = self
             .others_seen
             .is_some_and(|when| when.until(&now) < REMEMBERED);
@@ -77,7 +77,7 @@ impl HoldStreak {
     }
 
     /// How long the next head must still pause.
-    pub(super) fn take_pause(&mut self, now: Moment) -> Duration {
+    pub(crate) fn take_pause(&mut self, now: Moment) -> Duration {
         match self.pause.take() {
             Some((start, pause)) => pause.saturating_sub(start.until(&now)),
             None => Duration::ZERO,

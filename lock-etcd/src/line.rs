@@ -1,0 +1,65 @@
+//! A waiter's position in the FIFO queue of a lock, which is ordered by the creation of the keys.
+
+use lock_core::backend::UNLIMITED;
+
+use crate::client::messages::KeyValue;
+use crate::entry::{Entries, Entry, Waiter};
+
+/// The directory of a lock, as one caller sees it.
+pub(crate) struct Line<'a> {
+    entries: &'a Entries,
+    limit: u32,
+    /// The caller's key. Without one, the caller comes last.
+    pub(crate) own: Option<&'a KeyValue>,
+    ahead: Vec<&'a (KeyValue, Waiter)>,
+}
+
+impl<'a> Line<'a> {
+    pub(crate) fn new(entries: &'a Entries, caller: Waiter) -> Self {
+        let waiters = entries.waiters.iter();
+        let ahead: Vec<_> = waiters.take_while(|(_, it)| it.id != caller.id).collect();
+        Self {
+            entries,
+            limit: caller.limit,
+            own: entries.waiters.get(ahead.len()).map(|(stored, _)| stored),
+            ahead,
+        }
+    }
+
+    /// Whether the lock has room for the caller and for all waiters before it. Only a caller that
+    /// `waits` stops at a barrier, because the lock is not busy.
+    pub(crate) fn has_room(&self, waits: bool) -> bool {
+        let of_waiters = self
+            .ahead
+            .iter()
+            .map(|(_, it)| if it.is_barrier && waits { 1 } else { it.limit });
+        let limits = self.entries.all.iter().map(Entry::limit).chain(of_waiters);
+        let count = u32::try_from(limits.clone().count()).unwrap_or(u32::MAX);
+        count < limits.fold(self.limit, u32::min)
+    }
+
+    /// The nearest waiter's key that must go before a release can concern the caller.
+    pub(crate) fn predecessor(&self) -> Option<&'a KeyValue> {
+        let created = self.own?.create_revision;
+        let blocks = |it: &Waiter| it.is_barrier || it.limit.min(self.limit) != UNLIMITED;
+        let ours = self
+            .ahead
+            .iter()
+            .filter(|(_, it)| blocks(it))
+            .map(|(stored, _)| stored);
+        let foreign = self.foreign().filter(|it| it.create_revision < created);
+        ours.chain(foreign).max_by_key(|it| it.create_revision)
+    }
+
+    /// Whether the caller is first, and `etcdctl lock` waits behind it. That command waits only for
+    /// older keys, so it would not wait for the key of our grant.
+    pub(crate) fn must_go_back(&self) -> bool {
+        self.own.is_some() && self.predecessor().is_none() && self.foreign().next().is_some()
+    }
+
+    fn foreign(&self) -> impl Iterator<Item = &'a KeyValue> + use<'a> {
+        let all = self.entries.all.iter();
+        all.filter(|it| it.value.is_none() && !it.is_nested)
+            .map(|it| &it.stored)
+    }
+}
