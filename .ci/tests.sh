@@ -17,6 +17,12 @@ nemesis() {
     FENCELOCK_NEMESIS_SECONDS=60 scripts/test --all --only=tools -- --nocapture "stores::$1"
 }
 
+# `nemesis mysql` runs on MariaDB.
+nemesis_on_mysql() {
+    use_servers 'mysql-server=9.6 FENCELOCK_MYSQL_BIN'
+    nemesis mysql
+}
+
 # batches always | never: each request to Redis is in a batch, or none.
 batches() {
     export FENCELOCK_BATCHES=$1 FENCELOCK_NEMESIS_SECONDS=20
@@ -66,5 +72,5 @@ updated_dependencies() {
     sed -i '/^kube-leader-election/d' lock-kubernetes/Cargo.toml
     cargo update
     cargo pkgid kube@5
-    scripts/test --gate --package=lock-{redis,fred,postgres,etcd,kubernetes,object-store}
+    scripts/test --gate --package=lock-{redis,fred,postgres,mysql,etcd,kubernetes,object-store}
 }

@@ -49,6 +49,7 @@
 //! | `fred`, `fred-cluster`, `fred-tls`, `fred-sentinel-auth` | `FredBackend`, for applications that use fred |
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
 //! | `postgres-sqlx-0_8`, `postgres-sqlx-0_9` | `PostgresBackend::from_sqlx`, for that version of sqlx. 0.9 needs Rust 1.94 |
+//! | `mysql` | `MysqlBackend`, for MySQL and MariaDB |
 //! | `etcd` | `EtcdBackend`, on tonic. It needs no `protoc` |
 //! | `files` | `FileBackend`, for the processes of one machine, without a server |
 //! | `kubernetes` | `KubernetesBackend`, on Leases, with the application's client |
@@ -89,6 +90,7 @@ const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
     store!("postgres", POSTGRES_URLS, PostgresBackend, set_up: migrate, listener: with_listener),
+    store!("mysql", &["mysql://", "mariadb://"], MysqlBackend, set_up: create_table),
     store!("etcd", &["etcd://", "etcds://"], EtcdBackend),
     store!("files", &["file://", "file:"], FileBackend),
     store!("kubernetes-client", &["kubernetes://"], KubernetesBackend),
@@ -170,6 +172,10 @@ pub use lock_kubernetes::KubernetesBackendBuilder;
 #[doc(inline)]
 pub use lock_memory::MemoryBackend;
 
+#[cfg(feature = "mysql")]
+#[doc(inline)]
+pub use lock_mysql::{MysqlBackend, MysqlBackendBuilder};
+
 #[cfg(feature = "object-store")]
 #[doc(inline)]
 pub use lock_object_store::ObjectStoreBackend;
@@ -236,6 +242,9 @@ macro_rules! chapters_of_stores {
         #[cfg(feature = "kubernetes")]
         #[doc(inline)]
         pub use lock_kubernetes::guide as kubernetes;
+        #[cfg(feature = "mysql")]
+        #[doc(inline)]
+        pub use lock_mysql::guide as mysql;
         #[cfg(feature = "object-store")]
         #[doc(inline)]
         pub use lock_object_store::guide as object_stores;
@@ -275,6 +284,9 @@ mod readme {
     #[cfg(feature = "etcd")]
     #[doc = include_str!("../lock-etcd/README.md")]
     mod lock_etcd {}
+    #[cfg(feature = "mysql")]
+    #[doc = include_str!("../lock-mysql/README.md")]
+    mod lock_mysql {}
     #[cfg(feature = "fred")]
     #[doc = include_str!("../lock-fred/README.md")]
     mod lock_fred {}

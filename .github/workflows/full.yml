@@ -27,6 +27,7 @@ jobs:
           filters: |
             redis: ['lock-{redis,redis-core,fred}/**']
             postgres: ['lock-postgres/**']
+            mysql: ['lock-{mysql,record}/**']
             etcd: ['lock-etcd/**']
             kubernetes: ['lock-{kubernetes,record}/**']
             buckets: ['lock-{object-store,record}/**']

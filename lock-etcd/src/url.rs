@@ -1,10 +1,8 @@
 //! The settings in a URL. No error repeats a part of it: a password may be in the wrong place.
 
-use std::fmt;
-use std::net::Ipv6Addr;
-
-use lock_core::{BackendError, BackendErrorKind};
-use percent_encoding::percent_decode_str;
+use lock_core::BackendError;
+use lock_core::backend::kit::UrlParts;
+pub(crate) use lock_core::backend::kit::{HostPort as Member, invalid_url as invalid};
 
 const DEFAULT_PORT: u16 = 2379;
 
@@ -19,12 +17,6 @@ pub(crate) struct Url {
     pub(crate) tls: Option<TlsFiles>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Member {
-    pub(crate) host: String,
-    pub(crate) port: u16,
-}
-
 /// Paths, named as the options of etcdctl.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct TlsFiles {
@@ -36,31 +28,29 @@ pub(crate) struct TlsFiles {
 impl Url {
     pub(crate) fn parse(text: &str) -> Result<Self, BackendError> {
         let mut url = Self::default();
-        let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
-        match scheme.to_ascii_lowercase().as_str() {
-            "etcd" => {}
-            "etcds" => url.tls = Some(TlsFiles::default()),
+        let parts = UrlParts::split(text.trim());
+        match (
+            parts.scheme.to_ascii_lowercase().as_str(),
+            parts.has_authority,
+        ) {
+            ("etcd", true) => {}
+            ("etcds", true) => url.tls = Some(TlsFiles::default()),
             _ => return Err(invalid("it must begin with etcd:// or etcds://")),
         }
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        if text.contains('#') || path.contains('@') || query.contains('@') {
-            return Err(invalid(
-                "write / ? # in a password as %2F %3F %23, and @ after the hosts as %40",
-            ));
+        (url.user, url.password) = parts.login()?;
+        let members = parts
+            .hosts
+            .split(',')
+            .map(|it| Member::parse(it, DEFAULT_PORT));
+        let advice = "write the members as in etcd://a:2379,b:2379";
+        url.members = members
+            .collect::<Option<_>>()
+            .ok_or_else(|| invalid(advice))?;
+        if parts.path != "/" {
+            url.folder = UrlParts::decode(parts.path)?;
         }
-        let (credentials, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
-        url.members = hosts.split(',').map(member).collect::<Result<_, _>>()?;
-        (url.user, url.password) = match credentials.split_once(':') {
-            Some((user, password)) => (decode(user)?, Some(decode(password)?)),
-            None => (decode(credentials)?, None),
-        };
-        if path != "/" {
-            url.folder = decode(path)?;
-        }
-        for parameter in query.split('&').filter(|it| !it.is_empty()) {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            url.set(name, decode(value)?)?;
+        for (name, value) in parts.parameters() {
+            url.set(name, UrlParts::decode(value)?)?;
         }
         if !url.folder.is_empty() && !url.folder.ends_with('/') {
             url.folder.push('/');
@@ -85,41 +75,6 @@ impl Url {
             _ => return Err(invalid("the parameters are cacert, cert, key and folder")),
         }
         Ok(())
-    }
-}
-
-fn member(text: &str) -> Result<Member, BackendError> {
-    let (host, port) = match text.rsplit_once(':') {
-        Some((host, port)) if !text.ends_with(']') => (host, port.parse().ok()),
-        _ => (text, Some(DEFAULT_PORT)),
-    };
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    let host = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
-        Some(address) => address.parse::<Ipv6Addr>().is_ok().then_some(address),
-        None => (!host.is_empty() && host.chars().all(is_allowed)).then_some(host),
-    };
-    match (host.map(str::to_ascii_lowercase), port) {
-        (Some(host), Some(port @ 1..)) => Ok(Member { host, port }),
-        _ => Err(invalid("write the members as in etcd://a:2379,b:2379")),
-    }
-}
-
-fn decode(text: &str) -> Result<String, BackendError> {
-    let decoded = percent_decode_str(text).decode_utf8();
-    Ok(decoded.map_err(|_| invalid("it is not UTF-8"))?.into())
-}
-
-pub(crate) fn invalid(why: &str) -> BackendError {
-    BackendError::new(BackendErrorKind::Invalid, format!("invalid URL: {why}"))
-}
-
-impl fmt::Display for Member {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
     }
 }
 
@@ -174,7 +129,7 @@ mod tests {
             "etcds://h?cacert=",
         ] {
             let error = Url::parse(text).err().expect(text);
-            assert_eq!(error.kind(), BackendErrorKind::Invalid);
+            assert_eq!(error.kind(), lock_core::BackendErrorKind::Invalid);
             assert!(!format!("{error:?}").contains("secret"), "{error}");
         }
     }

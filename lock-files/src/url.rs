@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use lock_core::backend::kit::UrlParts;
 use lock_core::{BackendError, BackendErrorKind};
 use percent_encoding::percent_decode_str;
 
@@ -9,16 +10,13 @@ use crate::os;
 
 /// The directory of a URL, and whether it may be on a network file system.
 pub(crate) fn parse(url: &str) -> Result<(PathBuf, bool), BackendError> {
-    let (url, query) = url.split_once('?').unwrap_or((url, ""));
-    let scheme = url.split_once(':');
-    let Some((_, rest)) = scheme.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("file")) else {
+    let parts @ UrlParts { path, query, .. } = UrlParts::split(url);
+    if !parts.scheme.eq_ignore_ascii_case("file") {
         return Err(invalid("the scheme is not file"));
-    };
-    let path = match rest.strip_prefix("//") {
-        Some(rest) => rest.strip_prefix("localhost").unwrap_or(rest),
-        None => rest,
-    };
-    if !path.starts_with('/') {
+    }
+    if !matches!((parts.credentials, parts.hosts), (None, "" | "localhost"))
+        || !path.starts_with('/')
+    {
         return Err(invalid("it has a host, or a path that is not absolute"));
     }
     if path.contains('#') {

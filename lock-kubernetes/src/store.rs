@@ -74,13 +74,12 @@ impl RecordStore for Leases {
     type Version = Arc<Value>;
 
     async fn read(&self, key: &LockKey) -> Result<Option<Stored<Arc<Value>>>, BackendError> {
-        let answer = self.ask(Call::get(format!("/{}", name_of(key)))).await;
-        let answer = answer.map_err(not_applied)?;
+        let answer = self.ask(Call::get(format!("/{}", name_of(key)))).await?;
         // A proxy's 404 has no such reason, and says nothing about the Lease.
         if at(&answer.body, "/reason") == "NotFound" {
             return Ok(None);
         }
-        let lease = answer.into_object().map_err(not_applied)?;
+        let lease = answer.into_object()?;
         Ok(Some(lease::to_stored(lease)))
     }
 

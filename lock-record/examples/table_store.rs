@@ -68,6 +68,10 @@ impl RecordStore for Table {
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {
         Ok(Some(self.stamp()))
     }
+
+    async fn list(&self, _prefix: &str) -> Result<Vec<Stored<u64>>, BackendError> {
+        Ok(self.rows.lock().await.values().cloned().collect())
+    }
 }
 
 /// The table has one clock, so it needs no margin.
@@ -78,7 +82,7 @@ pub(crate) fn client(table: &Table) -> RecordBackend<Table> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let table = Table::new();
-    client(&table).check("").await?;
+    client(&table).check_extended("").await?;
 
     let (one, other) = (Locks::new(client(&table)), Locks::new(client(&table)));
     let guard = one.lock("job").acquire().await?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lock_core::backend::MAX_KEY_BYTES;
 use lock_core::{BackendError, BackendErrorKind, LockKey, Moment};
 use tokio::time::sleep;
 
@@ -22,7 +23,7 @@ pub enum CheckError {
     #[error(transparent)]
     Store(#[from] BackendError),
     /// A write with the right version is refused, or a read does not return it.
-    #[error("the store does not keep a write with the right version")]
+    #[error("the store does not keep a write with the right version, or its reads are stale")]
     LosesWrite,
     /// A write without a version replaces a record.
     #[error("the store creates a record that exists already")]
@@ -42,6 +43,15 @@ pub enum CheckError {
     /// The store's clock runs faster than that of this machine, or is coarser than it says.
     #[error("the store's clock runs too fast, or its resolution is coarser than declared")]
     FastClock,
+    /// Several simultaneous writes create the same record.
+    #[error("the store lets several simultaneous writes create one record")]
+    CreatesNotAtomically,
+    /// Two keys have one record.
+    #[error("the store mixes up keys that differ in {0}: compare whole keys, as bytes")]
+    MixesKeys(&'static str),
+    /// A record of about 100 holders does not come back as it was written.
+    #[error("the store cuts or changes a record of 16,000 bytes")]
+    CutsRecords,
 }
 
 /// Without a `margin`, stamps decide nothing and are not checked.
@@ -58,13 +68,52 @@ pub(crate) async fn run(
     let outdated = probe.put(Some(&first.version)).await?;
     ensure(outdated.is_none(), CheckError::IgnoresVersion)?;
     for _ in 0..RACES {
-        current = probe.race(&current).await?;
+        current = probe.race(Some(&current.version)).await?;
     }
     if let Some(margin) = margin {
         probe.check_stamp(&current, margin).await?;
     }
     let created = missing.put(Some(&current.version)).await?;
     ensure(created.is_none(), CheckError::SwapsMissing)
+}
+
+/// The checks that leave more records.
+pub(crate) async fn run_extended(store: &impl RecordStore, prefix: &str) -> Result<(), CheckError> {
+    for _ in 0..RACES {
+        Probe::new(store, prefix)?.race(None).await?;
+    }
+    let base = Probe::new(store, prefix)?.key;
+    let long = "x".repeat(
+        MAX_KEY_BYTES
+            .saturating_sub(base.as_str().len())
+            .saturating_sub(1),
+    );
+    for (one, other, difference) in [
+        ("a", "A", "case"),
+        ("b", "b ", "a trailing space"),
+        ("o", "ö", "an accent"),
+        (
+            &format!("{long}1"),
+            &format!("{long}2"),
+            "the last of 512 bytes",
+        ),
+    ] {
+        let probe = |end| Probe::named(store, prefix, format!("{}{end}", base.name()));
+        probe(one)?.write(None).await?;
+        let found = store.read(&probe(other)?.key).await?;
+        let is_found = store.read(&probe(one)?.key).await?.is_some();
+        ensure(
+            is_found && found.is_none(),
+            CheckError::MixesKeys(difference),
+        )?;
+    }
+    let probe = Probe {
+        padding: 16_000,
+        ..Probe::new(store, prefix)?
+    };
+    let (text, _) = probe.write(None).await?;
+    let found = store.read(&probe.key).await?.and_then(|it| it.text);
+    ensure(found == Some(text), CheckError::CutsRecords)
 }
 
 fn ensure(holds: bool, error: CheckError) -> Result<(), CheckError> {
@@ -75,21 +124,30 @@ fn ensure(holds: bool, error: CheckError) -> Result<(), CheckError> {
 struct Probe<'a, S> {
     store: &'a S,
     key: LockKey,
+    padding: usize,
 }
 
 impl<'a, S: RecordStore> Probe<'a, S> {
     fn new(store: &'a S, prefix: &str) -> Result<Self, BackendError> {
-        let key = LockKey::with_prefix(prefix, format!("fencelock-check-{}", random_id()?));
+        Self::named(store, prefix, format!("fencelock-check-{}", random_id()?))
+    }
+
+    fn named(store: &'a S, prefix: &str, name: String) -> Result<Self, BackendError> {
+        let key = LockKey::with_prefix(prefix, name);
         let key =
             key.map_err(|why| BackendError::new(BackendErrorKind::Invalid, why.to_string()))?;
-        Ok(Self { store, key })
+        Ok(Self {
+            store,
+            key,
+            padding: 0,
+        })
     }
 
     /// Writes a new text. Returns it, and whether the store has accepted it.
     async fn write(&self, expected: Option<&S::Version>) -> Result<(String, bool), BackendError> {
         let record = Record {
             key: self.key.as_str().to_owned(),
-            writes: vec![random_id()?],
+            writes: vec![random_id()? + &"0".repeat(self.padding)],
             ..Record::default()
         };
         let text = record.to_text();
@@ -117,15 +175,18 @@ impl<'a, S: RecordStore> Probe<'a, S> {
     }
 
     /// Lets several writers replace `old` at the same time, and returns the version after that.
-    async fn race(&self, old: &Stored<S::Version>) -> Result<Stored<S::Version>, CheckError> {
-        let writes = join_all((0..WRITERS).map(|_| self.write(Some(&old.version)))).await;
+    async fn race(&self, old: Option<&S::Version>) -> Result<Stored<S::Version>, CheckError> {
+        let writes = join_all((0..WRITERS).map(|_| self.write(old))).await;
         let writes = writes.into_iter().collect::<Result<Vec<_>, _>>()?;
         let new = self.store.read(&self.key).await?;
         let new = new.ok_or(CheckError::LosesWrite)?;
         let has_won =
             |(text, is_accepted): &&(String, bool)| *is_accepted || new.text.as_ref() == Some(text);
         let winners = writes.iter().filter(has_won).count();
-        ensure(winners <= 1, CheckError::NotAtomic)?;
+        ensure(
+            winners <= 1,
+            old.map_or(CheckError::CreatesNotAtomically, |_| CheckError::NotAtomic),
+        )?;
         Ok(new)
     }
 

@@ -17,6 +17,7 @@
 //! | `store.rs` | the trait that a store implements |
 //! | `format.rs` | the text of a record |
 //! | `adapter/mod.rs` | the `LockBackend` |
+//! | `adapter/steps.rs` | combines the steps that are ready for one key |
 //! | `adapter/swap.rs` | reads, applies a rule, writes, and repeats that if the write is refused |
 //! | `adapter/view.rs` | decides when an entry has ended |
 //! | `adapter/clock.rs` | samples of the store's clock |
@@ -37,10 +38,12 @@ mod store;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use lock_core::BackendError;
+use lock_core::{BackendError, BackendErrorKind};
 
 pub use adapter::RecordBackend;
 pub use check::CheckError;
+#[doc(inline)]
+pub use kit::send_over;
 pub use lock_core;
 pub use renewals::renew_each;
 pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored};
@@ -52,6 +55,14 @@ fn random_id() -> Result<String, BackendError> {
         BackendError::transient(format!("the system gives no random numbers: {error}"))
     })?;
     Ok(format!("{number:016x}"))
+}
+
+/// The error of a request that changes nothing, so that its outcome cannot be unknown.
+fn not_applied(error: BackendError) -> BackendError {
+    match error.kind() {
+        BackendErrorKind::Unknown => error.with_kind(BackendErrorKind::Transient),
+        _ => error,
+    }
 }
 
 /// No code that can panic runs under the mutexes of this crate.

@@ -22,7 +22,8 @@ use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, W
 /// 6. A key never has the same version twice, not even after its record was deleted. Otherwise an
 ///    old write could replace the entry of a new holder.
 ///
-/// [`RecordBackend::check`](crate::RecordBackend::check) tests the first three.
+/// [`RecordBackend::check`](crate::RecordBackend::check) tests the first two, and a part of the
+/// third. A key has up to [`MAX_KEY_BYTES`](lock_core::backend::MAX_KEY_BYTES) bytes.
 #[async_trait]
 pub trait RecordStore: Debug + Send + Sync + 'static {
     /// What the store compares, such as an ETag or a revision. It may be a hash of the text,
@@ -53,7 +54,8 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     }
 
     /// Returns the records with a key that starts with `prefix`, for operators. Further records do
-    /// no harm. The default is an [`Unsupported`](BackendErrorKind::Unsupported) error.
+    /// no harm, and those that have [ended](Draft::lasts) may be left out. The default is an
+    /// [`Unsupported`](BackendErrorKind::Unsupported) error.
     async fn list(&self, prefix: &str) -> Result<Vec<Stored<Self::Version>>, BackendError> {
         let _ = prefix;
         let what = "listing locks";
@@ -158,7 +160,8 @@ pub struct ForeignWrite {
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Draft<'a> {
-    /// One line of JSON, which the store keeps unchanged.
+    /// One line of JSON, which the store keeps unchanged. It grows by about 160 bytes, and the
+    /// label, with each holder.
     pub text: &'a str,
     /// The holder that lasts longest, for a store that shows it to people or to other libraries.
     pub holder: Option<&'a Holder>,
@@ -169,6 +172,13 @@ impl<'a> Draft<'a> {
     #[must_use]
     pub const fn new(text: &'a str, holder: Option<&'a Holder>) -> Self {
         Self { text, holder }
+    }
+
+    /// The time after this write at which all its entries have ended. A store may delete the record
+    /// a day after that, if it is unchanged. Cleaning by age alone would end a long `keep_for`.
+    #[must_use]
+    pub fn lasts(&self) -> Duration {
+        self.holder.and_then(|it| it.remaining).unwrap_or_default()
     }
 }
 

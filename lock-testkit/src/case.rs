@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::ability::Ability;
-use crate::fixture::Fixture;
+use crate::fixture::{Constants, Fixture};
 use crate::former_names::both_names;
 use crate::gap::Gap;
 
@@ -47,7 +47,7 @@ impl Case {
     /// The declared gaps of `F` that the case needs. The case is skipped unless this is empty.
     #[must_use]
     pub fn lacks<F: Fixture>(&self) -> Vec<Gap> {
-        let is_lacking = |need: &Gap| F::GAPS.contains(need);
+        let is_lacking = |need: &Gap| Constants::of::<F>().has_gap(need);
         self.needs.iter().copied().filter(is_lacking).collect()
     }
 

@@ -111,6 +111,15 @@ impl ChildProcesses {
     /// Starts `count` processes that use the fixture's store. Call this before the first await
     /// point of the case.
     pub(crate) fn start<F: Fixture>(fixture: &F, count: usize) -> Self {
+        Self::start_with(fixture, count, &[])
+    }
+
+    /// The same, with more environment variables.
+    pub(crate) fn start_with<F: Fixture>(
+        fixture: &F,
+        count: usize,
+        variables: &[(&str, &str)],
+    ) -> Self {
         let address = fixture.address();
         let address = address.unwrap_or_else(|| panic!("{}", Gap::Processes.advice()));
         let test = CURRENT_TEST
@@ -123,6 +132,7 @@ impl ChildProcesses {
                 File::create(stderr_file(directory.path(), number)).expect("a file can be written");
             let mut command = test_command(test);
             command
+                .envs(variables.iter().copied())
                 .env(DIRECTORY, directory.path())
                 .env(NUMBER, number.to_string())
                 .stdout(Stdio::null())

@@ -32,23 +32,37 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// then take no real time.
     const PAUSED: bool = false;
 
+    /// Whether the backend is a `RecordBackend` of lock-record. Default: `false`.
+    ///
+    /// It then has [`Gap::Order`] and [`Gap::Expire`] besides its [`GAPS`](Self::GAPS). By default,
+    /// it also has [`Gap::Wakeups`], all [abilities](Self::ALSO), and a resolution of 500 ms.
+    const RECORD_STORE: bool = false;
+
     /// What the store cannot do, and which hooks are missing. Default: nothing.
     ///
     /// Cases that need a declared gap are skipped, with a line on stderr and in the
     /// [`Report`](crate::Report). Everything else is tested. A declared gap that does not exist
     /// fails too.
-    const GAPS: &'static [Gap] = &[];
+    const GAPS: &'static [Gap] = if Self::RECORD_STORE {
+        &[Gap::Wakeups]
+    } else {
+        &[]
+    };
 
     /// What the store offers beyond the usual, such as shared locks. Default: nothing.
     ///
     /// The cases of an [`Ability`] run only if it is declared here, and fail if the store lacks it.
-    const ALSO: &'static [Ability] = &[];
+    const ALSO: &'static [Ability] = if Self::RECORD_STORE {
+        Ability::ALL
+    } else {
+        &[]
+    };
 
     /// The unit in which the store counts time, at most two seconds. Default: 1 ms.
     ///
     /// The store may round a ttl up to a multiple of this unit, and report as much less remaining
     /// time. An entry that lasts longer than that, or ends before its ttl, fails the case.
-    const RESOLUTION: Duration = Duration::from_millis(1);
+    const RESOLUTION: Duration = Duration::from_millis(if Self::RECORD_STORE { 500 } else { 1 });
 
     /// How often a lock passes from waiter to waiter within one process before other processes get
     /// a turn. Default: up to 64 times within 5 ms, as in applications.
@@ -170,16 +184,22 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 pub struct Constants {
     pub(crate) paused: bool,
     pub(crate) slow: bool,
-    pub(crate) gaps: &'static [Gap],
+    is_record_store: bool,
+    gaps: &'static [Gap],
     pub(crate) resolution: Duration,
     pub(crate) passing_on: PassingOn,
 }
 
 impl Constants {
+    pub(crate) fn has_gap(&self, gap: &Gap) -> bool {
+        self.gaps.contains(gap) || self.is_record_store && matches!(gap, Gap::Order | Gap::Expire)
+    }
+
     pub(crate) const fn of<F: Fixture>() -> Self {
         Self {
             paused: F::PAUSED,
             slow: F::SLOW,
+            is_record_store: F::RECORD_STORE,
             gaps: F::GAPS,
             resolution: F::RESOLUTION,
             passing_on: F::PASSING_ON,

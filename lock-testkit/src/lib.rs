@@ -186,6 +186,7 @@ mod child_processes;
 pub mod deployment;
 mod erased;
 mod eventually;
+pub mod extended;
 mod faulty;
 mod fixture;
 mod former_names;

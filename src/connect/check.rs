@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::kit::within;
 use lock_core::{
@@ -12,7 +13,6 @@ use lock_core::{
 use tokio::time::{sleep, timeout};
 
 use super::Store;
-use super::concurrent::join_all;
 
 /// The name of the lock that is tried. It is always the same, because a store can keep something
 /// for each name.

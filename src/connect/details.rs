@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::force::{Age, HolderDetails, LockDetails};
 use lock_core::{BackendError, Holder, LockKey};
 use tokio::time::timeout;
 
 use super::Store;
-use super::concurrent::join_all;
 
 /// How long the store may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,7 +8,6 @@
 //! | `details.rs`, `check.rs` | its methods for operators. `concurrent.rs` asks the stores of a quorum together |
 
 mod check;
-mod concurrent;
 mod details;
 pub(crate) mod kind;
 mod store;

@@ -34,6 +34,31 @@ impl Store {
         })
     }
 
+    /// Makes a store of any backend, such as one of your own. It then has [`check`](Self::check),
+    /// [`details`](Self::details), and the lists and forced releases of [`members`](Self::members).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let store = fencelock::Store::from_backend(fencelock::MemoryBackend::new());
+    /// assert!(store.check("").await?.iter().all(|it| !it.is_failure()));
+    /// let guard = store.locks().lock("job").acquire().await?;
+    /// assert_eq!(store.members()[0].list("job", 10).await?.len(), 1);
+    /// assert_eq!(store.details(guard.key()).await?.holders.len(), 1);
+    /// # Ok(()) }
+    /// ```
+    pub fn from_backend(backend: impl ForceRelease) -> Self {
+        let backend: Arc<dyn ForceRelease> = Arc::new(backend);
+        Self {
+            locks: Locks::from_arc(Arc::clone(&backend) as _),
+            backend: Arc::clone(&backend) as _,
+            members: vec![Member {
+                backend,
+                set_up: None,
+            }],
+        }
+    }
+
     /// The locks in this store. Each call returns a clone of the same [`Locks`].
     #[must_use]
     pub fn locks(&self) -> Locks {

@@ -68,6 +68,8 @@ URLs, for --url and LOCK_URL:
     gs://bucket/folder
     az://container/folder[?account=..]
 
+  MySQL or MariaDB, after `fencelock init`:
+    mysql://user[:password]@host[:port]/database[?ssl-mode=required]
   etcd, by some of its members. A new leader of etcd begins the period of --every again:
     etcd://[user:password@]host[:port],host[:port][/folder/]
     etcds://..[?cacert=FILE&cert=FILE&key=FILE]   with TLS

@@ -13,6 +13,7 @@ use tokio::task::block_in_place;
 use crate::support::{SHARED, connect, leases_in, need_etcd, wait_until_saved};
 
 lock_testkit::conformance!(Etcd);
+lock_testkit::extended_conformance!(Etcd);
 
 /// `Ability::Mending` also needs the age of holders and waiters, which etcd does not know.
 #[tokio::test(flavor = "multi_thread")]

@@ -91,3 +91,4 @@ impl Fixture for Files {
 }
 
 lock_testkit::conformance!(Files);
+lock_testkit::extended_conformance!(Files);

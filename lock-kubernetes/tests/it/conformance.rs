@@ -145,3 +145,4 @@ impl Fixture for Cluster {
 }
 
 lock_testkit::conformance!(Cluster);
+lock_testkit::extended_conformance!(Cluster);

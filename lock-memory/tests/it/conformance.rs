@@ -99,6 +99,7 @@ impl<const PAUSED: bool, const TIMES: u16> Fixture for Memory<PAUSED, TIMES> {
 
 mod paused {
     lock_testkit::conformance!(super::Memory<true>);
+    lock_testkit::extended_conformance!(super::Memory<true>);
 }
 
 mod without_hand_off {

@@ -146,6 +146,7 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
 
 mod minio {
     lock_testkit::conformance!(super::Folder<0>);
+    lock_testkit::extended_conformance!(super::Folder<0>);
 }
 
 macro_rules! on_azurite {

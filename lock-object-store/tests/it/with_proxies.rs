@@ -135,8 +135,6 @@ async fn a_client_that_replaces_a_silent_one_needs_no_new_token() {
 mod deployment {
     lock_testkit::deployment_cases!(super::OneServer: connections, distance, slowness);
 
-    /// The cases for a late release and a late extension do not apply. They look for the owner in
-    /// the request, but a release writes a record without it, and that extension needs no write.
     /// Each case has many clients, so they run in turn.
     #[test]
     fn late_copies_change_no_held_lock() {
@@ -147,6 +145,8 @@ mod deployment {
             "a_late_hand_over_takes_the_lock_from_no_holder",
             "a_late_renewal_neither_shortens_nor_creates_an_entry",
             "a_late_renew_for_ends_no_entry_before_its_guard",
+            "a_late_release_leaves_the_next_holder_alone",
+            "a_late_extension_does_not_undo_a_later_one",
             "a_late_keep_for_keeps_the_entry_for_its_period",
         ] {
             let case = lock_testkit::deployment::Case::named(&format!("late_copies::{name}"));

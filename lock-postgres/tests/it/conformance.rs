@@ -20,6 +20,7 @@ impl Kind for Direct {
 }
 
 lock_testkit::conformance!(Postgres<Direct>);
+lock_testkit::extended_conformance!(Postgres<Direct>);
 
 /// A primary, and after it its standby if there is one.
 struct Servers<const HAS_STANDBY: bool>(Vec<PostgresServer>);

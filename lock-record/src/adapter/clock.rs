@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use lock_core::{BackendError, Moment};
 
-use crate::lock;
 use crate::store::{RecordStore, Stamp};
+use crate::{lock, not_applied};
 
 /// How long a sample is used before the next one is taken.
 pub(super) const SAMPLE_LASTS: Duration = Duration::from_secs(60);
@@ -64,7 +64,7 @@ impl StoreClock {
         let _turn = self.sampling.lock().await;
         if !self.is_recent(since) {
             let asked = Moment::now();
-            let stamp = store.now().await?;
+            let stamp = store.now().await.map_err(not_applied)?;
             *lock(&self.sample) = Some((stamp, Span::since(asked)));
         }
         Ok(())

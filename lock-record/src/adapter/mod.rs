@@ -19,9 +19,9 @@ use lock_core::{
 
 use crate::check::{self, CheckError};
 use crate::format::Notes;
-use crate::lock;
 use crate::rules::{LockState, Now, Step};
 use crate::store::RecordStore;
+use crate::{lock, not_applied};
 use cache::Cache;
 pub(crate) use clock::at_fastest;
 use clock::{Span, StoreClock};
@@ -122,6 +122,21 @@ impl<S: RecordStore> RecordBackend<S> {
     /// It touches no record but its own.
     pub async fn check(&self, prefix: &str) -> Result<(), CheckError> {
         check::run(&self.store, prefix, self.margin).await
+    }
+
+    /// [`check`](Self::check), and also simultaneous creations, similar keys and a long record. For
+    /// the tests of a store: it leaves the records of about ten free locks.
+    ///
+    /// # Errors
+    ///
+    /// The first rule that the store breaks, or its error.
+    ///
+    /// # Cancel safety
+    ///
+    /// It touches no record but its own.
+    pub async fn check_extended(&self, prefix: &str) -> Result<(), CheckError> {
+        self.check(prefix).await?;
+        check::run_extended(&self.store, prefix).await
     }
 
     fn state(&self, view: &View<S::Version>, moment: Moment) -> LockState<Notes> {
@@ -238,7 +253,7 @@ impl<S: RecordStore> ForceRelease for RecordBackend<S> {
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
         let asked = Moment::now();
-        let all = self.store.list(prefix).await?;
+        let all = self.store.list(prefix).await.map_err(not_applied)?;
         let span = Span::since(asked);
         if self.margin.is_some() {
             self.clock.refresh(&self.store, None).await?;

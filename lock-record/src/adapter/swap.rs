@@ -13,7 +13,7 @@ use super::view::{OwnWrite, View};
 use crate::format::{Notes, Record, StoredEntry, WRITES_KEPT, conflict, millis_rounded_up};
 use crate::rules::{LockState, Now, Step, stranger};
 use crate::store::{Draft, ForeignWrite, RecordStore, Stamp, Stored};
-use crate::{lock, random_id};
+use crate::{lock, not_applied, random_id};
 
 /// After so many refused writes, a request fails.
 const MAX_ROUNDS: u32 = 100;
@@ -156,7 +156,7 @@ impl<S: RecordStore> RecordBackend<S> {
         own_writes: &[OwnWrite],
     ) -> Result<Arc<View<S::Version>>, BackendError> {
         let asked = Moment::now();
-        let stored = self.store.read(key).await?;
+        let stored = self.store.read(key).await.map_err(not_applied)?;
         let span = Span::since(asked);
         let record = stored.as_ref().map(record_of).transpose()?;
         let record = record.unwrap_or_default();

@@ -1,7 +1,6 @@
 //! The traits of lock-core for a backend that wraps a `RecordBackend`.
 
 /// Implements `LockBackend` and `ForceRelease` for a tuple struct around a `RecordBackend`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! forward_backend {
     ($Backend:ty) => {

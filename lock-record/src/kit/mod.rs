@@ -6,6 +6,7 @@ mod pool;
 mod url;
 
 pub use async_trait::async_trait;
+pub use lock_core::backend::kit::invalid_url;
 pub use name::{hashed_name, is_hashed_name};
 pub use pool::{REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
-pub use url::{Url, invalid_url};
+pub use url::Url;

@@ -82,6 +82,7 @@ impl<const FULL: bool> Fixture for Records<FULL> {
 
 mod with_clock_and_watch {
     lock_testkit::conformance!(super::Records<true>);
+    lock_testkit::extended_conformance!(super::Records<true>);
 }
 
 mod with_swaps_only {

@@ -5,24 +5,21 @@
 mod table_store;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use lock_core::ForceRelease;
 use lock_record::RecordBackend;
-use lock_testkit::{Ability, Fixture, Gap};
+use lock_testkit::{Fixture, Gap};
 
 use table_store::{Table, client};
 
 impl Fixture for Table {
     type Backend = RecordBackend<Self>;
     const PAUSED: bool = true;
-    const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
+    const RECORD_STORE: bool = true;
     const GAPS: &[Gap] = &[
         Gap::Wakeups,
-        Gap::Order,
         Gap::SurvivesRestart,
         Gap::Evict,
-        Gap::Expire,
         Gap::Obstruct,
         Gap::Restart,
         Gap::Stop,
@@ -30,8 +27,6 @@ impl Fixture for Table {
         Gap::CutConnections,
         Gap::Processes,
     ];
-    // A client advances its sample of the clock at 99 % of its own.
-    const RESOLUTION: Duration = Duration::from_millis(500);
 
     async fn start() -> Self {
         Self::new()
@@ -48,4 +43,5 @@ impl Fixture for Table {
 
 mod conformance {
     lock_testkit::conformance!(super::Table);
+    lock_testkit::extended_conformance!(super::Table);
 }

@@ -13,6 +13,7 @@ mod clocks;
 mod conformance;
 mod example;
 mod format;
+mod planted;
 mod requests;
 mod sim;
 mod takeover;

@@ -19,6 +19,7 @@ impl Deployment for Plain {
 }
 
 lock_testkit::conformance!(Deployed<Plain>);
+lock_testkit::extended_conformance!(Deployed<Plain>);
 
 /// Clients with long timeouts, for this version of the protocol.
 struct Patient<const RESP: u8>;

@@ -157,7 +157,7 @@ pub async fn capabilities_never_change_and_match_the_behaviour<F: Fixture>(fixtu
 pub async fn declared_gaps_match_what_the_store_lacks<F: Fixture>(fixture: F) {
     let declared = fixture.client().await.capabilities();
     for gap in Gap::ALL {
-        let is_gap = fixture.constants().gaps.contains(gap);
+        let is_gap = fixture.constants().has_gap(gap);
         let is_there = match (gap.is_declared_in(&declared), is_gap) {
             (Some(is_there), _) => is_there,
             (None, true) => hook(&fixture, *gap, &key(&fixture, "k")).await,

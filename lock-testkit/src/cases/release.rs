@@ -62,7 +62,7 @@ pub async fn a_stale_guard_leaves_the_next_holder_alone<F: Fixture>(fixture: F) 
         let key = key(&fixture, "k");
         let lock = brief(&locks, &key);
         let late = hold(&lock).await;
-        if fixture.constants().gaps.contains(&Gap::Expire) {
+        if fixture.constants().has_gap(&Gap::Expire) {
             sleep(BRIEF).await;
         } else {
             expire(&fixture, &key).await;

@@ -440,7 +440,7 @@ pub async fn extending_a_lost_lock_reports_the_loss<F: Fixture>(fixture: F) {
 /// [`Capabilities::any_runtime`]: lock_core::Capabilities::any_runtime
 pub async fn a_lock_stays_held_while_its_holder_computes<F: Fixture>(fixture: F) {
     if !fixture.client().await.capabilities().any_runtime {
-        return;
+        return crate::skip("the store does not declare `any_runtime`");
     }
     let fixture = Arc::new(fixture);
     let workers = scaled(&[0, 2][..], &[0, 1, 2, 4]).iter();

@@ -424,8 +424,7 @@ pub(crate) async fn sweep<F: Fixture, Fut: Future>(
     mut make: impl FnMut(usize) -> Fut,
     mut check: impl AsyncFnMut(usize),
 ) {
-    let may_never_wait =
-        is_paused(fixture) || fixture.constants().gaps.contains(&Gap::CutConnections);
+    let may_never_wait = is_paused(fixture) || fixture.constants().has_gap(&Gap::CutConnections);
     let (start, mut rounds, mut most) = (Moment::now(), 0, 0);
     while most < 3 {
         most = cancel_sweep(&mut make, &mut check).await.max(most);

@@ -16,6 +16,7 @@
 mod cluster;
 mod control;
 mod etcd;
+mod mysql;
 mod options;
 mod pgbouncer;
 mod postgres;
@@ -30,6 +31,7 @@ mod tls;
 pub use cluster::RedisCluster;
 pub use control::Reply;
 pub use etcd::{EtcdCluster, EtcdServer};
+pub use mysql::MysqlServer;
 pub use options::RedisOptions;
 pub use pgbouncer::PgBouncer;
 pub use postgres::PostgresServer;

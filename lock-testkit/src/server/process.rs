@@ -118,6 +118,30 @@ impl Process {
         self.child.id()
     }
 
+    /// Freezes the process, or lets it continue. To restart it, drop it and start another one.
+    ///
+    /// # Panics
+    ///
+    /// If the signal cannot be sent.
+    pub fn set_paused(&self, is_paused: bool) {
+        use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+        let pid = Pid::from_child(&self.child);
+        kill_process(
+            pid,
+            if is_paused {
+                Signal::STOP
+            } else {
+                Signal::CONT
+            },
+        )
+        .expect("a child");
+        if is_paused {
+            // Its threads may run for a while after the signal.
+            let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            waitid(WaitId::Pid(pid), stopped).expect("a child");
+        }
+    }
+
     /// Whether the process has not exited.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))

@@ -58,3 +58,14 @@ fn etcd_with_three_members_keeps_its_promises() {
         );
     }
 }
+
+#[cfg(feature = "mysql")]
+#[test]
+fn mysql_keeps_its_promises() {
+    let server = lock_testkit::server::MysqlServer::start_with(&[]);
+    run_soundly(
+        "--processes 3",
+        &[server.url() + "?ssl-mode=disabled"],
+        &ALL_KINDS,
+    );
+}

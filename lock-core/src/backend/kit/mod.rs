@@ -7,6 +7,7 @@
 //! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
 //! | [`hedged`] | starts another login beside one that hangs |
 //! | [`within`] | limits the time of an operator's call |
+//! | [`UrlParts`], [`HostPort`] | split a URL, and keep its password out of errors |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
 //! | [`CredentialsSource`] | asks the application for user and password for each new connection |
 //! | [`read_credentials_file`] | reads a password or certificates, with a size limit |
@@ -33,6 +34,7 @@ mod reconnecting;
 mod resolver;
 mod silence;
 mod subscribers;
+mod url;
 mod warnings;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -50,6 +52,7 @@ pub use self::reconnecting::{Connect, Open, PendingReply, Reconnecting};
 pub use self::resolver::Resolver;
 pub use self::silence::Silence;
 pub use self::subscribers::{Subscribers, Subscription};
+pub use self::url::{HostPort, UrlParts, invalid_url};
 pub use self::warnings::warn;
 pub use crate::types::quoted::Quoted;
 

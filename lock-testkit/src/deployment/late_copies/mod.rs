@@ -129,7 +129,9 @@ pub async fn a_late_release_leaves_the_next_holder_alone(servers: Servers) {
     busy_and_idle(&servers, async |stage| {
         let lock = new_lock(&stage.ours);
         let guard = hold(&lock).await;
-        let (mut late, released) = stage.cut_off(LABEL, async || guard.release().await).await;
+        let (mut late, released) = stage
+            .cut_off(lock.key().as_str(), async || guard.release().await)
+            .await;
         if let Err(error) = released {
             let is_unknown = matches!(error, lock_core::LockError::Unknown { .. });
             assert!(is_unknown, "the release was sent, but fails with: {error}");
@@ -188,7 +190,9 @@ pub async fn a_late_extension_does_not_undo_a_later_one(servers: Servers) {
     busy_and_idle(&servers, async |stage| {
         let guard = hold(&new_lock(&stage.ours)).await;
         let extend = async |by| guard.extend(by).await.expect("lock-core repeats it");
-        let (mut late, ()) = stage.cut_off(LABEL, async || extend(SECOND).await).await;
+        let (mut late, ()) = stage
+            .cut_off(LABEL, async || extend(20 * SECOND).await)
+            .await;
         extend(LASTING).await;
         late.deliver().await;
         stage.assert_holds(guard).await;

@@ -1,0 +1,165 @@
+//! The public types.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::BackendError;
+use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::{CredentialsSource, Reconnecting, warn};
+use lock_record::RecordBackend;
+
+use crate::login::Login;
+use crate::pool::Server;
+use crate::store::Rows;
+use crate::table::{DEFINITION, Table};
+use crate::url::{Mode, Url};
+
+/// A lock backend on MySQL or MariaDB: see the [`guide`](crate::guide). Clones share their
+/// connections.
+#[derive(Debug, Clone)]
+pub struct MysqlBackend(Arc<RecordBackend<Rows>>);
+
+lock_record::forward_backend!(MysqlBackend);
+
+impl MysqlBackend {
+    /// The statement that creates the table, for a migration.
+    pub const TABLE: &str = DEFINITION;
+
+    /// Connects to the database at [`url`](crate::guide#urls).
+    ///
+    /// # Errors
+    ///
+    /// If the URL is invalid, or the server refuses the login, is read-only, or does not answer
+    /// within 15 s.
+    ///
+    /// # Cancel safety
+    ///
+    /// Nothing is lost but the connection.
+    pub async fn connect(url: impl AsRef<str>) -> Result<Self, BackendError> {
+        Self::builder(url).connect().await
+    }
+
+    /// Settings for the database at `url`.
+    pub fn builder(url: impl AsRef<str>) -> MysqlBackendBuilder {
+        MysqlBackendBuilder {
+            url: url.as_ref().to_owned(),
+            credentials: None,
+            margin: None,
+        }
+    }
+
+    /// Creates the table if it is missing, and deletes some old rows.
+    ///
+    /// # Errors
+    ///
+    /// If the server refuses to create it, or does not answer.
+    ///
+    /// # Cancel safety
+    ///
+    /// The table may or may not exist. You may call it again.
+    pub async fn create_table(&self) -> Result<(), BackendError> {
+        let table = &self.0.store().table;
+        table.create().await?;
+        // Locks work without the permission to delete.
+        let _ = table.clean().await;
+        Ok(())
+    }
+
+    /// Changes nothing: waiters always poll on this store.
+    #[must_use]
+    pub const fn without_wakeups(self) -> Self {
+        self
+    }
+}
+
+/// Connects a [`MysqlBackend`]. `Debug` does not print the URL.
+#[derive(Clone)]
+#[must_use = "it does nothing until `connect` or `connect_lazy` is called"]
+pub struct MysqlBackendBuilder {
+    url: String,
+    credentials: Option<CredentialsSource>,
+    margin: Option<Duration>,
+}
+
+impl MysqlBackendBuilder {
+    /// Asks for user and password at each login, for rotated passwords. An empty user stands for
+    /// the one of the URL. The function's error must not contain a secret.
+    pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
+    where
+        R: Future<Output = Result<(String, String), E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        self.credentials = Some(CredentialsSource::new(ask));
+        self
+    }
+
+    /// The greatest clock skew between the servers of a failover. Default: 2 s.
+    pub const fn with_margin(mut self, margin: Duration) -> Self {
+        self.margin = Some(margin);
+        self
+    }
+
+    /// Connects.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`MysqlBackend::connect`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Nothing is lost but the connection.
+    pub async fn connect(self) -> Result<MysqlBackend, BackendError> {
+        let backend = self.connect_lazy()?;
+        backend.0.sample_clock().await?;
+        Ok(backend)
+    }
+
+    /// Returns a backend that connects at its first call.
+    ///
+    /// # Errors
+    ///
+    /// If the URL is invalid, or a certificate that it names cannot be read.
+    pub fn connect_lazy(self) -> Result<MysqlBackend, BackendError> {
+        let (url, credentials) = (Url::parse(&self.url)?, self.credentials);
+        let has_password = credentials.is_some() || !url.password.is_empty();
+        if has_password && !url.is_local() && url.tls.mode < Mode::Required {
+            warn(&format!(
+                "the password for {url} is not protected: add ssl-mode=required"
+            ));
+        }
+        let login = Login { url, credentials };
+        login.tls()?;
+        let no_thread = || BackendError::transient("the system has no thread left");
+        let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
+        let table = Table(Reconnecting::on(runtime.clone(), Server(Arc::new(login))));
+        let backend = RecordBackend::new(Rows::new(table, runtime));
+        Ok(MysqlBackend(Arc::new(match self.margin {
+            Some(margin) => backend.with_margin(margin),
+            None => backend,
+        })))
+    }
+}
+
+impl fmt::Debug for MysqlBackendBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MysqlBackendBuilder")
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_table_keeps_the_contract_of_a_record_store() {
+        let server = lock_testkit::server::MysqlServer::start_with(&["--default-time-zone=+09:00"]);
+        let builder = MysqlBackend::builder(server.url()).with_margin(Duration::ZERO);
+        let backend = builder.connect().await.unwrap();
+        backend.create_table().await.unwrap();
+        backend.0.check_extended("").await.unwrap();
+    }
+}

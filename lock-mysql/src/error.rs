@@ -1,0 +1,102 @@
+//! What an error means. The server's own text is left out: it can quote a record, or a password
+//! that a URL has in the wrong place.
+
+use std::io;
+
+use lock_core::BackendError;
+use lock_core::BackendErrorKind::{Permanent, Transient, Unknown};
+use lock_core::backend::BackendErrorCause::{Credentials, MissingTable};
+
+pub(crate) const READ_ONLY: u16 = 1290;
+
+pub(crate) enum Failure {
+    /// The server's error code.
+    Refused(u16),
+    Other(BackendError),
+}
+
+impl Failure {
+    pub(crate) const fn is_read_only(&self) -> bool {
+        matches!(self, Self::Refused(READ_ONLY | 1792 | 1836))
+    }
+
+    /// A duplicate key or a deadlock: another client has written the row.
+    pub(crate) const fn is_lost_race(&self) -> bool {
+        matches!(self, Self::Refused(1062 | 1213))
+    }
+}
+
+impl From<BackendError> for Failure {
+    fn from(error: BackendError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Other(BackendError::unknown(error.to_string()))
+    }
+}
+
+impl From<Failure> for BackendError {
+    fn from(failure: Failure) -> Self {
+        let code = match failure {
+            Failure::Refused(code) => code,
+            Failure::Other(error) => return error,
+        };
+        let (kind, text, advice) = match code {
+            _ if failure.is_read_only() => {
+                (Transient, "the server is read-only", "name the primary")
+            }
+            1020 | 1205 | 1213 => (Transient, "another session has locked the row or table", ""),
+            1040 | 1203 | 1226 => (
+                Transient,
+                "too many connections",
+                "raise the server's limit",
+            ),
+            1045 | 1130 | 1698 => (
+                Permanent,
+                "access denied",
+                "check the user and the password",
+            ),
+            1044 | 1049 => (
+                Permanent,
+                "the database is missing, or hidden from this user",
+                "correct the URL, or GRANT the permissions on its table",
+            ),
+            1142 | 1143 => (
+                Permanent,
+                "the user lacks a permission",
+                "GRANT SELECT, INSERT, UPDATE, DELETE on the table, and CREATE to create it",
+            ),
+            1146 => (
+                Permanent,
+                "the table of the locks does not exist",
+                "run `fencelock init`, or call `create_table`",
+            ),
+            1054 | 1176 | 1406 => (
+                Permanent,
+                "the table has other columns or keys",
+                "create it as in `MysqlBackend::TABLE`",
+            ),
+            3159 => (
+                Permanent,
+                "the server demands TLS",
+                "add ssl-mode=required to the URL",
+            ),
+            _ => (
+                Unknown,
+                "the server has failed",
+                "look the code up with `perror`",
+            ),
+        };
+        let cause = match code {
+            1045 | 1698 => Some(Credentials),
+            1146 => Some(MissingTable),
+            _ => None,
+        };
+        Self::new(kind, format!("{text} (error {code})"))
+            .with_advice(advice)
+            .with_cause(cause)
+    }
+}

@@ -1,0 +1,34 @@
+//! Locks on MySQL and MariaDB. The [`guide`] has the table, permissions, URLs, TLS and failover.
+//!
+//! | Feature | Effect |
+//! |---|---|
+//! | `tls` | TLS, with rustls and the crypto provider that the program installs |
+//! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
+//!
+//! # Finding your way in the code
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `backend` | the public types |
+//! | `store`, `diagnosis` | the `RecordStore`, and the findings of `check` |
+//! | `table` | the statements |
+//! | `pool`, `login`, `tls`, `wire` | connections |
+//! | `url`, `error` | URLs, and what an error means |
+
+mod backend;
+mod diagnosis;
+mod error;
+mod login;
+mod pool;
+mod store;
+mod table;
+#[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
+mod tls;
+mod url;
+mod wire;
+
+pub use backend::{MysqlBackend, MysqlBackendBuilder};
+pub use lock_core;
+
+#[doc = include_str!("guide.md")]
+pub mod guide {}

@@ -1,0 +1,250 @@
+//! Opens a connection to a server that accepts writes.
+
+use std::io;
+use std::time::Duration;
+
+use lock_core::backend::BackendErrorCause;
+use lock_core::backend::kit::{CredentialsSource, Resolver, first_to_answer, invalid_url, within};
+use lock_core::{BackendError, BackendErrorKind};
+use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin as _, Context};
+use mysql_common::constants::CapabilityFlags as Flags;
+use mysql_common::io::ParseBuf;
+use mysql_common::packets::{
+    AuthPlugin, AuthSwitchRequest, HandshakePacket, HandshakeResponse, SslRequest,
+};
+use tokio::net::TcpStream;
+
+use crate::error::{Failure, READ_ONLY};
+use crate::tls::Tls;
+use crate::url::{Mode, Url};
+use crate::wire::{Stream, Wire, unexpected};
+
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The time after which another login starts beside one that may hang.
+pub(crate) const PACE: Duration = Duration::from_secs(3);
+
+/// The timeouts keep a write from outliving its caller, as behind a backup. A dirty read could
+/// confirm a write that is rolled back.
+const SESSION: [&str; 2] = [
+    "SET autocommit = 1, sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
+     innodb_lock_wait_timeout = 1, lock_wait_timeout = 1",
+    "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+];
+
+const MAX_PACKET: u32 = 1 << 24;
+const UTF8MB4: u8 = 45;
+
+pub(crate) struct Login {
+    pub(crate) url: Url,
+    pub(crate) credentials: Option<CredentialsSource>,
+}
+
+impl Login {
+    /// `None` if connections are not encrypted.
+    pub(crate) fn tls(&self) -> Result<Option<Tls>, BackendError> {
+        let security = &self.url.tls;
+        match (security.mode, &security.ca, &security.cert) {
+            (Mode::Disabled, ..) => Ok(None),
+            (Mode::Preferred, None, None) => Ok(Tls::load(security).ok()),
+            _ => Tls::load(security).map(Some).map_err(invalid_url),
+        }
+    }
+
+    pub(crate) async fn open(&self) -> Result<Wire, BackendError> {
+        let (mut user, password) = match &self.credentials {
+            Some(source) => source.ask().await?,
+            None => (String::new(), self.url.password.clone()),
+        };
+        if user.is_empty() {
+            user.clone_from(&self.url.user);
+        }
+        let login = async { Ok(self.dial(&user, &password).await?) };
+        within(LOGIN_TIMEOUT, login).await.map_err(|error| {
+            // No request was sent, and the next credentials or certificates may be right.
+            let kind = match (error.kind(), &self.credentials) {
+                (kind @ BackendErrorKind::Permanent, None) => kind,
+                _ => BackendErrorKind::Transient,
+            };
+            error
+                .with_kind(kind)
+                .with_prefix(format_args!("cannot connect to {}", self.url))
+        })
+    }
+
+    async fn dial(&self, user: &str, password: &str) -> Result<Wire, Failure> {
+        if let Some(path) = &self.url.socket {
+            #[cfg(not(unix))]
+            return Err(BackendError::permanent(format!("the socket {path} needs Unix")).into());
+            #[cfg(unix)]
+            return self
+                .start(
+                    Box::new(tokio::net::UnixStream::connect(path).await?),
+                    user,
+                    password,
+                )
+                .await;
+        }
+        let server = &self.url.server;
+        let addresses = Resolver::default()
+            .resolve(&server.host, server.port, PACE)
+            .await?;
+        let open = |address| async move {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            self.start(Box::new(stream), user, password).await
+        };
+        let opened = first_to_answer(&addresses, PACE, open, |_| false).await;
+        opened.map_err(|last| last.unwrap_or_else(|| io::Error::other("no address").into()))
+    }
+
+    async fn start(
+        &self,
+        stream: Box<dyn Stream>,
+        user: &str,
+        password: &str,
+    ) -> Result<Wire, Failure> {
+        let mut wire = Wire::new(stream);
+        let greeting = wire.read().await?;
+        let greeting: HandshakePacket<'_> = ParseBuf(&greeting).parse(())?;
+        let mut flags = Flags::CLIENT_LONG_PASSWORD
+            | Flags::CLIENT_PROTOCOL_41
+            | Flags::CLIENT_SECURE_CONNECTION
+            | Flags::CLIENT_PLUGIN_AUTH
+            | Flags::CLIENT_CONNECT_WITH_DB;
+        let of_tls =
+            |why: String| BackendError::transient(why).with_cause(Some(BackendErrorCause::Tls));
+        let requires_tls = self.url.tls.mode >= Mode::Required;
+        match self
+            .tls()?
+            .filter(|_| greeting.capabilities().contains(Flags::CLIENT_SSL))
+        {
+            // Data from before the handshake must not pass for encrypted.
+            Some(_) if wire.has_unread_data() => return Err(unexpected().into()),
+            Some(tls) => {
+                flags |= Flags::CLIENT_SSL;
+                wire.send(SslRequest::new(flags, MAX_PACKET, UTF8MB4))
+                    .await?;
+                let stream = tls.wrap(&self.url.server.host, wire.stream).await;
+                wire.stream = stream.map_err(|error| of_tls(error.to_string()))?;
+            }
+            None if requires_tls => return Err(of_tls("the server offers no TLS".into()).into()),
+            None => {}
+        }
+        let secret = Secret {
+            password,
+            nonce: greeting.nonce(),
+            is_private: self.url.socket.is_some() || flags.contains(Flags::CLIENT_SSL),
+            is_trusted: self.url.socket.is_some() || requires_tls,
+        };
+        let plugin = greeting
+            .auth_plugin()
+            .filter(|it| *it == AuthPlugin::CachingSha2Password);
+        let plugin = plugin.unwrap_or(AuthPlugin::MysqlNativePassword);
+        let mut exchange = secret.begin(&plugin)?;
+        let proof = secret.answer(&mut exchange, &secret.nonce)?;
+        let [user, database] = [user, &self.url.database].map(|it| Some(it.as_bytes()));
+        let response = HandshakeResponse::new(
+            proof,
+            (8, 0, 0),
+            user,
+            database,
+            Some(plugin),
+            flags,
+            None,
+            MAX_PACKET,
+        );
+        wire.send(response).await?;
+        secret.finish(&mut wire, exchange).await?;
+        for statement in SESSION {
+            wire.query(statement).await?;
+        }
+        // An administrator could write to a replica all the same.
+        match wire
+            .query("SELECT @@read_only")
+            .await?
+            .rows
+            .concat()
+            .concat()
+            .as_str()
+        {
+            "0" | "OFF" => Ok(wire),
+            _ => Err(Failure::Refused(READ_ONLY)),
+        }
+    }
+}
+
+/// What a login plugin needs.
+struct Secret<'a> {
+    password: &'a str,
+    nonce: Vec<u8>,
+    /// The connection is encrypted, or is a socket.
+    is_private: bool,
+    /// The server's identity is also known.
+    is_trusted: bool,
+}
+
+fn cannot_log_in(why: impl std::fmt::Display) -> BackendError {
+    BackendError::permanent(format!("the user's login plugin fails: {why}"))
+}
+
+impl Secret<'_> {
+    fn begin(&self, plugin: &AuthPlugin<'_>) -> Result<AuthProc, BackendError> {
+        match plugin {
+            AuthPlugin::MysqlClearPassword | AuthPlugin::MysqlOldPassword if !self.is_trusted => {
+                Err(cannot_log_in("it needs ssl-mode=required"))
+            }
+            _ => plugin.init().map_err(cannot_log_in),
+        }
+    }
+
+    fn answer(
+        &self,
+        exchange: &mut AuthProc,
+        challenge: &[u8],
+    ) -> Result<Option<Vec<u8>>, BackendError> {
+        let response = exchange.run(self, challenge).map_err(cannot_log_in)?;
+        Ok(response.data().map(<[u8]>::to_vec))
+    }
+
+    async fn finish(mut self, wire: &mut Wire, mut exchange: AuthProc) -> Result<(), Failure> {
+        loop {
+            let packet = wire.read().await?;
+            let challenge = match &packet[..] {
+                [0, ..] => return Ok(()),
+                [0xfe, ..] => {
+                    let switch: AuthSwitchRequest<'_> = ParseBuf(&packet).parse(())?;
+                    exchange = self.begin(&switch.auth_plugin())?;
+                    self.nonce = switch.plugin_data().to_vec();
+                    &self.nonce
+                }
+                [1, challenge @ ..] | challenge => challenge,
+            };
+            if let Some(answer) = self.answer(&mut exchange, challenge)? {
+                wire.write(&answer).await?;
+            }
+        }
+    }
+}
+
+impl Context for &Secret<'_> {
+    fn pass(&self) -> &[u8] {
+        self.password.as_bytes()
+    }
+
+    fn is_ipc_transport(&self) -> bool {
+        false
+    }
+
+    fn is_tls_transport(&self) -> bool {
+        self.is_private
+    }
+
+    fn scramble(&self) -> &[u8] {
+        &self.nonce
+    }
+
+    fn server_key_pem(&self) -> Option<&[u8]> {
+        None
+    }
+}

@@ -1,0 +1,152 @@
+//! Up to eight connections take statements from one queue, on the connection thread. A statement
+//! runs to its end without its caller, so a timeout costs no connection. The kit replaces a silent
+//! pool as a whole.
+
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use lock_core::backend::kit::{Connect, Reconnecting};
+use lock_core::{BackendError, Moment};
+use mysql_common::constants::Command;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+use crate::error::Failure;
+use crate::login::{Login, PACE};
+use crate::wire::{Reply, Wire};
+
+/// The connections besides the first one, and how long each of them stays.
+const FURTHER: usize = 7;
+const FURTHER_LASTS: Duration = Duration::from_secs(30);
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Request = (String, oneshot::Sender<Result<Reply, Failure>>);
+
+pub(crate) struct Server(pub(crate) Arc<Login>);
+
+pub(crate) struct Pool {
+    requests: mpsc::UnboundedSender<Request>,
+    queue: Weak<Queue>,
+    further: Arc<Semaphore>,
+    /// One further connection is opened at a time.
+    opening: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+/// It ends with the last connection.
+struct Queue {
+    requests: Mutex<mpsc::UnboundedReceiver<Request>>,
+    /// The statements that wait or run.
+    load: AtomicUsize,
+}
+
+impl Connect for Server {
+    type Connection = Pool;
+
+    async fn connect(&self) -> Result<Pool, BackendError> {
+        let (wire, (requests, receiver)) = (self.0.open().await?, mpsc::unbounded_channel());
+        let queue = Arc::new(Queue {
+            requests: Mutex::new(receiver),
+            load: AtomicUsize::new(0),
+        });
+        let pool = Pool {
+            requests,
+            queue: Arc::downgrade(&queue),
+            further: Arc::new(Semaphore::new(FURTHER)),
+            opening: Arc::new(Semaphore::new(1)),
+            runtime: Handle::current(),
+        };
+        pool.runtime.spawn(queue.serve(wire, Duration::MAX));
+        Ok(pool)
+    }
+
+    fn is_usable(&self, pool: &Pool) -> bool {
+        !pool.requests.is_closed()
+    }
+
+    fn hedge_after(&self) -> Option<Duration> {
+        Some(PACE)
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.url.fmt(f)
+    }
+}
+
+pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result<Reply, Failure> {
+    let (pool, (caller, reply)) = (server.get().await?, oneshot::channel());
+    let pending = server.pending_reply(&pool, Moment::now());
+    let load = pool
+        .queue
+        .upgrade()
+        .map(|it| it.load.fetch_add(1, Ordering::Relaxed));
+    if load >= Some(pool.queue.strong_count()) {
+        pool.grow(Arc::clone(&server.connector().0));
+    }
+    // A request that no connection takes is dropped with its sender.
+    let _ = pool.requests.send((text, caller));
+    let not_sent = |_| Err(BackendError::transient("the connection has ended").into());
+    let reply = reply.await.unwrap_or_else(not_sent);
+    pending.finish();
+    if reply.as_ref().is_err_and(Failure::is_read_only) {
+        server.discard(&pool);
+    }
+    reply
+}
+
+impl Pool {
+    fn grow(&self, login: Arc<Login>) {
+        let permits = [&self.further, &self.opening].map(|it| Arc::clone(it).try_acquire_owned());
+        let ([Ok(place), Ok(opening)], queue) = (permits, Weak::clone(&self.queue)) else {
+            return;
+        };
+        self.runtime.spawn(async move {
+            let (Ok(wire), Some(queue)) = (login.open().await, queue.upgrade()) else {
+                return sleep(PACE).await;
+            };
+            drop(opening);
+            queue.serve(wire, FURTHER_LASTS).await;
+            drop(place);
+        });
+    }
+}
+
+impl Queue {
+    async fn serve(self: Arc<Self>, mut wire: Wire, lasts: Duration) {
+        let start = Moment::now();
+        loop {
+            let next = async { self.requests.lock().await.recv().await };
+            let request = tokio::select! {
+                biased;
+                // An idle server only tells of the end of the connection.
+                _ = wire.read() => return,
+                request = timeout(lasts.saturating_sub(start.elapsed()), next) => request,
+            };
+            let Ok(Some((text, caller))) = request else {
+                drop(self);
+                // Otherwise the server logs an aborted connection.
+                return drop(timeout(PACE, wire.command(Command::COM_QUIT, "")).await);
+            };
+            let mut reply = Ok(Reply::default());
+            if !caller.is_closed() {
+                let answer = timeout(REPLY_TIMEOUT, wire.query(&text)).await;
+                let silent =
+                    |_| BackendError::unknown(format!("no answer within {REPLY_TIMEOUT:?}"));
+                reply = answer.unwrap_or_else(|it| Err(silent(it).into()));
+            }
+            self.load.fetch_sub(1, Ordering::Relaxed);
+            if matches!(reply, Err(Failure::Other(_))) {
+                // First, so that the caller's next statement finds the pool closed.
+                drop(self);
+                return drop(caller.send(reply));
+            }
+            let _ = caller.send(reply);
+        }
+    }
+}

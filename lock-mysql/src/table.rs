@@ -1,0 +1,189 @@
+//! The statements. Each commits by itself, and has the text of users only as hex.
+
+use std::fmt::{self, Display};
+use std::time::Duration;
+
+use lock_core::backend::kit::Reconnecting;
+use lock_core::{BackendError, LockKey};
+use lock_record::{Stamp, Stored};
+
+use crate::error::Failure;
+use crate::pool::{Server, query};
+use crate::url::Url;
+use crate::wire::Reply;
+
+/// The start of the statement. Unlike `UNIX_TIMESTAMP`, it does not depend on the time zone.
+const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
+
+/// How long a row stays after its end, in microseconds.
+const DAY: u64 = 86_400_000_000;
+
+pub(crate) const DEFINITION: &str = include_str!("table.sql");
+
+/// It displays its quoted name.
+#[derive(Debug, Clone)]
+pub(crate) struct Table(pub(crate) Reconnecting<Server>);
+
+#[derive(Clone)]
+pub(crate) struct Write {
+    pub(crate) key: LockKey,
+    pub(crate) record: String,
+    pub(crate) lasts: Duration,
+}
+
+/// A write, and the version that it replaces.
+pub(crate) type Update = (Write, u64);
+
+impl Table {
+    pub(crate) fn url(&self) -> &Url {
+        &self.0.connector().0.url
+    }
+
+    pub(crate) async fn query(&self, text: String) -> Result<Reply, Failure> {
+        query(&self.0, text).await
+    }
+
+    pub(crate) async fn create(&self) -> Result<(), BackendError> {
+        // `IF NOT EXISTS` needs the permission to create too.
+        if self.select("FALSE".into()).await.is_err() {
+            self.query(DEFINITION.replace("fencelock", &self.to_string()))
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn now(&self) -> Result<Stamp, BackendError> {
+        stamp(
+            &self
+                .query(format!("SELECT {NOW}"))
+                .await?
+                .rows
+                .concat()
+                .concat(),
+        )
+    }
+
+    pub(crate) async fn read(&self, key: &LockKey) -> Result<Option<Stored<u64>>, BackendError> {
+        Ok(self
+            .select(format!("name = {}", Hex(key.as_str())))
+            .await?
+            .pop())
+    }
+
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Stored<u64>>, BackendError> {
+        let (length, prefix) = (prefix.len(), Hex(prefix));
+        self.select(format!("ends > {NOW} AND LEFT(name, {length}) = {prefix}"))
+            .await
+    }
+
+    async fn select(&self, condition: String) -> Result<Vec<Stored<u64>>, BackendError> {
+        let text = format!("SELECT record, version, written FROM {self} WHERE {condition}");
+        let stored = |row: Vec<String>| {
+            let [record, version, written] = row.try_into().unwrap_or_default();
+            Ok(Stored::new(
+                Some(record),
+                number(&version)?,
+                Some(stamp(&written)?),
+            ))
+        };
+        self.query(text)
+            .await?
+            .rows
+            .into_iter()
+            .map(stored)
+            .collect()
+    }
+
+    pub(crate) async fn insert(&self, write: &Write) -> Result<Option<u64>, BackendError> {
+        let (name, record) = (Hex(write.key.as_str()), Hex(&write.record));
+        let (version, lasts) = (new_version()?, write.lasts.as_micros());
+        let text = format!(
+            "INSERT INTO {self} (name, version, written, ends, record) \
+             VALUES ({name}, {version}, {NOW}, {NOW} + {lasts}, {record})"
+        );
+        Ok(self.changes(text, 1).await?.then_some(version))
+    }
+
+    /// Returns the new version if all updates were applied. Otherwise some may have been, and
+    /// lock-record finds out which.
+    pub(crate) async fn update(&self, updates: &[Update]) -> Result<Option<u64>, BackendError> {
+        let (mut rows, mut records, mut times) = (Vec::new(), String::new(), String::new());
+        for (write, expected) in updates {
+            let row = format!(
+                "name = {} AND version = {expected}",
+                Hex(write.key.as_str())
+            );
+            records += &format!("WHEN {row} THEN {} ", Hex(&write.record));
+            times += &format!("WHEN {row} THEN {} ", write.lasts.as_micros());
+            rows.push(row);
+        }
+        // The version comes last, because later assignments see the new value.
+        let (version, rows) = (new_version()?, rows.join(" OR "));
+        let text = format!(
+            "UPDATE {self} FORCE INDEX (PRIMARY) SET record = CASE {records}END, written = {NOW}, \
+             ends = {NOW} + CASE {times}END, version = {version} WHERE {rows}"
+        );
+        Ok(self.changes(text, updates.len()).await?.then_some(version))
+    }
+
+    async fn changes(&self, text: String, rows: usize) -> Result<bool, Failure> {
+        match self.query(text).await {
+            Err(failure) if failure.is_lost_race() => Ok(false),
+            reply => Ok(reply?.changed.try_into() == Ok(rows)),
+        }
+    }
+
+    /// Deletes by name and version: a `DELETE` by the end would deadlock with attempts.
+    pub(crate) async fn clean(&self) -> Result<(), BackendError> {
+        let text = format!("SELECT name, version FROM {self} WHERE ends < {NOW} - {DAY} LIMIT 200");
+        let mut rows = Vec::new();
+        for row in self.query(text).await?.rows {
+            let [name, version] = row.try_into().unwrap_or_default();
+            rows.push(format!(
+                "name = {} AND version = {}",
+                Hex(&name),
+                number(&version)?
+            ));
+        }
+        if !rows.is_empty() {
+            self.query(format!("DELETE FROM {self} WHERE {}", rows.join(" OR ")))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+impl Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}`", self.url().table)
+    }
+}
+
+/// MySQL cannot return a version that it has chosen. A random one also outlasts a deletion.
+fn new_version() -> Result<u64, BackendError> {
+    getrandom::u64().map_err(|error| BackendError::transient(format!("no random numbers: {error}")))
+}
+
+fn number(text: &str) -> Result<u64, BackendError> {
+    text.parse()
+        .map_err(|_| BackendError::permanent("the table has a value that is no number"))
+}
+
+fn stamp(micros: &str) -> Result<Stamp, BackendError> {
+    Ok(Stamp {
+        since_epoch: Duration::from_micros(number(micros)?),
+        resolution: Duration::from_micros(1),
+    })
+}
+
+struct Hex<'a>(&'a str);
+
+impl Display for Hex<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("x'")?;
+        self.0
+            .bytes()
+            .try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        f.write_str("'")
+    }
+}

@@ -1,0 +1,15 @@
+//! Locks on a real server of MariaDB or MySQL.
+#![cfg(unix)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing,
+    reason = "tests"
+)]
+
+mod conformance;
+mod deployment;
+mod operations;
+mod support;
+#[cfg(feature = "tls-ring")]
+mod tls;

@@ -1,0 +1,122 @@
+//! Backups, many locks, old rows and wrong set-ups.
+
+use futures_util::{StreamExt as _, stream};
+use lock_core::{ForceRelease as _, LockKey, Locks};
+use lock_mysql::MysqlBackend;
+use lock_testkit::eventually;
+use lock_testkit::server::MysqlServer;
+use lock_testkit::tcp_proxy::TcpProxy;
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn a_backup_costs_no_lock_and_leaves_no_entry() {
+    let server = start();
+    let backend = MysqlBackend::connect(server.url()).await.unwrap();
+    let locks = Locks::new(backend.clone());
+    let guard = locks.lock("held").acquire().await.unwrap();
+    let backup = Handle::current().spawn_blocking(move || {
+        server.sql("DO SLEEP(4); FLUSH TABLES WITH READ LOCK; DO SLEEP(10)");
+        server
+    });
+    let (other, mut failures) = (locks.lock("other").with_ttl(600 * SECOND), 0);
+    while !backup.is_finished() {
+        failures += u32::from(other.try_acquire().await.is_err());
+        sleep(SECOND / 5).await;
+    }
+    eventually("it is renewed", async || guard.remaining() > 25 * SECOND).await;
+    eventually("one lock is left", async || {
+        backend.list("", 9).await.unwrap().len() == 1
+    })
+    .await;
+    assert!(failures > 0 && guard.is_held());
+}
+
+/// The proxy makes each statement take 10 ms.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_thousand_locks_share_eight_connections_and_their_renewals() {
+    let server = start();
+    let proxy = TcpProxy::start(server.port());
+    proxy.set_delay(SECOND / 200);
+    let locks = Locks::new(MysqlBackend::connect(url(proxy.port())).await.unwrap());
+    let take = async |number: u32| locks.lock(("k", number)).acquire().await.unwrap();
+    let guards: Vec<_> = stream::iter(0..1000).map(take).buffered(50).collect().await;
+    sleep(31 * SECOND).await;
+    assert!(guards.iter().all(|guard| guard.is_held()));
+    let status = |name| -> u32 {
+        let row = server.sql(&format!("SHOW GLOBAL STATUS LIKE '{name}'"));
+        row.split_once('\t').unwrap().1.parse().unwrap()
+    };
+    // One connection is that of this query.
+    assert!(status("Max_used_connections") <= 9);
+    assert!(status("Com_update") < 1000);
+}
+
+#[tokio::test]
+async fn new_rows_remove_those_that_ended_a_day_ago() {
+    let url = format!(
+        "{}?table=old&socket={}",
+        SHARED.url(),
+        SHARED.socket().display()
+    );
+    let backend = MysqlBackend::connect(url).await.unwrap();
+    backend.create_table().await.unwrap();
+    let (locks, mut number) = (Locks::new(backend), 0_u32);
+    locks
+        .lock("free")
+        .acquire()
+        .await
+        .unwrap()
+        .release()
+        .await
+        .unwrap();
+    locks
+        .lock("kept")
+        .acquire()
+        .await
+        .unwrap()
+        .keep_for(999_999 * SECOND)
+        .await
+        .unwrap();
+    SHARED.sql("UPDATE shop.old SET written = written - 9e10, ends = ends - 9e10");
+    eventually("the free one is deleted", async || {
+        for _ in 0..20 {
+            number += 1;
+            drop(locks.lock(("new", number)).acquire().await.unwrap());
+        }
+        SHARED.sql("SELECT name FROM shop.old WHERE name < 'new'") == "kept"
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_wrong_set_up_gets_advice() {
+    let server = MysqlServer::start_with(&[]);
+    for (change, expected) in [
+        ("DO 1", "fencelock init"),
+        (MysqlBackend::TABLE, ""),
+        (
+            "SET GLOBAL innodb_flush_log_at_trx_commit = 2",
+            "set it to 1",
+        ),
+        ("REVOKE DELETE ON shop.* FROM app", "old locks stay"),
+        ("ALTER TABLE fencelock MODIFY name VARCHAR(200)", "varchar"),
+        ("ALTER TABLE fencelock ENGINE = MyISAM", "MyISAM"),
+        ("REVOKE SELECT ON shop.* FROM app", "GRANT SELECT"),
+        ("SET GLOBAL read_only = 1", "name the primary"),
+        ("ALTER USER app IDENTIFIED BY 'other'", "the password"),
+    ] {
+        server.sql(&format!("USE shop; {change}"));
+        let backend = MysqlBackend::builder(server.url()).connect_lazy().unwrap();
+        let mut findings = backend.diagnose(&LockKey::new("k").unwrap()).await;
+        findings.retain(|finding| finding.advice.is_some());
+        let said = format!("{findings:?} {backend:?}");
+        assert_eq!(findings.is_empty(), expected.is_empty(), "{said}");
+        assert!(
+            said.contains(expected) && !said.contains("secret"),
+            "{said}"
+        );
+    }
+}

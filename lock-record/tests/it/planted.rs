@@ -1,0 +1,145 @@
+//! The kit finds the faults of a careless store, and names the rule. `check.rs` has further ones.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use lock_core::{BackendError, ForceRelease, LockKey, Locks};
+use lock_record::{Draft, RecordBackend, RecordStore, Stored};
+use lock_testkit::{Fixture, extended};
+
+/// Its versions begin at 1 for each row, and its list is empty. `fault` names one more fault.
+#[derive(Debug, Clone, Default)]
+struct Careless {
+    rows: Arc<Mutex<HashMap<String, Stored<u64>>>>,
+    fault: &'static str,
+}
+
+fn with(fault: &'static str) -> Careless {
+    Careless {
+        fault,
+        ..Careless::default()
+    }
+}
+
+impl Careless {
+    fn name(&self, key: &LockKey) -> String {
+        match self.fault {
+            "case" => key.as_str().to_lowercase(),
+            "trailing space" => key.as_str().trim_end().into(),
+            "512 bytes" => key.as_str().chars().take(255).collect(),
+            _ => key.as_str().into(),
+        }
+    }
+}
+
+#[async_trait]
+impl RecordStore for Careless {
+    type Version = u64;
+
+    async fn read(&self, key: &LockKey) -> Result<Option<Stored<u64>>, BackendError> {
+        match self.fault {
+            "broken" => Err(BackendError::unknown("the connection broke")),
+            "stale" => Ok(None),
+            _ => Ok(self.rows.lock().unwrap().get(&self.name(key)).cloned()),
+        }
+    }
+
+    async fn write(
+        &self,
+        key: &LockKey,
+        expected: Option<&u64>,
+        draft: Draft<'_>,
+    ) -> Result<Option<u64>, BackendError> {
+        if self.read(key).await?.map(|it| it.version).as_ref() != expected {
+            return Ok(None);
+        }
+        if self.fault == "create" && expected.is_none() {
+            tokio::task::yield_now().await;
+        }
+        let text = match self.fault {
+            "cuts" => draft.text.chars().take(4000).collect(),
+            "limit" => draft.text.replace("\"at_most\":2", "\"at_most\":3"),
+            _ => draft.text.into(),
+        };
+        let version = expected.unwrap_or(&0) + 1;
+        self.rows
+            .lock()
+            .unwrap()
+            .insert(self.name(key), Stored::new(Some(text), version, None));
+        Ok(Some(version))
+    }
+
+    async fn list(&self, _: &str) -> Result<Vec<Stored<u64>>, BackendError> {
+        Ok(Vec::new())
+    }
+}
+
+impl Fixture for Careless {
+    type Backend = RecordBackend<Self>;
+    const PAUSED: bool = true;
+
+    async fn start() -> Self {
+        Self::default()
+    }
+
+    async fn client(&self) -> Self::Backend {
+        RecordBackend::new(self.clone())
+    }
+
+    async fn evict(&self, key: &LockKey) -> bool {
+        self.rows.lock().unwrap().remove(key.as_str()).is_some()
+    }
+
+    async fn operator(&self) -> Option<Arc<dyn ForceRelease>> {
+        Some(Arc::new(self.client().await))
+    }
+}
+
+#[tokio::test]
+async fn the_extended_check_names_each_fault() {
+    with("").client().await.check_extended("").await.unwrap();
+    for fault in [
+        "case",
+        "trailing space",
+        "512 bytes",
+        "stale",
+        "create",
+        "cuts",
+    ] {
+        let error = with(fault)
+            .client()
+            .await
+            .check_extended("")
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains(fault), "{fault}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_read_is_no_unknown_outcome() {
+    let attempt = Locks::new(with("broken").client().await)
+        .lock("k")
+        .try_acquire()
+        .await;
+    assert!(matches!(attempt, Err(lock_core::LockError::Backend { .. })));
+}
+
+#[tokio::test]
+#[should_panic = "the same version twice"]
+async fn a_version_that_begins_again_is_found() {
+    extended::a_deleted_entry_cannot_replace_the_next_one(with("")).await;
+}
+
+#[tokio::test]
+#[should_panic = "must list"]
+async fn an_empty_list_is_found() {
+    extended::a_list_has_the_held_locks_of_its_prefix(with("")).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic = "differs from the model"]
+async fn a_wrong_limit_is_found() {
+    extended::random_requests_get_the_answers_of_the_model(with("limit")).await;
+}

@@ -1,0 +1,139 @@
+//! Further conformance cases. They are opt-in, so that a store that passes
+//! [`conformance!`](crate::conformance) also passes with later versions of this crate. Run them
+//! with [`extended_conformance!`](crate::extended_conformance). Each panics if the store fails it.
+
+mod model;
+mod steps;
+
+use std::process::Command;
+use std::{env, fs};
+
+use lock_core::{Attempt, LockBackend as _, LockKey, Ownership, Renew, RenewRequest};
+
+pub use self::model::random_requests_get_the_answers_of_the_model;
+use crate::cases::steps::{HOLD, attempt, key, owner, release, take};
+use crate::child_processes::{ChildContext, ChildProcesses, set_current_test};
+use crate::{Case, Fixture, Gap, run_case, skip};
+
+/// Creates the module `extended`, with a `#[test]` for each case of [`extended`](crate::extended).
+/// Use it beside [`conformance!`](crate::conformance).
+#[macro_export]
+macro_rules! extended_conformance {
+    ($fixture:ty) => {
+        $crate::extended_conformance! { $fixture:
+            random_requests_get_the_answers_of_the_model []
+            a_list_has_the_held_locks_of_its_prefix [ForceRelease]
+            a_deleted_entry_cannot_replace_the_next_one [Evict]
+            a_client_with_a_wrong_clock_gets_no_held_lock [Processes]
+        }
+    };
+    ($fixture:ty: $($case:ident [$($need:ident)?])*) => {
+        type ExtendedFixture = $fixture;
+
+        mod extended {$(
+            #[test]
+            fn $case() {
+                $crate::extended::__run(
+                    concat!(module_path!(), "::", stringify!($case)),
+                    &[$($crate::Gap::$need)?],
+                    $crate::extended::$case::<super::ExtendedFixture>,
+                );
+            }
+        )*}
+    };
+}
+
+#[doc(hidden)]
+pub fn __run<F: Fixture, Fut: Future<Output = ()>>(
+    test: &'static str,
+    needs: &'static [Gap],
+    case: fn(F) -> Fut,
+) {
+    set_current_test(test);
+    run_case(
+        Case::new("extended", test.rsplit(':').next().unwrap_or(test), needs),
+        case,
+    );
+}
+
+/// A list has each held lock of its prefix, and no other one.
+pub async fn a_list_has_the_held_locks_of_its_prefix<F: Fixture>(fixture: F) {
+    let (client, me, base) = (fixture.client().await, owner(), key(&fixture, "k"));
+    let keys = ["a1", "a2", "a3", "b"].map(|end| {
+        LockKey::with_prefix(base.prefix(), format!("{}{end}", base.name())).expect("a valid key")
+    });
+    for key in &keys {
+        take(&fixture, &client, key, &me, 10 * HOLD).await;
+    }
+    release(&client, &keys[2], &me).await;
+    let operator = fixture
+        .operator()
+        .await
+        .expect("the fixture has an operator");
+    let listed = operator
+        .list(&format!("{}a", base.as_str()), 9)
+        .await
+        .expect("a list");
+    let mut listed: Vec<_> = listed.iter().map(|(key, _)| key.as_str()).collect();
+    listed.sort_unstable();
+    let held = [keys[0].as_str(), keys[1].as_str()];
+    assert_eq!(
+        listed, held,
+        "the store must list the held locks of a prefix"
+    );
+}
+
+/// An entry is deleted, and another client takes the lock. The first holder's renewal fails.
+pub async fn a_deleted_entry_cannot_replace_the_next_one<F: Fixture>(fixture: F) {
+    let (first, me, key) = (fixture.client().await, owner(), key(&fixture, "k"));
+    take(&fixture, &first, &key, &me, 10 * HOLD).await;
+    assert!(fixture.evict(&key).await, "{}", Gap::Evict.advice());
+    take(&fixture, &fixture.client().await, &key, &owner(), 10 * HOLD).await;
+    let answers = first
+        .renew(&[RenewRequest::new(&key, &me, 10 * HOLD, Renew::AtLeast)])
+        .await;
+    assert!(
+        matches!(answers[..], [Ok(Ownership::Taken)]),
+        "a key must not have the same version twice, even after a deletion: {answers:?}"
+    );
+}
+
+/// A process with a wall clock that is ten minutes ahead finds a held lock busy. It needs
+/// `faketime`, and is skipped without it.
+pub async fn a_client_with_a_wrong_clock_gets_no_held_lock<F: Fixture>(fixture: F) {
+    const NAME: &str = "FENCELOCK_CASE_KEY";
+    if let Some(child) = ChildContext::from_env() {
+        let key = LockKey::with_prefix(fixture.prefix(), env::var(NAME).expect("a name"));
+        let answer = attempt(
+            &fixture.client().await,
+            &key.expect("a key"),
+            &owner(),
+            HOLD,
+        )
+        .await;
+        let advice = "entries must end by the store's clock, and not by the client's";
+        assert!(matches!(answer, Attempt::Busy(_)), "{advice}");
+        return fs::write(child.directory.join("done"), "").expect("a file can be written");
+    }
+    let library = Command::new("faketime")
+        .args(["-m", "now", "printenv", "LD_PRELOAD"])
+        .output();
+    let Some(library) = library.ok().filter(|it| it.status.success()) else {
+        return skip("faketime is not installed");
+    };
+    let (key, library) = (key(&fixture, "k"), String::from_utf8_lossy(&library.stdout));
+    take(&fixture, &fixture.client().await, &key, &owner(), 8 * HOLD).await;
+    let variables = [
+        (NAME, key.name()),
+        ("LD_PRELOAD", library.trim()),
+        // S3 refuses a client that is 15 minutes ahead.
+        ("FAKETIME", "+10m"),
+        ("DONT_FAKE_MONOTONIC", "1"),
+    ];
+    let mut child = ChildProcesses::start_with(&fixture, 1, &variables);
+    child.end().await;
+    assert!(
+        child.directory().join("done").exists(),
+        "the other process has not run the case"
+    );
+}
