@@ -31,7 +31,7 @@ const AT_WORK: &[(&str, &str)] = &[
 const HEADLINES: &[Headline] = &[
     Headline {
         file: "wait",
-        title: "Work of 5 ms under one lock: the wait that 99 of 100 turns stay below",
+        title: "p99 acquire latency, with 5 ms of work under one lock",
         figure: SLOW_WAIT,
         unit: "milliseconds",
         is_more_better: false,
@@ -39,7 +39,7 @@ const HEADLINES: &[Headline] = &[
     },
     Headline {
         file: "held",
-        title: "Work of 5 ms under one lock: the share of the time in which it is in use",
+        title: "Lock utilization, with 5 ms of work under one lock",
         figure: HELD,
         unit: "per cent",
         is_more_better: true,
@@ -47,21 +47,23 @@ const HEADLINES: &[Headline] = &[
     },
     Headline {
         file: "one-task",
-        title: "One task takes a free lock and releases it",
+        title: "Uncontended latency of acquire and release",
         figure: TIME,
         unit: "microseconds",
         is_more_better: false,
         workloads: &[
             ("redis-one", "Redis"),
             ("postgres-one", "PostgreSQL"),
+            ("mysql-one", "MariaDB"),
+            ("etcd-one", "etcd"),
             ("files-one", "files"),
         ],
     },
     Headline {
         file: "many-tasks",
-        title: "64 tasks take and release a lock each",
+        title: "Throughput of 64 tasks, with a lock each",
         figure: PAIRS,
-        unit: "locks a second",
+        unit: "ops/s",
         is_more_better: true,
         workloads: &[
             ("redis-many", "Redis"),
@@ -71,16 +73,16 @@ const HEADLINES: &[Headline] = &[
     },
     Headline {
         file: "crowd",
-        title: "64 waiters ask for one lock without a pause: grants",
-        figure: "acquisitions a second",
-        unit: "grants a second",
+        title: "High contention: throughput",
+        figure: "throughput, ops/s",
+        unit: "ops/s",
         is_more_better: true,
         workloads: CROWDS,
     },
     Headline {
         file: "crowd-wait",
-        title: "64 waiters ask for one lock without a pause: the longest wait",
-        figure: "longest wait, ms",
+        title: "High contention: maximum acquire latency",
+        figure: "maximum latency, ms",
         unit: "milliseconds",
         is_more_better: false,
         workloads: CROWDS,
@@ -88,8 +90,12 @@ const HEADLINES: &[Headline] = &[
 ];
 
 const CROWDS: &[(&str, &str)] = &[
-    ("redis-crowd-tasks", "Redis, in 8 processes"),
-    ("redis-crowd-processes", "Redis, a process each"),
+    (
+        "redis-crowd-tasks",
+        "Redis, 64 tasks in 8 processes (mostly in-process hand-offs)",
+    ),
+    ("redis-crowd-processes", "Redis, 64 processes"),
+    ("etcd-crowd", "etcd, 16 processes"),
 ];
 
 /// The outcome of each workload that has run.
@@ -108,7 +114,9 @@ impl Headline {
             let store = workload.split('-').next()?;
             let is_shown = |name: &&str| match name.strip_prefix("fencelock ") {
                 Some(variant) => variant == format!("({store})"),
-                None => !name.ends_with(", again") && *name != "raw fred",
+                None => {
+                    !name.ends_with(", again") && !["raw fred", "a token in a list"].contains(name)
+                }
             };
             let bar = |name| Some((name, outcome.spread(name, self.figure)?.median));
             let mut bars: Vec<_> = outcome.names().filter(is_shown).filter_map(bar).collect();
@@ -119,7 +127,11 @@ impl Headline {
     }
 
     fn axis(&self) -> String {
-        let better = if self.is_more_better { "more" } else { "less" };
+        let better = if self.is_more_better {
+            "higher"
+        } else {
+            "lower"
+        };
         format!("{}: {better} is better", self.unit)
     }
 }

@@ -30,7 +30,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         run: |environment, arguments| etcd::crowd(environment, arguments, 16),
         goals: &[
             Goal::of(OURS, GAP, AtMost(2.5)).over(LOCK_CALL),
-            Goal::of(OURS, "longest wait, ms", AtMost(2.0)).over(LOCK_CALL),
+            Goal::of(OURS, "maximum latency, ms", AtMost(2.0)).over(LOCK_CALL),
             Goal::of(OURS, GRANTS, AtLeast(1.0)).over(LOCK_CALL),
         ],
     },

@@ -3,6 +3,8 @@
 #[cfg(feature = "etcd")]
 mod etcd;
 mod local;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod postgres;
 mod quorum;
 mod redis;
@@ -26,7 +28,7 @@ pub(crate) struct Entry {
 
 const OURS: &str = "fencelock (redis)";
 const CPU: &str = "CPU a pair, us";
-const GRANTS: &str = "acquisitions a second";
+const GRANTS: &str = "throughput, ops/s";
 const FAIRNESS: &str = "Jain index";
 const UNSERVED: &str = "never served";
 const WORK_NOTE: &str = "Each process holds the lock for 5 ms, and then pauses at random. Together \
@@ -40,6 +42,8 @@ pub(crate) fn entries() -> impl Iterator<Item = &'static Entry> {
         postgres::ENTRIES,
         #[cfg(feature = "etcd")]
         etcd::ENTRIES,
+        #[cfg(feature = "mysql")]
+        mysql::ENTRIES,
         local::ENTRIES,
     ];
     stores.into_iter().flatten()

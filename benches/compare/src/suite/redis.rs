@@ -139,7 +139,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     },
     Entry {
         name: "flow-semaphore",
-        note: "A round trip takes 5 ms. Users hold a place for 200 ms. A place is in use from the \
+        note: "A round trip takes 5 ms. Users hold a permit for 200 ms. A permit is in use from the \
                grant to the call that releases it, and is idle for two round trips after that.",
         run: flow::semaphore,
         goals: &[

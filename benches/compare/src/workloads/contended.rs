@@ -8,10 +8,10 @@ use crate::rotation::{Environment, Run, Sample};
 use crate::waiters::{Crowd, Grants, Habit, longest_wait};
 
 /// The share of the time in which a waiter works under the lock.
-pub(crate) const HELD: &str = "time held, %";
+pub(crate) const HELD: &str = "utilization, %";
 
 /// The time within which 99 of 100 waiters get the lock.
-pub(crate) const SLOW_WAIT: &str = "99th percentile of the wait, ms";
+pub(crate) const SLOW_WAIT: &str = "p99 latency, ms";
 
 /// The median time from the start of a release to the grant in another process that was waiting.
 pub(crate) const GAP: &str = "release to grant, ms";
@@ -85,10 +85,10 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
         sample.set(GAP, gaps.median);
     }
     sample.set("owner changes a second", changes as f64 / seconds);
-    sample.set("acquisitions a second", owners.len() as f64 / seconds);
+    sample.set("throughput, ops/s", owners.len() as f64 / seconds);
     sample.set("Jain index", jain(&by_waiter));
     sample.set("never served", unserved as f64);
-    sample.set("longest wait, ms", longest_wait(&grants.all));
+    sample.set("maximum latency, ms", longest_wait(&grants.all));
     if let Some(each) = grants.commands {
         sample.set("commands an acquisition", each);
     }

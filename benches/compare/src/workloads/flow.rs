@@ -14,7 +14,7 @@ use crate::network::Network;
 use crate::rotation::{Environment, Outcome, Run, Sample, rotate_cold};
 
 pub(crate) const RECOVERY: &str = "rate after ÷ rate before";
-pub(crate) const IN_USE: &str = "places in use";
+pub(crate) const IN_USE: &str = "permits in use";
 
 pub(crate) const ONE_CLIENT: &str = "fencelock (redis), one client";
 pub(crate) const OWN_CLIENTS: &str = "fencelock (redis), a client each";
@@ -46,10 +46,10 @@ pub(crate) fn readers(environment: &Environment, arguments: &Arguments) -> Outco
     })
 }
 
-/// 60 users hold one of 50 places for 200 ms each time.
+/// 60 users hold one of 50 permits for 200 ms each time.
 pub(crate) fn semaphore(environment: &Environment, arguments: &Arguments) -> Outcome {
     let second = Duration::from_millis(arguments.size(1000) as u64);
-    let title = "Flow: 60 users of 50 places, 5 ms from the server";
+    let title = "Flow: 60 users of 50 permits, 5 ms from the server";
     compare(title, environment, arguments, 60, async |locks| {
         let users = locks.into_iter().map(|lock| lock.at_most(50));
         let users = Users::start(users.collect(), Duration::from_millis(200));

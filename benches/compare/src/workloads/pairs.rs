@@ -10,7 +10,7 @@ use crate::rotation::{Environment, Run, Sample};
 pub(crate) const TIME: &str = "pair, us";
 
 /// The rate of all tasks together.
-pub(crate) const PAIRS: &str = "pairs a second";
+pub(crate) const PAIRS: &str = "throughput, ops/s";
 
 /// Which keys the tasks use.
 #[derive(Clone, Copy)]
