@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::kit::within;
 use lock_core::{
-    AcquireRequest, BackendError, ForceRelease, LockBackend, LockError, LockKey, Locks, LossReason,
-    Moment, Owner, Released, RenewalPolicy,
+    AcquireRequest, BackendError, BackendErrorKind, ForceRelease, LockBackend, LockError, LockKey,
+    Locks, LossReason, Moment, Owner, Released, RenewalPolicy,
 };
 use tokio::time::{sleep, timeout};
 
@@ -92,7 +92,13 @@ async fn check_member(member: &Arc<dyn ForceRelease>, key: &LockKey) -> Vec<Find
         && let Err(error) = within(TTL, try_note(&**member, key)).await
     {
         let text = format!("locks work, but the notes of `once_per` do not: {error}");
-        let advice = "give the user its permissions on all keys of the prefix";
+        let advice = match error.kind() {
+            BackendErrorKind::Permanent => {
+                "give the user its permissions on all keys of the prefix"
+            }
+            BackendErrorKind::Conflict => "delete this value, or use another prefix",
+            _ => "check the store's load and the network",
+        };
         findings.push(Finding::new("jobs", Verdict::Warning, text, advice));
     }
     findings

@@ -74,7 +74,7 @@ fn an_empty_url_is_an_error() {
 
 #[test]
 fn an_unknown_scheme_lists_those_of_this_build() {
-    for url in ["mysql://localhost", "localhost:6379"] {
+    for url in ["mongodb://localhost", "localhost:6379"] {
         let said = refusal(Connector::new(url));
         for scheme in ["redis://", "fred+redis://", "postgres://", "memory://"] {
             assert!(said.contains(scheme), "{said}");
@@ -196,4 +196,23 @@ async fn credentials_are_fetched_for_each_connection() {
 fn the_future_can_be_spawned() {
     fn is_send(_: impl Send + 'static) {}
     is_send(connect(String::new()));
+}
+
+/// Nothing connects here.
+#[test]
+fn no_error_of_a_damaged_redis_url_has_its_password() {
+    for (scheme, rest) in [
+        ("redis", "app:hunter2@127.0.0.1:1/2?protocol=resp2"),
+        ("redis-cluster", "app:hunter2@127.0.0.1:1,[::1]:2"),
+        (
+            "redis-sentinel",
+            "app:hunter2@127.0.0.1:1/2?sentinelServiceName=main",
+        ),
+    ] {
+        for rest in lock_testkit::mutations(rest) {
+            if let Err(error) = Connector::new(format!("{scheme}://{rest}")).connect_lazy() {
+                assert!(!error.to_string().contains("hunter2"), "{rest}: {error}");
+            }
+        }
+    }
 }

@@ -19,14 +19,14 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
     let unit = if is_number { "s" } else { "" };
-    sum_of_parts(&format!("{text}{unit}")).map_err(|error| match error {
+    parse_without_overflow(&format!("{text}{unit}")).map_err(|error| match error {
         DurationError::NumberOverflow => "this time is too long".to_owned(),
         _ => EXAMPLES.to_owned(),
     })
 }
 
 /// humantime panics if the parts add up to exactly 2^64 s.
-fn sum_of_parts(whole: &str) -> Result<Duration, DurationError> {
+fn parse_without_overflow(whole: &str) -> Result<Duration, DurationError> {
     let (mut text, mut sum) = (whole, Duration::ZERO);
     loop {
         let rest = text.trim_start_matches(|c: char| !c.is_alphabetic());

@@ -9,9 +9,10 @@ mod cluster;
 
 use std::process::{Command, Stdio};
 
+use lock_testkit::tcp_proxy::TcpProxy;
 use serde_json::{Value, json};
 
-use crate::common::{Tool, eventually, output, printed};
+use crate::common::{SECOND, Stage, Tool, eventually, output, printed};
 
 /// Runs a job, and looks at its lock from other processes. The command gets no variables of ours,
 /// so it finds no real credentials.
@@ -92,4 +93,24 @@ fn the_command_works_on_s3_and_on_azure() {
             use_command(&[&bucket::KEYS[..], &[("LOCK_URL", &url)]].concat());
         }
     }
+}
+
+/// The command renews less often in a bucket. On MinIO, a renewal has two round trips.
+#[test]
+fn a_job_keeps_its_lock_in_a_bucket_that_needs_4_s_for_a_renewal() {
+    if !bucket::Kind::Minio.is_here() {
+        return;
+    }
+    let (stage, server) = (Stage::new(), bucket::Server::start(bucket::Kind::Minio));
+    let proxy = TcpProxy::start(server.port());
+    let mut job = stage.run("", "echo $$ > pid; sleep 36; exit 5");
+    job.env_clear()
+        .envs(bucket::KEYS)
+        .env("PATH", "/usr/bin:/bin");
+    job.env("LOCK_URL", server.url(proxy.port(), "folder"));
+    let job = Tool::start(job);
+    stage.read("pid");
+    proxy.set_delay(SECOND);
+    let output = job.output();
+    assert_eq!(output.status.code(), Some(5), "{output:?}");
 }

@@ -51,7 +51,8 @@ async fn a_thousand_locks_share_eight_connections_and_their_renewals() {
     };
     // One connection is that of this query.
     assert!(status("Max_used_connections") <= 9);
-    assert!(status("Com_update") < 1000);
+    let updates = status("Com_update");
+    assert!(updates < 1000, "{updates} for 3,000 renewals");
 }
 
 #[tokio::test]
