@@ -78,7 +78,8 @@ pub(crate) async fn second(url: &str) -> Result<()> {
     let old = balance(&client).await?;
     set_balance(&store, &mut client, &guard, old.saturating_add(10)).await?;
     println!("second process: 10 deposited");
-    guard.release().await?;
+    // The deposit is committed, even if the release fails.
+    let _ = guard.release().await;
     Ok(())
 }
 

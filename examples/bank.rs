@@ -4,6 +4,7 @@ use axum::extract::{Path, State};
 use axum::{Router, http::StatusCode, routing::post};
 use fencelock::{LockError, Locks, PostgresBackend};
 use sqlx::PgPool;
+use tokio::signal;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -43,7 +44,20 @@ async fn main() -> Result<(), Error> {
     let routes = Router::new().route("/interest/{account}", post(interest));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
     let bank = Bank { pool, locks, store };
-    Ok(axum::serve(listener, routes.with_state(bank)).await?)
+    let server = axum::serve(listener, routes.with_state(bank));
+    Ok(server.with_graceful_shutdown(stop_signal()).await?)
+}
+
+/// Ready after Ctrl-C or SIGTERM, which systemd and Kubernetes send.
+async fn stop_signal() {
+    #[cfg(unix)]
+    if let Ok(mut term) = signal::unix::signal(signal::unix::SignalKind::terminate()) {
+        tokio::select! {
+            _ = signal::ctrl_c() => return,
+            _ = term.recv() => return,
+        }
+    }
+    let _ = signal::ctrl_c().await;
 }
 
 #[tokio::test]

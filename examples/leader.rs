@@ -1,12 +1,12 @@
 //! A service of which one process leads: `cargo run --example leader`, then
-//! `curl -i localhost:3000/ready`. Ctrl-C lets it finish its step, resign, and exit with 0.
+//! `curl -i localhost:3000/ready`. SIGTERM lets it finish its step, resign, and exit with 0.
 #![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
 use std::time::Duration;
 
 use axum::{Router, extract::State, http::StatusCode, routing::get};
 use fencelock::{Candidate, CandidateObserver, LockError};
-use tokio::sync::watch;
+use tokio::{signal, sync::watch};
 
 /// The readiness route: only the leader gets requests. An observer does not keep the candidacy
 /// alive, so the term ends when `lead` does.
@@ -52,9 +52,24 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tokio::spawn(axum::serve(listener, routes.with_state(candidate.observer())).into_future());
 
     let (stop, stopped) = watch::channel(false);
-    tokio::spawn(async move { tokio::signal::ctrl_c().await.map(|()| stop.send(true)) });
+    tokio::spawn(async move {
+        stop_signal().await;
+        stop.send(true)
+    });
     let mut jobs = Vec::new();
     lead(candidate, stopped, &mut jobs).await?;
     println!("{} jobs were scheduled", jobs.len());
     Ok(())
+}
+
+/// Ready after Ctrl-C or SIGTERM, which systemd and Kubernetes send.
+async fn stop_signal() {
+    #[cfg(unix)]
+    if let Ok(mut term) = signal::unix::signal(signal::unix::SignalKind::terminate()) {
+        tokio::select! {
+            _ = signal::ctrl_c() => return,
+            _ = term.recv() => return,
+        }
+    }
+    let _ = signal::ctrl_c().await;
 }

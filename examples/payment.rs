@@ -12,6 +12,7 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header::RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use fencelock::{LockError, Locks};
+use tokio::signal;
 
 /// How long a payment usually takes.
 const USUAL_TIME: Duration = Duration::from_secs(2);
@@ -49,5 +50,19 @@ async fn main() -> std::io::Result<()> {
         .route("/orders/{order}/payment", axum::routing::post(pay))
         .with_state(locks);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
-    axum::serve(listener, app).await
+    axum::serve(listener, app)
+        .with_graceful_shutdown(stop_signal())
+        .await
+}
+
+/// Ready after Ctrl-C or SIGTERM, which systemd and Kubernetes send.
+async fn stop_signal() {
+    #[cfg(unix)]
+    if let Ok(mut term) = signal::unix::signal(signal::unix::SignalKind::terminate()) {
+        tokio::select! {
+            _ = signal::ctrl_c() => return,
+            _ = term.recv() => return,
+        }
+    }
+    let _ = signal::ctrl_c().await;
 }

@@ -1,6 +1,7 @@
 //! Shuts down without leaving locks behind: `cargo run --example shutdown`, then press Ctrl-C.
 
 use fencelock::Locks;
+use tokio::signal;
 
 /// Works until `stop` is ready, and then releases all locks.
 pub async fn serve(locks: &Locks, work: impl Future<Output = ()>, stop: impl Future<Output = ()>) {
@@ -18,12 +19,25 @@ pub async fn serve(locks: &Locks, work: impl Future<Output = ()>, stop: impl Fut
 async fn main() {
     let locks = Locks::new(fencelock::MemoryBackend::new());
     let work = async {
-        let guard = locks.lock("import").acquire().await;
-        println!("working under {guard:?}, until Ctrl-C");
-        std::future::pending().await
+        let import = locks.run("import", async |_guard| {
+            println!("working, until Ctrl-C or SIGTERM");
+            std::future::pending::<()>().await;
+        });
+        if let Err(error) = import.await {
+            eprintln!("{error}");
+        }
     };
-    let ctrl_c = async {
-        let _ = tokio::signal::ctrl_c().await;
-    };
-    serve(&locks, work, ctrl_c).await;
+    serve(&locks, work, stop_signal()).await;
+}
+
+/// Ready after Ctrl-C or SIGTERM, which systemd and Kubernetes send.
+async fn stop_signal() {
+    #[cfg(unix)]
+    if let Ok(mut term) = signal::unix::signal(signal::unix::SignalKind::terminate()) {
+        tokio::select! {
+            _ = signal::ctrl_c() => return,
+            _ = term.recv() => return,
+        }
+    }
+    let _ = signal::ctrl_c().await;
 }

@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use fencelock::{LockError, Locks};
+use fencelock::{LockError, LockGuard, Locks};
 
 /// The code under test. It works for ten minutes.
 pub async fn import(locks: &Locks) -> Result<(), LockError> {
-    let guard = locks.lock("import").try_acquire().await?;
-    guard
-        .run(tokio::time::sleep(Duration::from_secs(600)))
-        .await?;
-    guard.release().await?;
-    Ok(())
+    let work = async |_: &LockGuard| tokio::time::sleep(Duration::from_secs(600)).await;
+    locks.lock("import").try_run(work).await
 }
 
 #[cfg(test)]

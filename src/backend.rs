@@ -9,7 +9,6 @@
 //!   [`UNLIMITED`] for a reader.
 //! - [`Observed`] wraps a store and reports every call to it.
 //! - [`ForceRelease`] shows a lock's holders and waiters, and takes it from them.
-//! - [`LockName`] makes a type of yours the name of a lock.
 
 #[doc(inline)]
 pub use lock_core::backend::force::{

@@ -1,5 +1,6 @@
-//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL, etcd, Kubernetes, object stores
-//! and files. A lock renews itself, cancels your work when it is lost, and has a fencing token.
+//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL, MySQL, etcd, Kubernetes, object
+//! stores and files. A lock renews itself, cancels your work when it is lost, and has a fencing
+//! token.
 //!
 //! ```
 //! use fencelock::LockError;
@@ -11,12 +12,9 @@
 //! // Others see this label while a lock is held: `host:pid`.
 //! let locks = locks.with_process_label();
 //!
-//! match locks.lock("invoice:7").try_acquire().await {
-//!     Ok(guard) => {
-//!         // Cancelled if the lock is lost.
-//!         guard.run(async { println!("charging the card") }).await?;
-//!         guard.release().await?;
-//!     }
+//! // Cancelled if the lock is lost. A release that fails afterwards does not change the result.
+//! match locks.lock("invoice:7").try_with(async |_guard| Ok("charged")).await {
+//!     Ok(receipt) => println!("{receipt}"),
 //!     Err(LockError::Busy { holder, .. }) => println!("{holder}"),
 //!     Err(error) => return Err(error.into()),
 //! }
@@ -29,7 +27,7 @@
 //!
 //! | Page | Content |
 //! |---|---|
-//! | [`guide`] | recipes, readers and semaphores, choosing a store and connecting to it, managed Redis, testing, operations, guarantees, migrating |
+//! | [`guide`] | [leader election](guide::leader_election), [scheduled jobs](guide::scheduled_jobs), [read-write locks and semaphores](guide::read_write_locks), [fairness](guide::fairness), [timeouts](guide::timeouts), [stores](guide::stores) and more |
 //! | [`connect()`], [`Connector`] | the store of a URL |
 //! | [`Locks`], [`DistributedLock`], [`LockGuard`] | the API: where locks come from, how they are taken, what a holder can do |
 //! | [`LockSet`], [`Election`], [`Quorum`] | several locks, elections, several stores as one |
@@ -41,7 +39,8 @@
 //!
 //! # Features
 //!
-//! No feature is on by default. Features only add names, and never change a default.
+//! No feature is on by default. Features only add names, with one exception: with TLS, PostgreSQL
+//! and MySQL encrypt by default if the server offers it.
 //!
 //! | Feature | Adds |
 //! |---|---|
@@ -73,10 +72,11 @@ pub use lock_core::*;
 
 #[doc(inline)]
 pub use lock_core::{
-    AnyLock, AnyLockGuard, Candidate, CandidateObserver, DistributedLock, Election, Fence,
-    FencingToken, GuardPolicy, Holder, Leader, LeaderWatch, LocalHandoff, Lock, LockError,
-    LockGuard, LockOptions, LockSet, LockSetGuard, Locks, LossHandle, LossReason, PassingOn,
-    Quorum, Released, RenewalPolicy, RetryPolicy, Term, Ticket, process_label, with_lock,
+    AnyLock, AnyLockGuard, BackendError, Candidate, CandidateObserver, DistributedLock, Election,
+    Fence, FencingToken, GuardPolicy, Holder, Leader, LeaderWatch, LocalHandoff, Lock, LockError,
+    LockGuard, LockName, LockOptions, LockSet, LockSetGuard, Locks, LossHandle, LossReason,
+    PassingOn, Quorum, Released, RenewalPolicy, RetryPolicy, Term, Ticket, process_label,
+    with_lock,
 };
 
 pub mod backend;
@@ -142,7 +142,10 @@ pub use lock_core::{JobRun, JobState, OncePer, Per, Period, PeriodGuard};
 
 #[cfg(feature = "mock")]
 #[doc(inline)]
-pub use lock_core::{MockLock, MockLockBackend, mock};
+pub use lock_core::mock;
+#[cfg(feature = "mock")]
+#[doc(no_inline)]
+pub use lock_core::{MockLock, MockLockBackend};
 
 #[cfg(feature = "test-util")]
 #[doc(inline)]
@@ -225,35 +228,29 @@ pub use lock_fred::prefix;
 #[doc(inline)]
 pub use lock_redis::prefix;
 
-/// The chapters that the stores add to the guide. They are named here, so that a store is in one
-/// file of this crate.
+/// The pages that the stores add to the guide. They are named here, so that a store is in one file
+/// of this crate. A page exists also without its feature, so that links lead somewhere.
 #[cfg(any(doc, doctest))]
-macro_rules! chapters_of_stores {
+macro_rules! pages_of_stores {
     () => {
-        #[cfg(feature = "etcd")]
+        pages_of_stores!(etcd, lock_etcd, "etcd");
+        pages_of_stores!(files, lock_files, "files");
+        pages_of_stores!(kubernetes, lock_kubernetes, "kubernetes");
+        pages_of_stores!(mysql, lock_mysql, "mysql");
+        pages_of_stores!(object_stores, lock_object_store, "object-store");
+        pages_of_stores!(postgres, lock_postgres, "postgres");
+        #[cfg(feature = "fred")]
+        pages_of_stores!(redis, lock_fred, "fred");
+        #[cfg(not(feature = "fred"))]
+        pages_of_stores!(redis, lock_redis, "redis");
+    };
+    ($page:ident, $store:ident, $feature:literal) => {
+        #[cfg(feature = $feature)]
         #[doc(inline)]
-        pub use lock_etcd::guide as etcd;
-        #[cfg(feature = "files")]
-        #[doc(inline)]
-        pub use lock_files::guide as files;
-        #[cfg(all(feature = "fred", not(feature = "redis")))]
-        #[doc(inline)]
-        pub use lock_fred::guide as redis;
-        #[cfg(feature = "kubernetes")]
-        #[doc(inline)]
-        pub use lock_kubernetes::guide as kubernetes;
-        #[cfg(feature = "mysql")]
-        #[doc(inline)]
-        pub use lock_mysql::guide as mysql;
-        #[cfg(feature = "object-store")]
-        #[doc(inline)]
-        pub use lock_object_store::guide as object_stores;
-        #[cfg(feature = "postgres")]
-        #[doc(inline)]
-        pub use lock_postgres::guide as postgres;
-        #[cfg(feature = "redis")]
-        #[doc(inline)]
-        pub use lock_redis::guide as redis;
+        pub use $store::guide as $page;
+        #[cfg(not(feature = $feature))]
+        #[doc = concat!("Enable the feature `", $feature, "` to read this page.")]
+        pub mod $page {}
     };
 }
 

@@ -22,9 +22,9 @@
 //!    guard's deadline is the time just before the request, plus the ttl, minus an allowance for
 //!    clock drift (1 % + 2 ms).
 //! 2. **Wait.** The waiters of one process form a queue, and only the first one asks the store. For
-//!    a shared lock, each waiter does. The store can keep a queue too, in which each waiter that
-//!    asks has a place. A waiter tries again when the store wakes it, when the holder's entry
-//!    should have ended, and at regular intervals.
+//!    a shared lock, the first 32 do, and more while all are granted. The store can keep a queue
+//!    too, in which each waiter that asks has a place. A waiter tries again when the store wakes
+//!    it, when the holder's entry should have ended, and at regular intervals.
 //! 3. **Renew.** One task per backend and runtime renews all leases that are due, in batches. If
 //!    the store works on any runtime, these tasks share a thread of the library, so that locks stay
 //!    held while the application computes. If the store does not confirm a renewal before the

@@ -16,8 +16,8 @@ use crate::locks::{Store, longest};
 
 /// A lock backend on etcd. Clones share their connection.
 ///
-/// The [`guide`](crate::guide) describes URLs, the rights of the user, and what a new leader of
-/// etcd does to a lock.
+/// The [`guide`](crate::guide) describes URLs, the permissions of the user, and what a new leader
+/// of etcd does to a lock.
 #[derive(Clone)]
 pub struct EtcdBackend {
     pub(crate) store: Arc<Store>,

@@ -9,8 +9,8 @@
 //! # }
 //! ```
 //!
-//! The [`guide`] describes URLs, the rights of the user, and what a new leader of etcd does to a
-//! lock.
+//! The [`guide`] describes URLs, the permissions of the user, and what a new leader of etcd does to
+//! a lock.
 //!
 //! # Features
 //!

@@ -52,7 +52,7 @@ impl FileBackend {
         }
     }
 
-    /// Waiters of this client are not woken, but try again from time to time. They have no place in
+    /// Waiters of this client are not woken, but poll. They have no place in
     /// the queue, and come after those that have one.
     #[must_use]
     pub const fn without_wakeups(mut self) -> Self {

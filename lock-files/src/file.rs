@@ -96,7 +96,7 @@ impl<'a> LockedFile<'a> {
         Ok(bytes)
     }
 
-    /// Replaces the content by `text`, and fills its last block with blanks.
+    /// Replaces the content by `text`, and fills its last block with spaces.
     pub(crate) fn write(&mut self, text: String) -> Result<(), BackendError> {
         let mut bytes = text.into_bytes();
         let size = bytes.len().next_multiple_of(BLOCK);

@@ -12,10 +12,10 @@
 //! For applications that use fred. It behaves like `lock-redis` and shares locks with it. fred's
 //! last release is of February 2025, so prefer `lock-redis` if you are free to choose.
 //!
-//! The [`guide`] describes keys, servers, failover and the user's rights. The implementation is in
-//! `lock-redis-core`; this crate connects, sends and subscribes.
+//! The [`guide`] describes keys, servers, failover and the user's permissions. The implementation
+//! is in `lock-redis-core`; this crate connects, sends and subscribes.
 //!
-//! With the feature `tls`, connections use rustls with the system's authorities, and with the
+//! With the feature `tls`, connections use rustls with the system's CAs, and with the
 //! crypto provider that the program has installed, or else ring.
 //!
 //! # Features of fred
@@ -32,7 +32,7 @@
 //!   ones. If your client is made so, turn on the feature `sentinel-auth` of this crate. Otherwise
 //!   its sentinels are sent the primary's credentials.
 //!
-//! # Rights
+//! # Permissions
 //!
 //! fred asks each connection for `CLIENT ID` and `INFO server`, and continues if they are refused.
 //! `+client|id +info` keeps that out of the server's ACL log.

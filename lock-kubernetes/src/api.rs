@@ -97,7 +97,7 @@ impl Answer {
         Err(self.into_error())
     }
 
-    /// The server's message names the missing right or namespace.
+    /// The server's message names the missing permission or namespace.
     pub(crate) fn into_error(self) -> BackendError {
         let (status, message) = (self.status, at(&self.body, "/message").as_str());
         let message = message.unwrap_or("this is no answer of Kubernetes");

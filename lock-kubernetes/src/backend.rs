@@ -66,16 +66,16 @@ impl KubernetesBackend {
         Ok(Self(RecordBackend::new(Leases::new(api, None))))
     }
 
-    /// Waiters open no watch, but try again from time to time.
+    /// Waiters open no watch, but poll.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         self.0.store_mut().watches = None;
         self
     }
 
-    /// How far the clocks of the API servers may differ. Default: 2 s.
+    /// The tolerated clock skew between the API servers. Default: 2 s.
     ///
-    /// **Warning:** if they differ by more, a lock can have two holders.
+    /// **Warning:** with a greater skew, a lock can have two holders.
     #[must_use]
     pub fn with_margin(self, margin: Duration) -> Self {
         Self(self.0.with_margin(margin))

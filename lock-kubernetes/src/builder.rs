@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use lock_core::BackendError;
-#[cfg(doc)]
-use lock_core::BackendErrorKind;
 use lock_record::RecordBackend;
 use lock_record::kit::{Url, invalid_url};
 
@@ -41,9 +39,9 @@ impl KubernetesBackendBuilder {
     ///
     /// | Kind | Cause |
     /// |---|---|
-    /// | [`Invalid`](BackendErrorKind::Invalid) | the URL is invalid |
-    /// | [`Permanent`](BackendErrorKind::Permanent) | there is no usable configuration, the server refuses the credentials, or the right or the namespace is missing |
-    /// | [`Transient`](BackendErrorKind::Transient) | the server does not answer |
+    /// | [`Invalid`](lock_core::BackendErrorKind::Invalid) | the URL is invalid |
+    /// | [`Permanent`](lock_core::BackendErrorKind::Permanent) | there is no usable configuration, the server refuses the credentials, or the permission or the namespace is missing |
+    /// | [`Transient`](lock_core::BackendErrorKind::Transient) | the server does not answer |
     ///
     /// # Cancel safety
     ///
@@ -58,8 +56,8 @@ impl KubernetesBackendBuilder {
     ///
     /// # Errors
     ///
-    /// [`Invalid`](BackendErrorKind::Invalid) if the URL is invalid, and
-    /// [`Transient`](BackendErrorKind::Transient) if the system has no thread left.
+    /// [`Invalid`](lock_core::BackendErrorKind::Invalid) if the URL is invalid, and
+    /// [`Transient`](lock_core::BackendErrorKind::Transient) if the system has no thread left.
     pub fn connect_lazy(self) -> Result<KubernetesBackend, BackendError> {
         let url = self.url?;
         if url.scheme != "kubernetes" || !url.path.is_empty() {

@@ -1,4 +1,4 @@
-//! Checks the connection, the namespace and each right, for operators. It changes no Lease.
+//! Checks the connection, the namespace and each permission, for operators. It changes no Lease.
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ fn calls(name: &str) -> [(&'static str, Call); 5] {
     ]
 }
 
-/// The server checks the right before it looks whether the Lease exists, and at its version.
+/// The server checks the permission before it looks whether the Lease exists, and at its version.
 fn is_allowed(answer: &Answer) -> bool {
     let reason = at(&answer.body, "/reason").as_str();
     answer.status.is_success()

@@ -83,7 +83,7 @@ fn written(lease: &Value, is_foreign: bool) -> Option<Stamp> {
         .filter(has_written)
         .filter_map(|it| stamp(at(it, "/time")));
     let by_server = stamps.max_by_key(|stamp| stamp.since_epoch)?;
-    // Old servers do not move their stamp when only values change. A later time is always safe.
+    // Old servers do not move their timestamp when only values change. A later time is always safe.
     let by_writer = stamp(at(lease, "/spec/renewTime"));
     let later = by_writer.filter(|it| it.since_epoch > by_server.since_epoch);
     Some(later.unwrap_or(by_server))

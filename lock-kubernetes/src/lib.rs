@@ -12,7 +12,7 @@
 //! | `builder.rs`, `client.rs` | `kubernetes://` URLs, and the client of kube for them |
 //! | `backend.rs` | the backend and its options |
 //! | `store.rs` | reads, writes and lists Leases, and asks for the server's time |
-//! | `diagnosis.rs` | checks the namespace and the rights |
+//! | `diagnosis.rs` | checks the namespace and the permissions |
 //! | `watch.rs` | wake-ups |
 //! | `api.rs` | one request to the API server, and its errors |
 //! | `lease.rs` | the name and the content of a Lease |

@@ -53,7 +53,7 @@ impl Leases {
         answer.and_then(Answer::into_object).map_err(not_applied)
     }
 
-    /// Without the right to update, a new Lease could be neither renewed nor released.
+    /// Without the permission to update, a new Lease could be neither renewed nor released.
     async fn check_update(&self, name: &str, lease: &Value) -> Result<(), BackendError> {
         if self.may_update.load(Ordering::Relaxed) {
             return Ok(());
@@ -108,7 +108,7 @@ impl RecordStore for Leases {
         }
     }
 
-    /// The server stamps a Lease that it only pretends to create.
+    /// The server timestamps a Lease that it only pretends to create.
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {
         let probe = lease::empty(&json!({"generateName": "fencelock-clock-"}));
         let call = Call::with_lease(Method::POST, "?dryRun=All".to_owned(), &probe);

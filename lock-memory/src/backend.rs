@@ -246,7 +246,7 @@ impl MemoryBackend {
     /// neither applied nor answered, so they end with the operation timeout, and no wake-up
     /// arrives. The methods for tests still work.
     ///
-    /// See the example of [the crate](crate).
+    /// See the example of the crate `lock-memory`.
     pub fn partition(&self) {
         self.network.cut(true);
     }

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::BackendError;
-#[cfg(doc)]
-use lock_core::BackendErrorKind;
 use lock_record::RecordBackend;
 use object_store::ObjectStore;
 use object_store::path::Path;
@@ -40,9 +38,9 @@ impl ObjectStoreBackend {
     ///
     /// | Kind | Cause |
     /// |---|---|
-    /// | [`Unsupported`](BackendErrorKind::Unsupported) | the store ignores the conditions of writes, or has none |
-    /// | [`Permanent`](BackendErrorKind::Permanent) | the server refuses the credentials, or the bucket is missing |
-    /// | [`Transient`](BackendErrorKind::Transient) | the server does not answer |
+    /// | [`Unsupported`](lock_core::BackendErrorKind::Unsupported) | the store ignores the conditions of writes, or has none |
+    /// | [`Permanent`](lock_core::BackendErrorKind::Permanent) | the server refuses the credentials, or the bucket is missing |
+    /// | [`Transient`](lock_core::BackendErrorKind::Transient) | the server does not answer |
     ///
     /// # Cancel safety
     ///
@@ -60,9 +58,9 @@ impl ObjectStoreBackend {
         Ok(Self(backend))
     }
 
-    /// How far the clocks of the store's servers may differ. Default: 2 s.
+    /// The tolerated clock skew between the store's servers. Default: 2 s.
     ///
-    /// **Warning:** if they differ by more, a lock can have two holders.
+    /// **Warning:** with a greater skew, a lock can have two holders.
     #[must_use]
     pub fn with_margin(self, margin: Duration) -> Self {
         Self(self.0.with_margin(margin))

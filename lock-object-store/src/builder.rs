@@ -1,8 +1,6 @@
 //! Connecting to a URL.
 
 use lock_core::BackendError;
-#[cfg(doc)]
-use lock_core::BackendErrorKind;
 use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::Reconnecting;
 use lock_record::RecordBackend;
@@ -51,8 +49,8 @@ impl ObjectStoreBackendBuilder {
     ///
     /// # Errors
     ///
-    /// [`Invalid`](BackendErrorKind::Invalid) if the URL or a variable is invalid, and otherwise as
-    /// [`ObjectStoreBackend::open`].
+    /// [`Invalid`](lock_core::BackendErrorKind::Invalid) if the URL or a variable is invalid, and
+    /// otherwise as [`ObjectStoreBackend::open`].
     ///
     /// # Cancel safety
     ///
@@ -67,8 +65,8 @@ impl ObjectStoreBackendBuilder {
     ///
     /// # Errors
     ///
-    /// [`Invalid`](BackendErrorKind::Invalid) if the URL is invalid, and
-    /// [`Transient`](BackendErrorKind::Transient) if the system has no thread left.
+    /// [`Invalid`](lock_core::BackendErrorKind::Invalid) if the URL is invalid, and
+    /// [`Transient`](lock_core::BackendErrorKind::Transient) if the system has no thread left.
     pub fn connect_lazy(self) -> Result<ObjectStoreBackend, BackendError> {
         let url = self.url?;
         let bucket = Bucket::new(&url, self.variables.unwrap_or_else(Variables::of_process))?;

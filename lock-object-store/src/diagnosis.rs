@@ -1,4 +1,4 @@
-//! Checks the connection, the server's conditions and the rights, for operators.
+//! Checks the connection, the server's conditions and the permissions, for operators.
 
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::{BackendError, BackendErrorKind};

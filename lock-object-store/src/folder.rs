@@ -136,7 +136,7 @@ impl Folder {
         self.put(path, text, mode, Effect::Write).await
     }
 
-    /// object_store does not pass the server's time on, so this reads the stamp of a new write.
+    /// object_store does not pass the server's time on, so this reads the timestamp of a new write.
     pub(crate) async fn now(&self) -> Result<Option<Stamp>, BackendError> {
         let path = self.any_probe();
         match self.store.put(&path, random_text().into()).await {

@@ -1,7 +1,8 @@
 //! Locks in a bucket of S3, Google Cloud Storage or Azure, or in any other `ObjectStore`.
 //!
 //! Applications use [`ObjectStoreBackend`] through the features `s3`, `gcs`, `azure` or
-//! `object-store` of `fencelock`. The [`guide`] has the rights, the costs and the tested servers.
+//! `object-store` of `fencelock`. The [`guide`] has the permissions, the costs and the tested
+//! servers.
 //!
 //! # Finding your way in the code
 //!
@@ -13,7 +14,7 @@
 //! | `backend.rs` | the backend and its options |
 //! | `store.rs` | runs each request on the right runtime |
 //! | `cloud/` | the URLs, the variables and the HTTP client of the three clouds |
-//! | `diagnosis.rs` | checks the server and the rights, for operators |
+//! | `diagnosis.rs` | checks the server and the permissions, for operators |
 //! | `folder.rs` | reads, writes and lists objects, and checks the server |
 //! | `error.rs` | the errors of object_store, without secrets |
 

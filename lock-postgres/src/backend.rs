@@ -23,7 +23,7 @@ use crate::{table, url};
 ///
 /// Create its table first: run [`TABLE`](Self::TABLE) and [`MIGRATION`](Self::MIGRATION) in your
 /// migrations, or call [`migrate`](Self::migrate). The [`guide`](crate::guide) describes the
-/// rights of the user, poolers and failover.
+/// permissions of the user, poolers and failover.
 #[derive(Clone)]
 pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
@@ -139,10 +139,10 @@ impl PostgresBackend {
     /// Uses a client of the application's, which also replaces it when its connection has ended.
     /// Prefer [`connect`](Self::connect): connections that the store owns are safer and faster.
     ///
-    /// The client is of tokio-postgres 0.7, which this crate [exports](crate::tokio_postgres).
+    /// The client is of tokio-postgres 0.7, which this crate exports.
     /// While it is in a transaction, requests change nothing and fail with a transient error.
     ///
-    /// Waiters are not woken but try again from time to time: see
+    /// Waiters are not woken but poll: see
     /// [`with_listener`](Self::with_listener). Locks are renewed only while the application does
     /// not block the runtime of the connection. A long list of locks delays all other requests of
     /// this client until it is read or dropped.
@@ -155,7 +155,7 @@ impl PostgresBackend {
     /// Uses a pool of the application's. What [`from_client`](Self::from_client) says applies too.
     ///
     /// The pool is of deadpool-postgres 0.14 or 0.15, and cargo may choose another of them for this
-    /// crate than the application has. Then use the [exported one](crate::deadpool_postgres), or
+    /// crate than the application has. Then use the exported one, or
     /// run `cargo update deadpool-postgres@0.15 --precise 0.14.1`.
     ///
     /// **Warning:** renewals wait for a connection of the pool. If the application keeps all of
@@ -194,7 +194,7 @@ impl PostgresBackend {
         Ok(self)
     }
 
-    /// Waiters are not woken but try again from time to time, and are served in no order. This
+    /// Waiters are not woken but poll, and are served in no order. This
     /// saves a connection. Releases send no `NOTIFY`, so the waiters of other processes poll too.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
@@ -229,7 +229,7 @@ impl PostgresBackend {
     }
 
     /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
-    /// table lacks it. The user needs the right to that only if there is something to do.
+    /// table lacks it. The user needs the permission to that only if there is something to do.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! Checking the connection, the table and the user's rights, for operators.
+//! Checking the connection, the table and the user's permissions, for operators.
 
 use lock_core::BackendError;
 use lock_core::backend::force::{Finding, Verdict};

@@ -10,8 +10,8 @@
 //! # }
 //! ```
 //!
-//! The [`guide`] describes the table, the rights of the user, poolers, and a check of the lock in
-//! the transactions of the application.
+//! The [`guide`] describes the table, the permissions of the user, poolers, and a check of the lock
+//! in the transactions of the application.
 //!
 //! # Features
 //!
@@ -36,7 +36,7 @@
 //! | `client/`, `sqlx/` | the client libraries, behind the traits in `driver` |
 //! | `url/` | URLs, variables and the password file |
 //! | `statement/`, `sql/` | the statements and their arguments |
-//! | `diagnosis` | checking the connection, the table and the rights |
+//! | `diagnosis` | checking the connection, the table and the permissions |
 //! | `error` | what an error means for a request |
 
 mod backend;

@@ -3,7 +3,7 @@
 //! | Channel | Payload | Wakes |
 //! |---|---|---|
 //! | `fencelock_` and the number of one process | a key's hash, a space and a place | its waiters up to that place |
-//! | `fencelock` | a key's hash | all subscribers, and processes of version 0.1.0 |
+//! | `fencelock` | a key's hash | all subscribers, and processes of version 0.1.0+c76189f |
 //! | `fencelock` | the hash, a space and 0 | none. The next message is only for subscribers without a place |
 //!
 //! The server wakes every session that listens, for each release of any lock. So a process without

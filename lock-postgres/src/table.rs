@@ -168,7 +168,8 @@ impl Database {
         Ok(())
     }
 
-    /// Runs `statement` in the table's schema. `constant` has its text for a user with more rights.
+    /// Runs `statement` in the table's schema. `constant` names the SQL that a permission error
+    /// recommends.
     async fn change(&self, statement: &str, constant: &str) -> Result<Layout, BackendError> {
         let mut text = match self.transport {
             // Each statement must see what other transactions have committed before it.

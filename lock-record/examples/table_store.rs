@@ -1,4 +1,4 @@
-//! A complete store: a table with a revision and a stamp in each row. The table stands for a
+//! A complete store: a table with a revision and a timestamp in each row. The table stands for a
 //! server, and each method for one request to it.
 
 use std::collections::HashMap;

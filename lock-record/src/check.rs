@@ -37,7 +37,7 @@ pub enum CheckError {
     /// Several simultaneous writes with the same version are accepted.
     #[error("the store accepts several simultaneous writes with the same version")]
     NotAtomic,
-    /// The store has a clock, and a write has no stamp or one from another time.
+    /// The store has a clock, and a write has no timestamp or one from another time.
     #[error("the stamp of a write is not the store's time during that write")]
     WrongStamp,
     /// The store's clock runs faster than that of this machine, or is coarser than it says.
@@ -54,7 +54,7 @@ pub enum CheckError {
     CutsRecords,
 }
 
-/// Without a `margin`, stamps decide nothing and are not checked.
+/// Without a `margin`, timestamps decide nothing and are not checked.
 pub(crate) async fn run(
     store: &impl RecordStore,
     prefix: &str,
@@ -199,7 +199,7 @@ impl<'a, S: RecordStore> Probe<'a, S> {
         let Some(first) = self.store.now().await? else {
             return Ok(());
         };
-        // After this time, the stamp of an earlier write cannot pass for that of the next one.
+        // After this time, the timestamp of an earlier write cannot pass for that of the next one.
         let tolerance = first.resolution.saturating_mul(2).saturating_add(margin);
         sleep(tolerance.saturating_add(Duration::from_millis(50))).await;
         let before = self.store.now().await?;

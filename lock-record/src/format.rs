@@ -37,7 +37,8 @@ pub(crate) struct Notes {
     /// Counted from the write with the id `write`.
     pub(crate) ttl: Duration,
     pub(crate) write: String,
-    /// An upper bound of the store's clock at that write. With `None`, the record's stamp applies.
+    /// An upper bound of the store's clock at that write. With `None`, the record's timestamp
+    /// applies.
     pub(crate) since: Option<Duration>,
     pub(crate) other: OtherFields,
 }

@@ -15,7 +15,7 @@ use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, W
 ///
 /// 1. A read returns the newest version, never one from a cache.
 /// 2. A write compares the version and replaces the record in one atomic step.
-/// 3. The store stamps each write with its own clock, no earlier than the call.
+/// 3. The store timestamps each write with its own clock, no earlier than the call.
 /// 4. An error says whether a write may have been applied ([`BackendErrorKind`]). No error contains
 ///    the text of a record, because an owner in it is enough to release its lock.
 /// 5. The future of a method may be dropped at any point.
@@ -45,7 +45,8 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         draft: Draft<'_>,
     ) -> Result<Option<Self::Version>, BackendError>;
 
-    /// Returns a stamp that the store makes during this call, by the clock of [`Stored::written`].
+    /// Returns a timestamp that the store makes during this call, by the clock of
+    /// [`Stored::written`].
     ///
     /// The default is `None`, for a store without a clock. A client then has to watch an entry for
     /// its whole ttl, so a single attempt never gets the lock of a holder that died.

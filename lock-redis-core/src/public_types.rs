@@ -52,9 +52,9 @@ macro_rules! public_types {
             /// # Errors
             ///
             /// [`Invalid`] if the URL is invalid, [`Transient`] if there is no connection within
-            /// [`DEFAULT_CONNECT_TIMEOUT`](crate::DEFAULT_CONNECT_TIMEOUT), and [`Permanent`] if
+            /// 10 s, and [`Permanent`] if
             /// the server refuses the credentials. The message never contains the URL. A missing
-            /// right, a sentinel, or a node of a cluster that does not have the key, is a
+            /// permission, a sentinel, or a node of a cluster that does not have the key, is a
             /// [`Permanent`] error of the first attempt to take a lock.
             ///
             /// [`Invalid`]: lock_core::BackendErrorKind::Invalid
@@ -128,7 +128,7 @@ macro_rules! public_types {
             ///
             /// Tokens follow the server's clock, so they also grow without the counter. It only
             /// matters when that clock goes back, for example because another server has taken
-            /// over. Choose a longer time if the clocks of your servers differ by more.
+            /// over. Choose a longer time if the clock skew of your servers is greater.
             #[must_use]
             pub fn with_counter_lifetime(self, lifetime: ::std::time::Duration) -> Self {
                 Self(self.0.with_counter_lifetime(lifetime))
@@ -182,7 +182,7 @@ macro_rules! public_types {
             /// of the time.
             ///
             /// By default, opening may take
-            /// [`DEFAULT_CONNECT_TIMEOUT`](crate::DEFAULT_CONNECT_TIMEOUT). A request fails after
+            /// 10 s. A request fails after
             /// one second then, and opening goes on for the next request.
             pub const fn with_connect_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.connect_timeout = timeout;
@@ -191,7 +191,7 @@ macro_rules! public_types {
             }
 
             /// How long a reply may take. Default:
-            /// [`DEFAULT_RESPONSE_TIMEOUT`](crate::DEFAULT_RESPONSE_TIMEOUT). It must be greater
+            /// 10 s. It must be greater
             /// than zero. The timeout of an operation can end the wait earlier.
             pub const fn with_response_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.response_timeout = timeout;
@@ -200,16 +200,16 @@ macro_rules! public_types {
             }
 
             /// How many locks can be waited for with wake-ups at the same time. Default:
-            /// [`DEFAULT_SUBSCRIPTIONS_AT_MOST`](crate::DEFAULT_SUBSCRIPTIONS_AT_MOST). Waiters
-            /// beyond that try again from time to time. The waiters of one lock need one
+            /// 10,000. Waiters
+            /// beyond that poll. The waiters of one lock need one
             /// subscription if they share a `Locks`.
             pub const fn with_subscriptions_at_most(mut self, most: usize) -> Self {
                 self.0.settings.max_subscriptions = most;
                 self
             }
 
-            /// Trusts these authorities, or sends this client certificate, for `rediss://` URLs.
-            /// Default: the system's authorities, and no certificate.
+            /// Trusts these CAs, or sends this client certificate, for `rediss://` URLs.
+            /// Default: the system's CAs, and no certificate.
             #[cfg(feature = "tls")]
             pub fn with_certificates(mut self, certificates: $Certificates) -> Self {
                 self.0.settings.library.certificates = Some(certificates);
@@ -280,8 +280,8 @@ macro_rules! public_types {
             /// with a proxy that translates it for a Valkey server.
             ///
             /// The first attempt also subscribes once, over another connection, so that it can
-            /// report a missing right. If that takes longer than a tenth of the ttl or a second, a
-            /// later attempt reports it.
+            /// report a missing permission. If that takes longer than a tenth of the ttl or a
+            /// second, a later attempt reports it.
             ///
             /// These locks have no fencing tokens and only one ttl: `extend`, `renew_for` and
             /// [`force_release`](lock_core::ForceRelease::force_release) are

@@ -9,10 +9,10 @@
 //! # }
 //! ```
 //!
-//! The [`guide`] describes keys, servers, failover and the user's rights. The implementation is in
-//! `lock-redis-core`; this crate connects, sends and subscribes.
+//! The [`guide`] describes keys, servers, failover and the user's permissions. The implementation
+//! is in `lock-redis-core`; this crate connects, sends and subscribes.
 //!
-//! With the feature `tls`, connections use rustls with the system's authorities. The program
+//! With the feature `tls`, connections use rustls with the system's CAs. The program
 //! chooses the crypto provider:
 //!
 //! - the feature `tls-ring` brings ring,
@@ -68,7 +68,7 @@ impl RedisBackend {
 
     /// Uses a connection manager of the application's.
     ///
-    /// Waiters are not woken but try again from time to time, and a connection that does not answer
+    /// Waiters are not woken but poll, and a connection that does not answer
     /// is not replaced: both need connections of our own. Prefer [`connect`](Self::connect).
     #[must_use]
     pub fn from_manager(manager: ConnectionManager) -> Self {
@@ -82,7 +82,7 @@ impl RedisBackend {
     /// Uses any connection to a single server. Waiters are not woken, as with
     /// [`from_manager`](Self::from_manager), and the application repairs the connection.
     ///
-    /// **Warning:** A [`MultiplexedConnection`](redis::aio::MultiplexedConnection) is never
+    /// **Warning:** A `MultiplexedConnection` is never
     /// repaired. When it breaks, this backend stops working.
     #[must_use]
     pub fn from_connection(

@@ -50,7 +50,8 @@ impl RedisSubscriber {
             connection: Pushing::PubSub(sink),
             response_timeout,
         };
-        // Shows that there is a server behind the address. The user may have no right to do this.
+        // Shows that there is a server behind the address. The user may have no permission to do
+        // this.
         match subscriber.ping().await {
             Err(failure) if !failure.is_answer() => return Err(failure),
             _ => {}

@@ -1,4 +1,4 @@
-//! TLS with redis-rs. It reads the authorities of the system itself, and lets rustls choose the
+//! TLS with redis-rs. It reads the CAs of the system itself, and lets rustls choose the
 //! crypto provider.
 
 use redis::{ErrorKind, RedisResult};

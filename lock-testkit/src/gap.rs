@@ -49,7 +49,7 @@ pub enum Gap {
     /// The test cannot stop and continue another process, because it does not run on Unix or there
     /// are no [other processes](Self::Processes).
     Signals,
-    /// The store does not stamp its writes. A client sees the end of an entry only after it has
+    /// The store does not timestamp its writes. A client sees the end of an entry only after it has
     /// watched the entry for its whole ttl.
     Clock,
 }

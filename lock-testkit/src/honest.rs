@@ -25,7 +25,7 @@ pub struct Honest {
     without_fencing: bool,
     /// The unit of time. Zero means exact.
     resolution: Duration,
-    /// Whether waiters are served in order.
+    /// Whether waiters are served in FIFO order.
     in_order: bool,
     /// For each key, the numbers of the queued waiters, and when each was last active.
     queues: BTreeMap<String, BTreeMap<u64, Moment>>,

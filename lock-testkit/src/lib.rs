@@ -55,13 +55,13 @@
 //!   optional methods for operators. Their cases run only if the fixture declares it, and are
 //!   skipped otherwise.
 //! - [`deployment`] has optional cases for a store behind a network address: silent and closed
-//!   connections, dead addresses, a failover, a new password, late copies, and distance.
+//!   connections, dead addresses, a failover, a new password, late copies, and high latency.
 //! - [`Scripted`] is an in-memory backend for tests in virtual time. The test decides which calls
 //!   fail, hang, lose their reply or arrive late. [`Faulty`] adds the same faults to any backend.
 //! - [`server`] starts real servers as child processes. Redis and Valkey run standalone, with
 //!   replicas, as a cluster, behind Sentinel, or with TLS. PostgreSQL runs alone, behind PgBouncer,
 //!   or with TLS. Its `Process` starts and stops the server of any other store. (Unix only.)
-//! - [`tcp_proxy`] stands between a client and a server of any protocol. It adds distance, makes
+//! - [`tcp_proxy`] stands between a client and a server of any protocol. It adds latency, makes
 //!   connections silent, and delivers requests after their connection broke.
 //! - [`proxy`] stands between a Redis client and a real server. It loses, delays, holds or replaces
 //!   the requests and replies that the test selects.
@@ -82,7 +82,7 @@
 //! # Write a backend
 //!
 //! Begin with `RecordStore` in the crate `lock-record`. A store that can read a record, replace it
-//! if it is unchanged, and stamp the write needs only these three methods. The documentation of
+//! if it is unchanged, and timestamp the write needs only these three methods. The documentation of
 //! that crate has a complete store and its fixture. Then go on with step 5.
 //!
 //! A store with atomic operations of its own implements the rules of a lock itself. Five steps lead

@@ -28,7 +28,7 @@ pub fn skip(why: impl Display) {
     skip_as(thread::current().name().unwrap_or("unnamed"), why);
 }
 
-/// Like [`skip`], with another name than that of the test. The name has no blanks.
+/// Like [`skip`], with another name than that of the test. The name has no spaces.
 pub(crate) fn skip_as(name: impl Display, why: impl Display) {
     if !IS_MARKED.replace(true) {
         // One write, because other tests print at the same time.

@@ -1,4 +1,4 @@
-//! A proxy between a client and a server of any protocol. It adds distance, makes connections
+//! A proxy between a client and a server of any protocol. It adds latency, makes connections
 //! silent, cuts them, and delivers late copies.
 
 use std::fmt;

@@ -1,6 +1,6 @@
 //! The TLS settings that the stores of fencelock share. This API can change in any version.
 //!
-//! By default, a connection checks the server's certificate against the authorities of the system.
+//! By default, a connection checks the server's certificate against the CAs of the system.
 //! Its crypto provider is the first of these:
 //!
 //! 1. the one that the program has installed as the default of rustls,
@@ -30,7 +30,7 @@ const SEVERAL_PROVIDERS: Advice = "this program has several crypto providers for
     before connecting, for example with \
     `rustls::crypto::aws_lc_rs::default_provider().install_default()`";
 
-/// The settings of a connection. This reads the system's authorities, and skips those that cannot
+/// The settings of a connection. This reads the system's CAs, and skips those that cannot
 /// be read.
 ///
 /// # Errors
@@ -43,10 +43,10 @@ pub fn client_config() -> Result<ClientConfig, Advice> {
 /// What is checked of a server's certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Verification {
-    /// Its authority and its name.
+    /// Its CA and its name.
     #[default]
     Full,
-    /// Only its authority.
+    /// Only its CA.
     Authority,
     /// Only that the server has its key, which channel binding relies on.
     Key,
@@ -65,7 +65,7 @@ impl Verification {
 pub struct Settings {
     /// What is checked of the server's certificate.
     pub verification: Verification,
-    /// The authorities as PEM, in place of those of the system.
+    /// The CAs as PEM, in place of those of the system.
     pub authorities: Option<Vec<u8>>,
     /// The client's certificate as PEM, and its key as PEM or DER.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,

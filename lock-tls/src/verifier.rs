@@ -1,4 +1,4 @@
-//! Checks a server's certificate against authorities that the user has named, or not at all.
+//! Checks a server's certificate against CAs that the user has named, or not at all.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ impl ServerCertVerifier for Verifier {
             now,
             algorithms,
         ) {
-            // `openssl req -x509` marks its certificate as an authority, which rustls refuses for a
+            // `openssl req -x509` marks its certificate as a CA, which rustls refuses for a
             // server. The dates are checked before that.
             Err(Error::InvalidCertificate(
                 CertificateError::Other(_) | CertificateError::UnknownIssuer,

@@ -31,10 +31,10 @@ const OP_TIMEOUT: Duration = Duration::from_millis(4500);
 impl Store {
     /// For operators: checks what locks with this `prefix` depend on, and says what to do.
     ///
-    /// Each store checks its own things, such as the connection, TLS, the user's rights, eviction,
-    /// or the table and its migration. Unless one of them fails, the lock `fencelock-check` is
-    /// taken, renewed and released, and so is a job's note. A quorum checks each member, and then
-    /// the lock on all of them.
+    /// Each store checks its own things, such as the connection, TLS, the user's permissions,
+    /// eviction, or the table and its migration. Unless one of them fails, the lock
+    /// `fencelock-check` is taken, renewed and released, and so is a job's note. A quorum checks
+    /// each member, and then the lock on all of them.
     ///
     /// With [`connect_lazy`](super::Connector::connect_lazy), a missing connection is a finding
     /// too.

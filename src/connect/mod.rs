@@ -29,7 +29,7 @@ pub use store::Store;
 /// Connects to the store that `url` names, and returns its locks. [`Connector`] has settings.
 ///
 /// The scheme chooses [the store](crate::guide::stores), which needs its feature. Three or five
-/// URLs with blanks between them make a [`Quorum`](crate::Quorum), of which a majority must answer.
+/// URLs with spaces between them make a [`Quorum`](crate::Quorum), of which a majority must answer.
 /// Blanks, line ends, a byte order mark and quotes around a URL are ignored, and so is the case of
 /// the scheme.
 ///
@@ -84,7 +84,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// For one URL, or several with blanks between them, as for [`connect`].
+    /// For one URL, or several with spaces between them, as for [`connect`].
     pub fn new(url: impl AsRef<str>) -> Self {
         Self::from_urls([url])
     }
@@ -123,7 +123,7 @@ impl Connector {
         self
     }
 
-    /// Waiters are not woken by the server, but try again from time to time. For servers, users and
+    /// Waiters are not woken by the server, but poll. For servers, users and
     /// poolers that do not pass messages on.
     pub const fn without_wakeups(mut self) -> Self {
         self.settings.without_wakeups = true;

@@ -3,7 +3,7 @@
 /// Opening and closing quotes. Word processors and chat programs write the curved ones.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
 
-/// The URLs in `text`, without blanks and quotes around them, and with their schemes in lower case.
+/// The URLs in `text`, without spaces and quotes around them, and with their schemes in lower case.
 /// An empty text is one empty URL.
 pub(super) fn split(text: &str) -> Vec<String> {
     let text = trim(text);
@@ -15,7 +15,7 @@ pub(super) fn split(text: &str) -> Vec<String> {
     let mut urls: Vec<String> = Vec::new();
     for line in text.split(['\n', '\r']).map(trim) {
         for (index, word) in line.split_inclusive(is_blank).enumerate() {
-            // The path of a socket can have blanks too.
+            // The path of a socket can have spaces too.
             match urls.last_mut() {
                 Some(url) if index > 0 && !begins_url(word) => url.push_str(word),
                 _ => urls.push(word.to_owned()),
@@ -97,7 +97,7 @@ fn trim(text: &str) -> &str {
     text.trim_matches(is_blank)
 }
 
-/// A byte order mark and a space of zero width are as invisible as a blank.
+/// A byte order mark and a space of zero width are as invisible as a space.
 const fn is_blank(c: char) -> bool {
     c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}')
 }

@@ -1,18 +1,5 @@
 //! Small programs for common tasks. They are in the folder `examples/` too, and tested.
 //!
-//! - [Answer 409 while a payment is under way](#answer-409-while-a-payment-is-under-way)
-//! - [Run a job once a night](#run-a-job-once-a-night)
-//! - [Skip work that is under way](#skip-work-that-is-under-way)
-//! - [Shut down without leaving locks behind](#shut-down-without-leaving-locks-behind)
-//! - [Elect a leader](#elect-a-leader)
-//! - [Take several locks at once](#take-several-locks-at-once)
-//! - [Refresh a cache once a minute](#refresh-a-cache-once-a-minute)
-//! - [Many readers and one writer](#many-readers-and-one-writer)
-//! - [At most three exports at the same time](#at-most-three-exports-at-the-same-time)
-//! - [Keep the order of jobs](#keep-the-order-of-jobs)
-//! - [Commit a transaction inside the lock](#commit-a-transaction-inside-the-lock)
-//! - [Test a service without a server](crate::guide::testing)
-//!
 //! The example `shop` is a web service with nine routes, which show different ways to handle a busy
 //! lock.
 //!
@@ -31,20 +18,11 @@
 //!
 //! # Run a job once a night
 //!
-//! A lock that is released lets the next machine run the job again. So `once_per` (feature
-//! `calendar`) records the success of each day beside the lock. A machine that finds its day done
-//! leaves at once. If the job fails or its machine dies, a machine that still waits runs it. So
-//! wait for as long as the job can take.
-//!
-//! A job that has succeeded runs again only if its machine or the store failed before the success
-//! was recorded. `any_result` excludes that too, but then nobody repeats a job that fails.
+//! See [Scheduled jobs](crate::guide::scheduled_jobs).
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/nightly.rs")]
 #![doc = "```"]
-//!
-//! The attribute `#[locked]` does the same with `once_per = "day", wait = "1h"`. For a command, use
-//! `fencelock run --once-per day`.
 //!
 //! # Skip work that is under way
 //!
@@ -69,37 +47,21 @@
 //!
 //! # Shut down without leaving locks behind
 //!
-//! A guard that is dropped releases its lock in the background, on the runtime. If the program ends
-//! before that, the lock stays busy until its ttl is over, and the next start of the program waits
-//! for it. [`Locks::shutdown`] releases all locks, and waits for that. It is also needed at the end
-//! of a `main` with guards in scope, and before `std::process::exit`.
+//! SIGTERM ends a program without dropping its guards, so their locks stay for a ttl. Handle the
+//! signal, and call [`Locks::shutdown`]. See [the end of a
+//! program](crate::guide::operations#the-end-of-a-program).
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/shutdown.rs")]
 #![doc = "```"]
 //!
-//! In a web service, call it after the server has stopped: with axum, behind
-//! `axum::serve(..).with_graceful_shutdown(..).await`.
-//!
 //! # Elect a leader
 //!
-//! [`Election::spawn`] returns a handle that says whether this process leads, and waits for its
-//! next term. [`Term::run`] drops your code if the term ends. Where nothing else needs the handle,
-//! [`Election::run`] does all of this with one closure.
-//!
-//! A process can be paused at any point, and continue after its term has ended. So the leader sends
-//! the number of its term with each write, and the resource refuses smaller ones.
+//! See [Leader election](crate::guide::leader_election).
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/leader.rs")]
 #![doc = "```"]
-//!
-//! - *Other processes* learn the leader and its term from [`Election::watch`].
-//! - *A leader that hangs* keeps its lock, unless it has to report its progress:
-//!   `with_renewal(RenewalPolicy::default().while_progressing(MINUTE))`, and `term.checkpoint()` in
-//!   the loop.
-//! - *For any program*, `fencelock lead --key scheduler -- ./scheduler` does the same. The number
-//!   of the term is in `FENCELOCK_TOKEN`.
 //!
 //! # Take several locks at once
 //!
@@ -129,7 +91,7 @@
 #![doc = include_str!("../../examples/readers.rs")]
 #![doc = "```"]
 //!
-//! [Locks with several holders](crate::guide::sharing) explains what readers can rely on.
+//! [Read-write locks](crate::guide::read_write_locks) explains what readers can rely on.
 //!
 //! # At most three exports at the same time
 //!
@@ -141,7 +103,7 @@
 //!
 //! Several processes get jobs, for example from a message queue, and those of one account must run
 //! one after the other. The order is that in which the processes ask for the lock. The store must
-//! [keep a queue](crate::guide::time#many-waiters).
+//! [keep a queue](crate::guide::fairness).
 //!
 //! **Warning:** If a process dies or loses its lock, the next job runs. The unfinished job comes
 //! last when it is tried again.

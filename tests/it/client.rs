@@ -7,7 +7,7 @@ use crate::support::*;
 /// Commands that the client sends on each new connection, and that may be refused.
 pub const ASKED_WHEN_CONNECTING: [&str; 0] = [];
 
-/// The rights for these commands.
+/// The permissions for these commands.
 pub const RIGHTS_TO_ASK: &str = "";
 
 /// A client that connects at its first call, for a test that is not about timeouts.

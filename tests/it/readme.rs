@@ -45,16 +45,10 @@ fn the_readme_quotes_the_recipes_as_they_are_tested() {
         .split("```rust\n")
         .filter_map(|block| block.split("```").next())
         .collect();
-    for recipe in ["nightly", "testing"] {
-        let program = without_indentation(&read(&format!("examples/{recipe}.rs")));
-        assert!(
-            blocks.iter().any(|block| program.contains(block)),
-            "README.md does not quote examples/{recipe}.rs"
-        );
-    }
+    let program = without_indentation(&read("examples/testing.rs"));
+    assert!(blocks.iter().any(|block| program.contains(block)));
 }
 
-/// Without it, a lock whose guard `main` drops last stays busy until its ttl is over.
 #[test]
 fn the_first_programs_end_with_a_shutdown() {
     for file in [

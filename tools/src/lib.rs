@@ -37,7 +37,8 @@ async fn connect(urls: &[String]) -> Result<Store, BackendError> {
 /// Connects, and creates what the store needs, such as a table.
 async fn connect_and_set_up(urls: &[String]) -> Result<Store, BackendError> {
     let store = connect(urls).await?;
-    // The user may lack the right to create what exists. If it is missing, the first lock says so.
+    // The user may lack the permission to create what exists. If it is missing, the first lock says
+    // so.
     drop(store.set_up().await);
     Ok(store)
 }

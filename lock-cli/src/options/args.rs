@@ -46,10 +46,10 @@ pub(crate) enum Task {
     /// Take a lock from its holder, for operators: needs --force
     #[command(after_long_help = help::RELEASE)]
     Release(Release),
-    /// Check the connection, the rights and the store's settings, and say what to do
+    /// Check the connection, the permissions and the store's settings, and say what to do
     #[command(after_long_help = help::CHECK)]
     Check(Check),
-    /// Create what the store needs: on PostgreSQL the table, or its migration
+    /// Create what the store needs: on PostgreSQL and MySQL the table, or its migration
     #[command(after_long_help = help::INIT)]
     Init(StoreArgs),
     /// Print the script with which a shell completes commands and options
@@ -338,7 +338,7 @@ pub(crate) struct Hold {
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) grace: Option<Duration>,
 
-    /// How long an attempt, a renewal or a release may take, for a distant store
+    /// How long an attempt, a renewal or a release may take, for a high-latency store
     ///
     /// At most a quarter of the ttl minus the grace. Default: 2s, or that limit if it is shorter.
     /// While the store is slow, the default of 2s rises to a fifth of the ttl, at most 10s.
@@ -493,6 +493,7 @@ mod tests {
             (examples, 8),
             (read("README.md"), 10),
             (read("../README.md"), 6),
+            (read("../src/guide/leader-election.md"), 1),
             (read("../src/guide/operations.md"), 2),
         ] {
             // In Markdown, commands stand in a block, or between backticks. `#` starts a comment.

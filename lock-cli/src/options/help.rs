@@ -70,7 +70,8 @@ URLs, for --url and LOCK_URL:
 
   MySQL or MariaDB, after `fencelock init`:
     mysql://user[:password]@host[:port]/database[?ssl-mode=required]
-  etcd, by some of its members. A new leader of etcd begins the period of --every again:
+
+  etcd, by some of its members. An etcd leader change restarts the period of --every:
     etcd://[user:password@]host[:port],host[:port][/folder/]
     etcds://..[?cacert=FILE&cert=FILE&key=FILE]   with TLS
 
@@ -95,8 +96,8 @@ Servers with limits:
   --at-most are not supported.
 
   --without-wakeups neither sends nor expects messages when a lock is free. Waiting commands then
-  try again from time to time, and are served in no order. So they are behind a pooler of
-  PostgreSQL, unless --wakeup-url names the server itself.";
+  poll, without FIFO order. So they do behind a pooler of PostgreSQL, unless --wakeup-url names
+  the server itself.";
 
 pub(crate) const RUN: &str = "\
 How it works:
@@ -122,11 +123,11 @@ If the lock is lost:
   cleared its environment and is less than two seconds old.
 
 Waiting for the lock:
-  Commands get the lock in the order in which they came. So a command with --shared also waits while
-  an earlier command without it is waiting. On several servers, right after an outage of the store,
-  on etcd, on Kubernetes, in a bucket, and on PostgreSQL before its table is migrated, the first
-  command that finds the lock free gets it. Inside a command that has the same lock, fencelock makes
-  a single attempt, because it could wait for the command around it.
+  Commands get the lock in FIFO order. So a command with --shared also waits while an earlier
+  command without it is waiting. On several servers, right after an outage of the store, on MySQL,
+  on Kubernetes, in a bucket, and on PostgreSQL before its table is migrated, the first command
+  that finds the lock free gets it. Inside a command that has the same lock, fencelock makes a
+  single attempt, because it could wait for the command around it.
 
 Scheduled jobs:
   With --once-per, a start belongs to the period that this machine's clock shows. A week begins on
@@ -211,14 +212,15 @@ Examples:
   fencelock completions zsh > /usr/local/share/zsh/site-functions/_fencelock";
 
 pub(crate) const INIT: &str = "\
-On PostgreSQL, creates the table `fencelock`. If the table exists, adds the columns that --shared,
---at-most and the order of waiters need. Locks stay held meanwhile, and the command can be repeated.
-The user needs the right to create the table, or must own it. Other stores need nothing.";
+On PostgreSQL and MySQL, creates the table `fencelock`. An older table on PostgreSQL gets the
+columns that --shared, --at-most and FIFO order need. Locks stay held meanwhile, and the command
+can be repeated. The user needs the permission to create the table, or must own it. Other stores
+need nothing.";
 
 pub(crate) const CHECK: &str = "\
-Checks the connection, TLS, the user's rights and the store's settings, such as the eviction of keys
-on Redis. Then takes, renews and releases the lock `fencelock-check`. Use the --prefix of your
-locks, because rights can depend on it. Each of several servers is checked.
+Checks the connection, TLS, the user's permissions and the store's settings, such as the eviction
+of keys on Redis. Then takes, renews and releases the lock `fencelock-check`. Use the --prefix of
+your locks, because permissions can depend on it. Each of several servers is checked.
 
 Each check ends as ok, warning, unknown or failed. Unless it is ok, the next line says what to do.
 The exit code is 69 if a check has failed, and otherwise 0, also after a warning.";

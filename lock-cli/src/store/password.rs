@@ -65,7 +65,7 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
 }
 
 /// User and password, on a line each. One line is the password of the URL's user. Blank lines at
-/// the end do not count. Other blanks, and quotes, are a part of the password.
+/// the end do not count. Other spaces, and quotes, are a part of the password.
 fn parse(bytes: &[u8]) -> Result<Credentials, &'static str> {
     let text = decode(bytes).ok_or("it is no text: save it as UTF-8")?;
     let text = text.replace("\r\n", "\n");

@@ -48,7 +48,7 @@ pub(crate) fn now() -> u64 {
         .saturating_add(nanoseconds)
 }
 
-/// The least time between two searches for the job's processes while it runs, in nanoseconds.
+/// The minimum time between two searches for the job's processes while it runs, in nanoseconds.
 const SEARCH_INTERVAL: u64 = 1_000_000_000;
 
 /// A message to the enforcer.

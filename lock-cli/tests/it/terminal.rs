@@ -165,7 +165,7 @@ fn the_first_process_of_a_container_can_have_a_terminal() {
         let stage = Stage::new();
         let command = "\"$FENCELOCK\" run --key k -- \
             sh -c 'touch asks; read answer; echo \"answer: $answer\" > answer'";
-        // Needs rights that a container may not have.
+        // Needs permissions that a container may not have.
         let script = format!("{container} true && exec {container} {command}; touch forbidden");
         let mut terminal = Terminal::start(&stage, &script);
         eventually("it asks", || {

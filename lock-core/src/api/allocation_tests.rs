@@ -41,7 +41,7 @@ fn an_uncontended_pair_allocates_six_times() {
         0
     };
     let expected = (A_PAIR + metrics) * PAIRS;
-    // The schedule's task wakes up now and then.
+    // The schedule's task wakes up periodically.
     assert!(
         counted.count_total <= expected + 5,
         "{} for {PAIRS} pairs",

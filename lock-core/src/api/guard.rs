@@ -49,6 +49,7 @@ use crate::types::released::Released;
 #[must_use = "dropping the guard releases the lock: keep it, as in `let guard = ..`. \
               `let _ = ..` drops it at once"]
 #[clippy::has_significant_drop]
+#[doc(alias = "lease")]
 pub struct LockGuard {
     lease: Arc<Lease>,
     /// The effect of a drop; `None` once the lock was released.

@@ -1,8 +1,10 @@
 //! Mocks for testing code that uses locks. Use `lock-memory` where timing matters, and
 //! `lock-testkit` to test a backend.
 //!
-//! [`MockLock`] replaces a single lock: see [`guard`](fn@guard).
-//! [`MockLockBackend`] replaces the store behind [`Locks`], to give exact
+//! This module exports both mocks, and `mockall`. Each trait method has an `expect_` method.
+//!
+//! `MockLock` replaces a single lock: see [`guard`](fn@guard).
+//! `MockLockBackend` replaces the store behind [`Locks`], to give exact
 //! answers. Here it rejects the credentials:
 //!
 //! ```
@@ -40,9 +42,13 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+// The pages that mockall generates have dead links.
+#[doc(hidden)]
 pub use mockall;
 
+#[doc(hidden)]
 pub use crate::api::lock::MockLock;
+#[doc(hidden)]
 pub use crate::backend::MockLockBackend;
 
 use crate::api::guard::LockGuard;

@@ -2,26 +2,25 @@
 
 use std::time::Duration;
 
-#[cfg(doc)]
-use super::{AcquireRequest, Busy, LockBackend, UNLIMITED};
-
 /// The capabilities of a store. lock-core uses only those that are declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Capabilities {
     /// Grants carry fencing tokens.
     pub fencing: bool,
-    /// A release wakes waiters: [`LockBackend::wakeups`] is `Some`.
+    /// A release wakes waiters: [`LockBackend::wakeups`](super::LockBackend::wakeups) is `Some`.
     pub wakeups: bool,
-    /// The store serves waiters in the order of their first attempt, and [`Busy::recheck`] says how
-    /// soon to try again. A waiter has its place when its second attempt is answered, or earlier.
-    /// Waiters that neither try again nor leave are skipped: together they delay the others by at
-    /// most a minute. `waiting::waiters_are_served_in_the_order_they_came`,
+    /// The store serves waiters in the order of their first attempt, and
+    /// [`Busy::recheck`](super::Busy::recheck) says how soon to try again. A waiter has its place
+    /// when its second attempt is answered, or earlier. Waiters that neither try again nor leave
+    /// are skipped: together they delay the others by at most a minute.
+    /// `waiting::waiters_are_served_in_the_order_they_came`,
     /// `waiting::dead_waiters_delay_the_queue_by_at_most_a_minute`
     pub order: bool,
-    /// [`AcquireRequest::from`] is supported.
+    /// [`AcquireRequest::from`](super::AcquireRequest::from) is supported.
     pub hand_over: bool,
-    /// [`LockBackend::renew`] accepts any ttl, longer or shorter than that of the grant.
+    /// [`LockBackend::renew`](super::LockBackend::renew) accepts any ttl, longer or shorter than
+    /// that of the grant.
     pub any_ttl: bool,
     /// Entries outlive a restart of the store.
     pub survives_restart: bool,
@@ -34,14 +33,16 @@ pub struct Capabilities {
     /// also renews and releases the locks of a runtime that has ended.
     /// `renewal::a_lock_stays_held_while_its_holder_computes`
     pub any_runtime: bool,
-    /// Any number of readers can have a lock together: [`AcquireRequest::at_most`] can be
-    /// [`UNLIMITED`].
+    /// Any number of readers can have a lock together:
+    /// [`AcquireRequest::at_most`](super::AcquireRequest::at_most) can be
+    /// [`UNLIMITED`](super::UNLIMITED).
     pub shared: bool,
-    /// [`AcquireRequest::at_most`] can be any other number.
+    /// [`AcquireRequest::at_most`](super::AcquireRequest::at_most) can be any other number.
     pub counted: bool,
-    /// [`LockBackend::role`] asks the server for its role.
+    /// [`LockBackend::role`](super::LockBackend::role) asks the server for its role.
     pub role: bool,
-    /// Requests can go on after their call has ended, and [`LockBackend::idle`] waits for them.
+    /// Requests can go on after their call has ended, and
+    /// [`LockBackend::idle`](super::LockBackend::idle) waits for them.
     pub background: bool,
     /// Each machine has its own store at the same address, as with files. A
     /// [`Quorum`](crate::Quorum) refuses it, because two machines could each reach a majority.
@@ -88,7 +89,7 @@ impl Capabilities {
         self
     }
 
-    /// Declares whether waiters are served in order.
+    /// Declares whether waiters are served in FIFO order.
     #[must_use]
     pub const fn with_order(mut self, order: bool) -> Self {
         self.order = order;

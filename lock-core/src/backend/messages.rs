@@ -4,8 +4,6 @@ use std::fmt::{self, Debug};
 use std::sync::Arc;
 use std::time::Duration;
 
-#[cfg(doc)]
-use super::Capabilities;
 use crate::types::fencing::{FencingRange, MAX_TOKENS};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
@@ -30,14 +28,17 @@ pub struct AcquireRequest<'a> {
     pub from: Option<&'a Owner>,
     /// How many owners may have the lock at the same time, this one included: 1 for an exclusive
     /// lock, [`UNLIMITED`] for a reader. The smallest limit of all present holders and the new one
-    /// applies. More than 1 is sent only to a store with [`Capabilities::shared`] or
-    /// [`Capabilities::counted`]. With `from`, the limit of that owner stays.
+    /// applies. More than 1 is sent only to a store with
+    /// [`Capabilities::shared`](super::Capabilities::shared) or
+    /// [`Capabilities::counted`](super::Capabilities::counted). With `from`, the limit of that
+    /// owner stays.
     pub at_most: u32,
     /// Whether the caller waits if the lock is busy. Only then may it get a place in the store's
     /// queue.
     pub waits: bool,
     /// How long the store keeps the waiter's place, and its turn, without a further attempt. It is
-    /// 3 s, or up to 30 s for a distant waiter. For that, [`Busy::recheck`] is at most a second.
+    /// 3 s, or up to 30 s for a high-latency waiter. For that, [`Busy::recheck`] is at most a
+    /// second.
     pub max_silence: Duration,
     /// `Some` if the attempt follows a wake-up. If the waiter is next in line, the store may hold
     /// its answer back for this long, and apply the attempt when the lock comes free. It may ignore
@@ -131,8 +132,9 @@ pub enum Attempt {
 pub struct Grant {
     /// The reserved fencing tokens; `None` if the store has none.
     pub fencing: Option<FencingRange>,
-    /// The store declares [`Capabilities::order`], but may keep no queue at present. lock-core then
-    /// looks after the waiters of other processes itself, until a busy answer has a place.
+    /// The store declares [`Capabilities::order`](super::Capabilities::order), but may keep no
+    /// queue at present. lock-core then looks after the waiters of other processes itself, until a
+    /// busy answer has a place.
     pub is_unordered: bool,
 }
 

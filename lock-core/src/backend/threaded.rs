@@ -47,13 +47,13 @@ pub trait BlockingBackend: Debug + Send + Sync + 'static {
     /// If the store does not answer.
     fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
 
-    /// See [`LockBackend::capabilities`]. Without wake-ups, waiters try again from time to time.
+    /// See [`LockBackend::capabilities`]. Without wake-ups, waiters poll.
     fn capabilities(&self) -> Capabilities;
 }
 
 /// Runs the calls of a [`BlockingBackend`] on threads of its own. Clones share them.
 ///
-/// With [`spawn_blocking`](tokio::task::spawn_blocking), a call that blocks would delay other work
+/// With `spawn_blocking`, a call that blocks would delay other work
 /// of the application, and the end of its runtime. Here it delays only other calls. A call that is
 /// dropped before it has started is never made. The store is dropped on one of the threads too.
 ///

@@ -13,7 +13,7 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 /// When `acquire` retries and when it gives up.
 ///
 /// If the store wakes waiters, the delays apply only while the store fails, and to policies with
-/// [`at_most`](Self::at_most). Otherwise a waiter tries again when it is woken, and now and then in
+/// [`at_most`](Self::at_most). Otherwise a waiter tries again when it is woken, and periodically in
 /// case a wake-up was lost.
 ///
 /// The default time limit is 30 s. [`at_most`](Self::at_most),

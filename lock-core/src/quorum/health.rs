@@ -16,7 +16,7 @@ pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
 /// for twice its last latency if that is longer.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
 
-/// The least time between two warnings about one member.
+/// The minimum time between two warnings about one member.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Health {

@@ -112,6 +112,7 @@ use wakeups::QuorumWakeups;
 ///
 /// There are no elections, shared locks, semaphores and tickets either, and the order of waiters is
 /// not promised.
+#[doc(alias = "redlock")]
 pub struct Quorum {
     members: Group,
     owners: Arc<ActiveOwners>,

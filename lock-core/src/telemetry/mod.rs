@@ -179,7 +179,8 @@ pub(crate) fn handed_off(key: &LockKey) {
     });
 }
 
-/// A release failed, and too many others are failing for another retry. `is_first` in this outage.
+/// The retry limit is reached, so the entry is left to expire. `is_first`: the first such case in
+/// this outage.
 pub(crate) fn left_to_expire(key: &LockKey, is_first: bool) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
@@ -279,7 +280,7 @@ pub(crate) fn store_works_again() {
     });
 }
 
-/// A waiter cannot subscribe, and tries the lock from time to time.
+/// A waiter cannot subscribe, and polls.
 pub(crate) fn wakeups_fail(error: &BackendError) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]

@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 
 // Waiters that leave
 
-/// Removes one of five waiters, releases the lock, and checks that the others are served in order.
+/// Removes one of five waiters, releases the lock, and checks that the others are served in FIFO
+/// order.
 async fn remove_one(goes: impl AsyncFn(&Scripted, JoinHandle<Result<LockGuard, LockError>>)) {
     for local in [true, false] {
         for position in 0..5 {

@@ -168,7 +168,7 @@ impl Connector {
             }
         }
         // A member answers a read only after a majority has confirmed its leader. It checks the
-        // rights after that, and a user may have them for only a part of the folder.
+        // permissions after that, and a user may have them for only a part of the folder.
         let any_key = Keys::one(format!("{}\0", self.url.folder).as_bytes());
         match connection.call(any_key.range()).await {
             Ok(found) => connection.cluster = found.header.map(|it| it.cluster_id),

@@ -76,7 +76,7 @@ impl Client {
             let (mut stream, _end) = open.open_stream(watch.clone()).await?;
             match stream.message().await? {
                 Some(first) if !first.canceled => Ok(Events { stream, _end }),
-                // etcd 3.4 gives the same reason for an old token as for a missing right.
+                // etcd 3.4 gives the same reason for an old token as for a missing permission.
                 Some(first) => Err(Status::unauthenticated(first.cancel_reason)),
                 None => Err(Status::unavailable("a watch has ended")),
             }

@@ -196,7 +196,7 @@ fn join(
         // While this holder stays, the lock was never free, and its tokens are the newest.
         conditions.extend([stored.is_unchanged(), key.are_absent()]);
         if entries.all.iter().all(|it| it.limit() == limit) {
-            // Holders with one limit have as many slots, so they need not join one at a time.
+            // With a common limit N there are N slot keys, so concurrent joins cannot exceed N.
             let beginning = Value::beginning_with_limit(limit);
             conditions.extend(holders.have_values_beginning_with(&beginning));
         } else {

@@ -1,4 +1,4 @@
-//! The order of the moves of one backend.
+//! Serializes and throttles moving entries to new leases.
 //!
 //! The moves of one entry take turns, because each would cancel the other. And few run at a time:
 //! after an election all entries move, and otherwise none might finish within its time limit.

@@ -101,7 +101,7 @@ pub(crate) fn keys_in(prefix: &str) -> Vec<String> {
     keys.map(str::to_owned).collect()
 }
 
-/// Turns authentication on. The user `app` has the rights that the guide names.
+/// Turns authentication on. The user `app` has the permissions that the guide names.
 pub(crate) fn require_login(server: &EtcdServer, password: &str) {
     for command in [
         "user add root:root",

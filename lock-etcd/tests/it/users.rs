@@ -1,4 +1,4 @@
-//! Users, their rights and their tokens.
+//! Users, their permissions and their tokens.
 
 use lock_core::{AcquireRequest, BackendErrorKind, ForceRelease as _, LockBackend as _};
 use lock_etcd::EtcdBackend;

@@ -8,7 +8,7 @@ use crate::clock::{Reading, WALL_CLOCK, hash};
 const NAME: &str = "fencelock ";
 const NAME_AND_FORMAT: &str = "fencelock 1 ";
 
-/// The length without the header's checksum: seven numbers, each with a blank after it.
+/// The length without the header's checksum: seven numbers, each with a space after it.
 const CHECKED: usize = NAME_AND_FORMAT.len() + 7 * 17;
 
 /// The length with the checksum and the line end.

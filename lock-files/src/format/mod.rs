@@ -45,7 +45,7 @@ pub(crate) struct OtherLine {
 impl Content {
     /// The error describes a file that is no lock.
     pub(crate) fn parse(bytes: &[u8], now: &Reading) -> Result<Self, &'static str> {
-        // A file that grew and got no content has blanks. After a power failure it can have zeros.
+        // A file that grew and got no content has spaces. After a power failure it can have zeros.
         if bytes.iter().all(|byte| matches!(byte, b' ' | 0)) {
             return Ok(Self::default());
         }

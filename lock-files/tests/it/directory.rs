@@ -1,4 +1,4 @@
-//! The directory, its rights, and the names in it.
+//! The directory, its permissions, and the names in it.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -110,7 +110,8 @@ async fn missing_rights_are_a_permanent_error_that_names_the_file() {
     take(&client, "held", MINUTE).await;
     fs::set_permissions(folder.file("held"), Permissions::from_mode(0o400)).unwrap();
     create(&folder, 0o555);
-    // Root has all rights. This call takes them from one thread, and does nothing for other users.
+    // Root has all permissions. This call takes them from one thread, and does nothing for other
+    // users.
     let user = nix::unistd::setfsuid(65534.into());
     let answers = [
         attempt(&client, "held").await,

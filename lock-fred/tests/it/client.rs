@@ -12,7 +12,7 @@ pub use lock_fred::{FredBackend as Backend, FredBackendBuilder as BackendBuilder
 /// Commands that the client sends on each new connection, and that may be refused.
 pub const ASKED_WHEN_CONNECTING: [&str; 2] = ["client|id", "info"];
 
-/// The rights for these commands.
+/// The permissions for these commands.
 pub const RIGHTS_TO_ASK: &str = "+client|id +info";
 
 /// URLs for [`external`] with these credentials and this address.
@@ -39,7 +39,7 @@ pub fn external(url: &str) -> Backend {
 #[cfg(feature = "tls")]
 pub const fn choose_provider() {}
 
-/// For `with_certificates`: trusts this authority.
+/// For `with_certificates`: trusts this CA.
 #[cfg(feature = "tls")]
 pub fn trusting(authority: &str) -> lock_fred::fred::types::config::TlsConnector {
     let builder = ClientConfig::builder().with_root_certificates(authorities(authority));

@@ -1,4 +1,4 @@
-//! The Role of the guide is enough, and a missing right or namespace is named.
+//! The Role of the guide is enough, and a missing permission or namespace is named.
 
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::{ForceRelease as _, LockBackend as _, LockKey, Released};

@@ -1,4 +1,4 @@
-//! Waiters are served in order, also if some of them are late, dead or gone. In virtual time.
+//! Waiters are served in FIFO order, also if some of them are late, dead or gone. In virtual time.
 
 use std::time::Duration;
 

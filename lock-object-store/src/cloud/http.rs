@@ -25,13 +25,13 @@ pub(super) const RETRIES: RetryConfig = RetryConfig {
 
 #[derive(Debug, Default)]
 pub(super) struct Connector {
-    /// A file with the authorities as PEM, in place of those of the system.
+    /// A file with the CAs as PEM, in place of those of the system.
     pub(super) authorities: Option<String>,
 }
 
 impl Connector {
     fn client(&self) -> Result<reqwest::Client, Box<dyn std::error::Error + Send + Sync>> {
-        // Reading the system's authorities would block the library's thread each time.
+        // Reading the system's CAs would block the library's thread each time.
         static USUAL: LazyLock<Result<ClientConfig, Advice>> = LazyLock::new(client_config);
         let tls = match &self.authorities {
             None => USUAL.clone()?,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// Variables that are not empty, without blanks around their values. `Debug` prints none.
+/// Variables that are not empty, without spaces around their values. `Debug` prints none.
 #[derive(Clone)]
 pub(crate) struct Variables(BTreeMap<String, String>);
 

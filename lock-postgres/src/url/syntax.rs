@@ -68,7 +68,7 @@ fn split_url(url: &str, is_known: impl Fn(&str) -> bool) -> Result<Parts, Advice
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').ok_or("a parameter has no `=`")?;
         let name = String::from_utf8_lossy(&decode(name)).into_owned();
-        // Encoders of forms write `+` for a blank.
+        // Encoders of forms write `+` for a space.
         let has_plus = name == "options" && value.starts_with("-c+");
         let value = if has_plus {
             &value.replace('+', " ")

@@ -1,6 +1,6 @@
 use super::*;
 
-/// `variables` has blanks between its `NAME=value`.
+/// `variables` has spaces between its `NAME=value`.
 fn read_with(url: &str, variables: &str) -> Result<(Settings, Vec<String>), String> {
     read(url, &|name| {
         let mut all = variables.split(' ').filter_map(|it| it.split_once('='));

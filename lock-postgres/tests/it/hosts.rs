@@ -67,7 +67,7 @@ async fn many_callers_are_served_with_default_timeouts_at_a_distance() {
     assert!(guards.iter().all(lock_core::LockGuard::is_held));
 }
 
-/// New connections stay silent here. To a distant server they take longer than an attempt may.
+/// New connections stay silent here. To a high-latency server they take longer than an attempt may.
 #[tokio::test]
 async fn the_first_requests_after_connecting_need_no_further_connection() {
     let (server, _) = server_and_client().await;

@@ -1,4 +1,4 @@
-//! The table of the locks, and the rights of the user.
+//! The table of the locks, and the permissions of the user.
 
 use lock_core::{BackendErrorKind, Locks};
 use lock_postgres::PostgresBackend;
@@ -40,7 +40,7 @@ async fn a_missing_table_is_named_by_the_first_attempt() {
     );
 }
 
-/// From PostgreSQL 15 on, a new user has no right to create tables.
+/// From PostgreSQL 15 on, a new user has no permission to create tables.
 #[tokio::test]
 async fn a_user_without_the_right_to_create_tables_can_use_one() {
     let server = PostgresServer::start();
@@ -61,7 +61,7 @@ async fn a_user_without_the_right_to_create_tables_can_use_one() {
     round_trip(&backend).await;
 }
 
-/// The rights of the guide are enough, and none can be left out.
+/// The permissions of the guide are enough, and none can be left out.
 #[tokio::test]
 async fn a_missing_right_is_named_by_the_first_attempt() {
     let server = PostgresServer::start();

@@ -45,7 +45,7 @@ pub(super) struct StoreTime {
 
 #[derive(Default)]
 pub(super) struct StoreClock {
-    /// The stamp is `None` on a store without a clock.
+    /// The timestamp is `None` on a store without a clock.
     sample: Mutex<Option<(Option<Stamp>, Span)>>,
     /// Callers take one sample at a time, and the later ones use its result.
     sampling: tokio::sync::Mutex<()>,

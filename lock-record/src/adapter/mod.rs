@@ -37,7 +37,7 @@ const DEFAULT_MARGIN: Duration = Duration::from_secs(2);
 /// The [crate documentation](crate) has an example, and says when an entry ends.
 pub struct RecordBackend<S: RecordStore> {
     store: S,
-    /// `None` if stamps do not end entries.
+    /// `None` if timestamps do not end entries.
     margin: Option<Duration>,
     wall_clock: Box<dyn Fn() -> Duration + Send + Sync>,
     clock: StoreClock,
@@ -58,9 +58,9 @@ impl<S: RecordStore> RecordBackend<S> {
         }
     }
 
-    /// How far the clocks of the store's servers may differ. Default: 2 s.
+    /// The tolerated clock skew between the store's servers. Default: 2 s.
     ///
-    /// **Warning:** if they differ by more, a lock can have two holders.
+    /// **Warning:** with a greater skew, a lock can have two holders.
     #[must_use]
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
@@ -107,7 +107,7 @@ impl<S: RecordStore> RecordBackend<S> {
     }
 
     /// Checks that the store keeps the contract of [`RecordStore`]: it refuses three kinds of
-    /// writes, lets one of several simultaneous writers win, and stamps each write.
+    /// writes, lets one of several simultaneous writers win, and timestamps each write.
     ///
     /// This leaves the records of up to two free locks, with random names after `prefix`. On a
     /// store with a clock, it takes a little more than the margin and twice the resolution. It

@@ -97,7 +97,7 @@ impl<S: RecordStore> RecordBackend<S> {
             let mut state = self.state(&view, moment);
             let by_watching = view.state(moment, None);
             if state.entries.len() < by_watching.entries.len() {
-                // An entry has ended by its stamp alone. If the store's clock was set back, a
+                // An entry has ended by its timestamp alone. If the store's clock was set back, a
                 // sample from before that write would make it look old.
                 state = if is_own {
                     by_watching
@@ -220,8 +220,8 @@ pub(super) fn record_of<V>(stored: &Stored<V>) -> Result<Record, BackendError> {
         });
         record.entries = entry.into_iter().collect();
     }
-    // The next write keeps this stamp in the entry. Otherwise the renewals of other readers would
-    // keep the entry of a dead one young for ever.
+    // The next write keeps this timestamp in the entry. Otherwise the renewals of other readers
+    // would keep the entry of a dead one young for ever.
     let written = stored.written.map(Stamp::rounded_up);
     for entry in &mut record.entries {
         entry.notes.since = entry.notes.since.or(written);

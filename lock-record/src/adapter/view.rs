@@ -3,7 +3,7 @@
 //! An entry has ended when one of two lower bounds of its age reaches its ttl:
 //!
 //! - the time for which this client has seen the same write of the entry
-//! - the store's time minus the stamp of that write, less the margin
+//! - the store's time minus the timestamp of that write, less the margin
 //!
 //! The holder counts its deadline from before its request, so both bounds reach the ttl later. A
 //! takeover is a swap against the version that was judged, so it fails after a renewal.

@@ -19,7 +19,7 @@ const CLIENTS: u64 = 6;
 struct World {
     skew: Duration,
     flaw: Option<Flaw>,
-    /// `None`: stamps end no entry.
+    /// `None`: timestamps end no entry.
     margin: Option<Duration>,
     /// How many clients are a new process for each attempt.
     fresh: u64,

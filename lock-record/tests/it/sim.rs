@@ -41,7 +41,7 @@ pub(crate) struct Config {
     /// The mean time of a request and its answer.
     pub(crate) latency: Duration,
     pub(crate) has_clock: bool,
-    /// Half of the stamps come from a server that is this much ahead.
+    /// Half of the timestamps come from a server that is this much ahead.
     pub(crate) skew: Duration,
     /// The share of applied writes that are answered as refused.
     pub(crate) repeated: f64,

@@ -117,8 +117,8 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
         FailureKind::Timeout => (Unknown, "the server did not answer in time".to_owned()),
         _ => (Unknown, format!("the connection failed: {text}")),
     };
-    // An earlier copy of the request may have met a server that accepted it. A missing right or a
-    // wrong type of key would have stopped every copy.
+    // An earlier copy of the request may have met a server that accepted it. A missing permission
+    // or a wrong type of key would have stopped every copy.
     let error = if failure.may_be_resent() && (kind == Transient || about_credentials) {
         BackendError::unknown(format!("{message} (the request may have been sent before)"))
     } else {

@@ -159,7 +159,7 @@ fn parse_step(reply: &Reply) -> Result<(String, Vec<String>), BackendError> {
     match reply {
         Reply::List(parts) => match parts.as_slice() {
             // Keys that are not UTF-8 are not ours. A helper entry is no lock, and the user may
-            // have no right to read it.
+            // have no permission to read it.
             [cursor, Reply::List(keys)] => Ok((
                 text(cursor).ok_or_else(unexpected_reply)?,
                 keys.iter()

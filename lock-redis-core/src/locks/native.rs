@@ -42,7 +42,7 @@ pub(crate) struct Native<C: Client> {
     deployment: Arc<Deployment<C>>,
     /// Which of [`DELETE_COMMANDS`] the server has.
     delete: AtomicU8,
-    /// Whether the user has all rights that wake-ups need.
+    /// Whether the user has all permissions that wake-ups need.
     checked: AtomicBool,
     probe: Mutex<Option<SubscribeProbe>>,
 }
@@ -58,7 +58,7 @@ struct SubscribeProbe {
 /// `None` if there was no answer, for example because there is no connection.
 type ProbeOutcome = Option<Result<(), BackendError>>;
 
-/// The rights that wake-ups need.
+/// The permissions that wake-ups need.
 pub(crate) struct AclCheck<'a> {
     pub(crate) channel: &'a str,
     /// Empty if releases publish nothing.
@@ -90,9 +90,9 @@ impl<C: Client> Native<C> {
     ) -> Result<Attempt, BackendError> {
         let (key, owner) = (request.key.as_str(), request.owner.expose());
         if self.delete.load(Ordering::Relaxed) == UNKNOWN {
-            // A missing command or right shows here, and not at the release. The owner is a new
-            // one, so that nothing is deleted: an earlier copy of this request may have taken the
-            // lock.
+            // A missing command or permission shows here, and not at the release. The owner is a
+            // new one, so that nothing is deleted: an earlier copy of this request may have taken
+            // the lock.
             let stranger = Owner::fresh(None)
                 .map_err(|error| BackendError::permanent("no randomness").with_source(error))?;
             let deleted = self.delete(key, stranger.expose(), &[]).await?.remove(0);
@@ -129,8 +129,8 @@ impl<C: Client> Native<C> {
         }
     }
 
-    /// Sends harmless commands of the kinds that wake-ups need, so that a missing right shows at
-    /// the first attempt.
+    /// Sends harmless commands of the kinds that wake-ups need, so that a missing permission shows
+    /// at the first attempt.
     async fn check_rights(
         &self,
         key: &str,
@@ -139,7 +139,7 @@ impl<C: Client> Native<C> {
     ) -> Result<(), BackendError> {
         let is_cluster = self.deployment.is_cluster();
         let check_first = |replies: Vec<Result<Reply, Failure>>| match replies.into_iter().next() {
-            // See OPTIONAL in `lua/rights.lua`.
+            // See OPTIONAL in `lua/permissions.lua`.
             Some(Err(failure)) if !(is_cluster && failure.is_unknown_command()) => {
                 let failure = failure.about(&[check.channel]);
                 Err(self.deployment.request_failed(&failure))
@@ -266,7 +266,7 @@ impl<C: Client> Native<C> {
     ) -> Result<Ownership, BackendError> {
         let mut behind = vec![vec!["TYPE", key]];
         if !publish.is_empty() {
-            // Its result does not matter: waiters also try again by themselves.
+            // Its result does not matter: waiters also poll.
             behind.push(vec![publish, channel, ""]);
         }
         let replies = self.delete(key, owner.expose(), &behind).await?;

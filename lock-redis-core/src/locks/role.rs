@@ -12,7 +12,7 @@ use crate::reply::Reply;
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::role`](lock_core::LockBackend::role).
     pub async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
-        // No key has the name of a channel, and the user has the rights for it.
+        // No key has the name of a channel, and the user has the permissions for it.
         let (unused_key, _) = self.wake(key)?;
         let reply = match self.try_run(&scripts::ROLE, &[&unused_key], &[]).await? {
             Ok(reply) => reply,

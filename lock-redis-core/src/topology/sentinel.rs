@@ -179,7 +179,7 @@ impl<C: Client> Sentinels<C> {
                     format!("{} is not a primary", server.address),
                 )),
             },
-            // The user has no right to send ROLE, or it was renamed. A replica will refuse the
+            // The user has no permission to send ROLE, or it was renamed. A replica will refuse the
             // first write.
             Err(failure) if failure.is_missing_command() => Ok(connected),
             Ok(_) => Err(Failure::new(

@@ -51,8 +51,8 @@ async fn scripts(servers: &[RedisServer], backend: &Backend, keys: &[LockKey]) -
 }
 
 /// Takes and releases these locks until that happens in batches. The first attempt checks the
-/// user's rights, and the releases after it ask whether this is one server. The answer comes before
-/// those of the second round.
+/// user's permissions, and the releases after it ask whether this is one server. The answer comes
+/// before those of the second round.
 pub async fn send_batches(backend: &Backend, keys: &[LockKey]) {
     let mine = owner();
     for _ in 0..3 {

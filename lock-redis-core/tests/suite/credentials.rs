@@ -1,4 +1,4 @@
-//! The password or the rights of a user change while it holds a lock.
+//! The password or the permissions of a user change while it holds a lock.
 
 use futures_util::future::join_all;
 

@@ -180,7 +180,7 @@ async fn a_question_about_rights_that_fails_for_an_unknown_reason_refuses_no_loc
     assert_eq!(backend.may_evict().await.unwrap(), None);
 }
 
-/// Scripts cannot ask for the user's rights, and errors in them have no codes.
+/// Scripts cannot ask for the user's permissions, and errors in them have no codes.
 const BEFORE_REDIS_7: &str = "
     local server = redis
     local function pcall_server(...)

@@ -226,7 +226,7 @@ async fn the_documented_rights_are_sufficient() {
     let server = RedisServer::start();
     // An older server tells only by a refusal that the user may not use the queue.
     let expected = Vec::from_iter(server.is_before_redis_7().then_some("zadd"));
-    // With the optional rights too, the server refuses nothing else.
+    // With the optional permissions too, the server refuses nothing else.
     server.add_user("quiet", "pw", &format!("{LEAST_RIGHTS} {RIGHTS_TO_ASK}"));
     use_everything(&server.url_for("quiet", "pw")).await;
     assert_eq!(all_refusals(&server), expected);
@@ -260,7 +260,7 @@ async fn the_first_error_names_the_missing_right() {
     let server = RedisServer::start();
     let is_old = server.is_before_redis_7();
     for (missing, rights) in each_missing(LEAST_RIGHTS) {
-        // A script cannot ask an old server about the rights for subscriptions.
+        // A script cannot ask an old server about the permissions for subscriptions.
         if is_old && ["subscribe", "unsubscribe", "ping"].contains(&missing) {
             continue;
         }

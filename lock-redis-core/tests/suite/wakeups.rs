@@ -33,7 +33,7 @@ async fn a_release_wakes_the_waiters_of_its_key_only() {
     assert!(is_quiet(&mut first).await && is_quiet(&mut other).await);
 }
 
-/// Before Redis 7, a client checks its rights with a message, until it has had a lock.
+/// Before Redis 7, a client checks its permissions with a message, until it has had a lock.
 #[tokio::test]
 async fn the_first_attempts_of_a_client_wake_no_waiter() {
     let (server, backend, wakeups) = start().await;

@@ -5,7 +5,7 @@ pub use lock_redis::{RedisBackend as Backend, RedisBackendBuilder as BackendBuil
 /// Commands that the client sends on each new connection, and that may be refused.
 pub const ASKED_WHEN_CONNECTING: [&str; 0] = [];
 
-/// The rights for these commands.
+/// The permissions for these commands.
 pub const RIGHTS_TO_ASK: &str = "";
 
 /// URLs for [`external`] with these credentials and this address.
@@ -27,7 +27,7 @@ pub fn choose_provider() {
     });
 }
 
-/// For `with_certificates`: trusts this authority.
+/// For `with_certificates`: trusts this CA.
 #[cfg(feature = "tls")]
 pub fn trusting(authority: &str) -> lock_redis::redis::TlsCertificates {
     lock_redis::redis::TlsCertificates {

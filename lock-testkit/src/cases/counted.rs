@@ -66,7 +66,7 @@ pub async fn the_smallest_limit_counts<F: Fixture>(fixture: F) {
     assert!(joins(&client, &key, &owner(), 5).await);
 }
 
-/// If one of two holders has died, a waiter takes its place when its ttl ends, and not before. The
+/// If one of two holders has died, a waiter takes its permit when its ttl ends, and not before. The
 /// other holder keeps the lock.
 pub async fn a_waiter_takes_the_place_of_a_holder_that_died<F: Fixture>(fixture: F) {
     let (client, key) = (fixture.client().await, key(&fixture, "k"));

@@ -407,7 +407,7 @@ pub async fn waiters_are_served_in_the_order_they_came<F: Fixture>(fixture: F) {
 }
 
 /// Dead waiters in the store's queue delay the live ones by a minute in total, however many there
-/// are. The live ones are served in order.
+/// are. The live ones are served in FIFO order.
 ///
 /// A hundred waiters die; a thousand with `FENCELOCK_LONG`.
 pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixture: F) {

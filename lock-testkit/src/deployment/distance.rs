@@ -1,4 +1,4 @@
-//! Waiters are served at any distance from the server.
+//! Waiters are served at any latency.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -118,7 +118,7 @@ impl PostgresServer {
         );
     }
 
-    /// The URL of the database `postgres`, for a user with all rights.
+    /// The URL of the database `postgres`, for a user with all permissions.
     #[must_use]
     pub fn url(&self) -> String {
         self.url_for(USER, "postgres")

@@ -7,11 +7,11 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
 };
 
-/// A certificate authority that no client trusts by default.
+/// A CA that no client trusts by default.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    /// Creates an authority.
+    /// Creates a CA.
     ///
     /// # Panics
     ///
@@ -27,7 +27,7 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, key).expect("an authority can sign itself"))
     }
 
-    /// The certificate of the authority as PEM. Clients must be told to trust it.
+    /// The certificate of the CA as PEM. Clients must be told to trust it.
     #[must_use]
     pub fn certificate(&self) -> String {
         self.0.pem()
@@ -57,7 +57,7 @@ impl Authority {
         self.issue(&["localhost"], 2000..2001)
     }
 
-    /// The certificate of a server that is its own authority, as `openssl req -x509` makes it.
+    /// The certificate of a server that is its own CA, as `openssl req -x509` makes it.
     ///
     /// # Panics
     ///
@@ -127,7 +127,7 @@ impl Identity {
         &self.key
     }
 
-    /// Writes the authority's certificate, the server's certificate and its key into files, and
+    /// Writes the CA's certificate, the server's certificate and its key into files, and
     /// returns their paths.
     pub(super) fn write_to(&self, directory: &Path) -> [PathBuf; 3] {
         [

@@ -84,7 +84,7 @@ async fn a_free_lock_takes_one_plain_command_at_each_server() {
             .map(|server| calls(server, "evalsha"))
             .sum::<u64>()
     };
-    // The first attempts send scripts, which check the user's rights.
+    // The first attempts send scripts, which check the user's permissions.
     for name in ["a", "b", "c"] {
         let (key, before) = (key(name), scripts());
         let answer = attempt(&quorum, &key, &owner).await;

@@ -22,7 +22,7 @@ use crate::store::Store;
 
 const RENEWALS_PER_TTL: u32 = 10;
 
-/// The least time for the question whether an outer `fencelock run` has the lock.
+/// The minimum time for the question whether an outer `fencelock run` has the lock.
 const OUTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A start within this time before the end of its period was probably meant for the next one.

@@ -96,7 +96,7 @@ impl DistributedLock {
 
     /// Takes the lock, runs `body` with its guard on this thread, and then releases the lock or
     /// leaves it to expire, as the [`GuardPolicy`] says. A lost lock does not stop a thread, so a
-    /// long body calls [`LockGuard::check`] now and then.
+    /// long body calls [`LockGuard::check`] periodically.
     ///
     /// # Errors
     ///

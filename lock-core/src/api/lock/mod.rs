@@ -53,6 +53,7 @@ pub trait Lock: Debug + Send + Sync {
 /// **Warning:** locks are not reentrant. A task that holds the lock and acquires it again waits for
 /// itself.
 #[derive(Debug, Clone)]
+#[doc(alias = "mutex")]
 pub struct DistributedLock {
     pub(super) context: Arc<Context>,
     pub(super) key: LockKey,
@@ -83,13 +84,13 @@ impl DistributedLock {
         }
     }
 
-    /// Takes the lock as a reader: any number of readers hold it together, but never with a writer,
-    /// which takes it without this.
+    /// Takes a read-write lock as a reader: any number of readers hold it together, but never with
+    /// a writer, which takes it without this.
     ///
     /// A waiting writer is served before readers that come later. A reader cannot become a writer:
     /// it releases the lock first. Readers that hold the lock together have the same fencing token.
     ///
-    /// The store must support it ([`LockError::Unsupported`]): Redis and the store in memory do.
+    /// The store must support it ([`LockError::Unsupported`]): all of ours do, but no quorum.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -98,11 +99,12 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     #[must_use]
+    #[doc(alias = "rwlock")]
     pub fn shared(self) -> Self {
         self.at_most(UNLIMITED)
     }
 
-    /// Takes the lock as a semaphore: at most `holders` hold it together.
+    /// Takes one permit of a semaphore that has `holders` permits.
     ///
     /// The store keeps no configuration. If callers use different numbers, the smallest of all
     /// present holders and the new one applies. Fencing tokens order only the periods between two
@@ -115,6 +117,7 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     #[must_use]
+    #[doc(alias = "semaphore")]
     pub fn at_most(mut self, holders: u32) -> Self {
         self.at_most = holders;
         self
@@ -172,8 +175,9 @@ impl DistributedLock {
     /// Takes the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the wait
     /// and two operation timeouts.
     ///
-    /// Callers that wait with the same [`Locks`](crate::Locks) or its clones are served in order.
-    /// Only the first of them asks the store. For [`shared`](Self::shared) locks, all of them do.
+    /// Callers that wait with the same [`Locks`](crate::Locks) or its clones are served in FIFO
+    /// order. Only the first of them asks the store. For [`shared`](Self::shared) locks, all of
+    /// them do.
     ///
     /// # Errors
     ///

@@ -70,6 +70,7 @@ const READ_AGAIN: Duration = Duration::from_millis(250);
 /// ```
 #[derive(Debug, Clone)]
 #[must_use = "call with or acquire"]
+#[doc(alias = "cron")]
 pub struct OncePer {
     lock: DistributedLock,
     when: When,

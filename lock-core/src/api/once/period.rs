@@ -105,7 +105,7 @@ impl Period {
     }
 
     /// How much longer a job of this period may start: until half a period after its end. The notes
-    /// last longer, which leaves room for clocks that differ.
+    /// last longer, which leaves room for clock skew.
     pub(super) fn time_to_start(&self) -> Duration {
         self.time_until(divide(self.length, 2))
     }

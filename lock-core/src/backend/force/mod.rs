@@ -119,7 +119,7 @@ pub trait ForceRelease: LockBackend {
     /// Checks the connection, and the settings that locks depend on. It stops at a failure that
     /// makes further checks useless. The default only inspects `key`.
     ///
-    /// The store may take and release the lock `key`, to try the user's rights. It changes no
+    /// The store may take and release the lock `key`, to try the user's permissions. It changes no
     /// setting and no other lock.
     ///
     /// # Cancel safety
@@ -138,7 +138,7 @@ pub trait ForceRelease: LockBackend {
     /// # Errors
     ///
     /// [`Permanent`](crate::BackendErrorKind::Permanent) if the blocker is not known, or the user
-    /// has no right to end it; otherwise those of [`LockBackend::release`].
+    /// has no permission to end it; otherwise those of [`LockBackend::release`].
     ///
     /// # Cancel safety
     ///

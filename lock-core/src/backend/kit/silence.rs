@@ -106,7 +106,7 @@ mod tests {
         assert!(gives_up(&silence, MAX_SILENCE).await);
     }
 
-    /// As after they have waited together for a connection to a distant server.
+    /// As after they have waited together for a connection to a high-latency server.
     #[tokio::test(start_paused = true)]
     async fn short_requests_at_the_same_time_count_as_one() {
         let (silence, sent) = (Silence::default(), Moment::now());

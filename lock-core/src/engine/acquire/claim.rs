@@ -1,11 +1,11 @@
 //! Claims: how a waiter gets its turn on a store without a queue.
 //!
-//! A process that releases a lock can take it again before a distant waiter's attempt arrives, each
-//! time. Such a store does not tell that process about the waiter. So the waiter does:
+//! A process that releases a lock can take it again before a high-latency waiter's attempt arrives,
+//! each time. Such a store does not tell that process about the waiter. So the waiter does:
 //!
 //! 1. A waiter that was overtaken creates a *claim*: an ordinary entry under a helper key of the
 //!    lock. Its attempts keep the claim alive, and the end of its wait releases the claim.
-//! 2. A process that takes the lock again and again reads that key now and then
+//! 2. A process that takes the lock again and again reads that key periodically
 //!    (`fairness/claim_check.rs`). If it finds a claim, it sends no attempt until that claim is
 //!    gone.
 //!
@@ -68,7 +68,7 @@ pub(super) struct Claimant {
 
 impl Claimant {
     /// Records that `holder` has the lock. If the waiter was overtaken, creates or renews its claim
-    /// in the background now and then. Returns whether it was overtaken.
+    /// in the background periodically. Returns whether it was overtaken.
     pub(super) fn record_busy(&mut self, acquirer: &Acquirer<'_>, holder: &Holder) -> bool {
         let (grant, now) = (grant_id(holder), Moment::now());
         let later = || now.after(scale(MAX_REQUEST_INTERVAL, 1.0 - fastrand::f64() / 2.0));

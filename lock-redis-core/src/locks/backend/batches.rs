@@ -88,7 +88,7 @@ impl<C: Client> Backend<C> {
             && request.tokens == 1
             && request.place.is_none()
             && request.from.is_none()
-            // The first attempt checks the user's rights.
+            // The first attempt checks the user's permissions.
             && self.rights_checked.load(Ordering::Relaxed);
         let (Some(counter_lifetime), true) = (self.counter_lifetime, is_usual) else {
             return Ok(None);
@@ -191,8 +191,8 @@ impl<C: Client> Backend<C> {
                     self.grouping.fetch_max(BY_SLOT, Ordering::Relaxed);
                 }
                 let error = self.request_failed(&failure);
-                // The server may accept a request for each, for example if the user has no right to
-                // one of the keys.
+                // The server may accept a request for each, for example if the user has no
+                // permission to one of the keys.
                 let is_refusal = match error.kind() {
                     BackendErrorKind::Transient => failure.is_split(),
                     kind => kind != BackendErrorKind::Unknown,

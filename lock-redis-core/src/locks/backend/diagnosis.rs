@@ -1,4 +1,4 @@
-//! Checking the connection, the user's rights and the server's settings, for operators.
+//! Checking the connection, the user's permissions and the server's settings, for operators.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::driver::Client;
 use crate::locks::scripts;
 use crate::reply::Reply;
 
-/// The ttl of the locks that try the rights.
+/// The ttl of the locks that try the permissions.
 const TTL: Duration = Duration::from_secs(10);
 
 impl<C: Client> Backend<C> {
@@ -32,7 +32,7 @@ impl<C: Client> Backend<C> {
             findings.extend(deployment.diagnose_hosts().await);
             findings.push(deployment.diagnose_tls());
         }
-        // Only the first attempt of a backend checks the rights.
+        // Only the first attempt of a backend checks the permissions.
         let unchecked = Self {
             rights_checked: Arc::default(),
             is_unordered: Arc::default(),

@@ -46,7 +46,7 @@ pub struct Backend<C: Client> {
     native: Option<Arc<Native<C>>>,
     /// Set if replicas must have a grant before it counts.
     replicas: Option<Arc<Replicas<C>>>,
-    /// Whether the user has all rights that the scripts need. The first attempt checks this.
+    /// Whether the user has all permissions that the scripts need. The first attempt checks this.
     rights_checked: Arc<AtomicBool>,
     /// How long a fencing counter outlasts its lock. `None` if it stays, because tokens are counted
     /// without the server's clock.
@@ -275,7 +275,7 @@ impl<C: Client> Backend<C> {
     }
 }
 
-/// Names and rights.
+/// Names and permissions.
 impl<C: Client> Backend<C> {
     /// The fencing counter of `key`.
     pub(crate) fn fence(&self, key: &LockKey) -> Result<String, BackendError> {

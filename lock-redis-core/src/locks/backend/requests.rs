@@ -76,7 +76,7 @@ impl<C: Client> Backend<C> {
             && request.at_most == 1
             && self.native.is_none()
             && self.replicas.is_none()
-            // The first attempt checks the user's rights.
+            // The first attempt checks the user's permissions.
             && self.rights_checked.load(Ordering::Relaxed)
     }
 

@@ -10,7 +10,7 @@ use crate::driver::{Client, Connection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;
 
-/// The least time that a sentinel has to accept a connection, whatever the connect timeout is.
+/// The minimum time that a sentinel has to accept a connection, whatever the connect timeout is.
 const MIN_CONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// The sentinels to ask, and the name of the primary for them.

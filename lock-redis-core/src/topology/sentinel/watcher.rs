@@ -1,7 +1,8 @@
 //! The task that asks the sentinels, and so notices a switch of the primary.
 //!
-//! It polls, because a subscription to `+switch-master` needs more rights. It runs on lock-core's
-//! thread for connections, so it also works while the application's runtimes are blocked.
+//! It polls, because a subscription to `+switch-master` needs more permissions. It runs on
+//! lock-core's thread for connections, so it also works while the application's runtimes are
+//! blocked.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -8,7 +8,7 @@ use lock_testkit::tcp_proxy::TcpProxy;
 use crate::suite::support::fixture::KEEP_DATA;
 use crate::suite::support::*;
 
-/// The locks of another process. They have the prefix of the users with few rights.
+/// The locks of another process. They have the prefix of the users with few permissions.
 fn locks_over(urls: [String; 3]) -> Locks {
     let members = urls.map(|url| {
         let backend = patient(Backend::builder(url)).connect_lazy().unwrap();

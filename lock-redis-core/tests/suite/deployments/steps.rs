@@ -1,4 +1,4 @@
-//! What the tests of several deployments do: slots move, servers fail, and users lack rights.
+//! What the tests of several deployments do: slots move, servers fail, and users lack permissions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -253,8 +253,8 @@ pub async fn locks_outlive_their_server(
     assert!(next.first() > first.last());
 }
 
-/// The user `locks`, with which `builder` connects, needs all of these rights and no others. The
-/// first error names a missing one.
+/// The user `locks`, with which `builder` connects, needs all of these permissions and no others.
+/// The first error names a missing one.
 pub async fn exactly_these_rights_are_needed(
     rights: &str,
     servers: &[RedisServer],

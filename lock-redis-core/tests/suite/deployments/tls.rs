@@ -20,7 +20,7 @@ async fn a_server_without_a_valid_certificate_is_refused() {
         let error = builder.connect().await.unwrap_err();
         assert_error(&error, BackendErrorKind::Permanent, reason);
         assert!(!format!("{error:?}").contains(":pw@"), "{error:?}");
-        // The system's authorities do not know ours either.
+        // The system's CAs do not know ours either.
         Backend::connect(server.url()).await.unwrap_err();
     }
 }

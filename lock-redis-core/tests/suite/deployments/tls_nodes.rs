@@ -1,4 +1,4 @@
-//! Clusters and Sentinel over TLS, also as the user with the least rights.
+//! Clusters and Sentinel over TLS, also as the user with the least permissions.
 
 use lock_testkit::server::{Authority, RedisCluster, RedisSentinel};
 

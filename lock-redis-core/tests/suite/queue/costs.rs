@@ -30,7 +30,7 @@ async fn a_second_wait_needs_two_attempts_and_no_new_subscription() {
 #[tokio::test]
 async fn releasing_a_lock_to_the_next_waiter_needs_few_commands() {
     let (server, holder, backend) = start().await;
-    // The first grant of a client also checks the user's rights.
+    // The first grant of a client also checks the user's permissions.
     round_trip(&backend).await;
     let (key, mine) = hold(&holder).await;
     let mut waiter = Waiter::enter(&backend, &key).await;

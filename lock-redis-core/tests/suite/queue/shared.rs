@@ -73,7 +73,7 @@ async fn a_reader_behind_a_writer_tries_again_once_a_second() {
 #[tokio::test]
 async fn a_writer_takes_the_lock_after_all_readers_have_ended() {
     let (server, holder, writer) = start().await;
-    // The first grant of a client also checks the user's rights.
+    // The first grant of a client also checks the user's permissions.
     round_trip(&writer).await;
     let key = key("k");
     take(&holder, &key, &owner()).await;

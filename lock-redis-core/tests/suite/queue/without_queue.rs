@@ -6,13 +6,13 @@ use super::*;
 async fn a_queue_that_has_another_type_does_not_matter() {
     let (server, backend, _) = start().await;
     server.cli(&["SET", "{k}:fencelock:queue", "x"]);
-    // The first attempt also checks the user's rights.
+    // The first attempt also checks the user's permissions.
     for _ in 0..2 {
         round_trip(&backend).await;
     }
 }
 
-/// The documented rights of the first release do not include those for the queue.
+/// The documented permissions of the first release do not include those for the queue.
 #[tokio::test]
 async fn without_the_rights_for_the_queue_waiters_have_no_place_and_nothing_is_refused() {
     if !has_redis_7() {

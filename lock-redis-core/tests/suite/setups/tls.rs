@@ -23,7 +23,7 @@ impl Deployment for Tls {
     }
 
     fn urls(server: &RedisServer) -> Vec<String> {
-        // With the certificate of the authority, which another process does not know.
+        // With the certificate of the CA, which another process does not know.
         vec![server.url(), AUTHORITY.certificate()]
     }
 

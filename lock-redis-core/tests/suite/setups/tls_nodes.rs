@@ -20,7 +20,7 @@ impl Deployment for Cluster {
     }
 
     fn urls(cluster: &RedisCluster) -> Vec<String> {
-        // With the certificate of the authority, which another process does not know.
+        // With the certificate of the CA, which another process does not know.
         let node = cluster.nodes[0].url_for("locks", "pw");
         vec![node, AUTHORITY.certificate()]
     }

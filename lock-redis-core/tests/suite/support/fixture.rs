@@ -53,7 +53,7 @@ pub trait Deployment: Send + Sync + 'static {
         Ability::Mending,
         Ability::EachHolder,
     ];
-    /// If there is one, the user has only the documented rights, and nothing may be refused.
+    /// If there is one, the user has only the documented permissions, and nothing may be refused.
     const PREFIX: &'static str = "";
     const PASSING_ON: PassingOn = PassingOn::at_most(64);
 
@@ -269,7 +269,7 @@ impl<D: Deployment> Fixture for Deployed<D> {
 }
 
 /// After each case, everything that the backend wrote expires, and nothing was refused to a user
-/// with few rights.
+/// with few permissions.
 impl<D: Deployment> Drop for Deployed<D> {
     fn drop(&mut self) {
         if thread::panicking() {

@@ -188,7 +188,7 @@ pub fn key(name: &str) -> LockKey {
     LockKey::new(name).unwrap()
 }
 
-/// The key of a lock with the prefix `lock:`, which the users with few rights may access.
+/// The key of a lock with the prefix `lock:`, which the users with few permissions may access.
 pub fn prefixed(name: &str) -> LockKey {
     LockKey::with_prefix("lock:", name).unwrap()
 }

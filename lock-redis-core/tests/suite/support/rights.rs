@@ -1,4 +1,4 @@
-//! The least rights of a Redis user, and the commands that a server has refused.
+//! The least permissions of a Redis user, and the commands that a server has refused.
 
 use super::*;
 
@@ -24,8 +24,8 @@ pub const LEAST_RIGHTS_OF_A_CLUSTER_WITHOUT_SCRIPTS: &str = "resetkeys resetchan
      +set +delifeq +type +getrange +pttl \
      +spublish +ssubscribe +sunsubscribe +ping +cluster|slots +asking";
 
-/// Options of a server with the user `locks` and the password `pw`, with these rights and those
-/// for all kinds of locks. The server knows it from the start, also after a restart.
+/// Options of a server with the user `locks` and the password `pw`, with these permissions and
+/// those for all kinds of locks. The server knows it from the start, also after a restart.
 pub fn with_least_rights(options: RedisOptions, least: &str) -> RedisOptions {
     let rights = [
         "--user locks on >pw",
@@ -43,7 +43,7 @@ fn commands(rights: &str) -> impl Iterator<Item = &str> {
     rights.filter_map(|right| right.strip_prefix('+'))
 }
 
-/// Each command that a user of these `rights` may send, and the rights without it.
+/// Each command that a user of these `rights` may send, and the permissions without it.
 pub fn each_missing(rights: &str) -> Vec<(&str, String)> {
     let all = format!("{rights} ");
     let without = |missing: &str| all.replace(&format!("+{missing} "), "");

@@ -40,8 +40,8 @@ impl PostgresServer {
         assert_eq!(standby.sql("SELECT pg_promote()"), "t", "it is promoted");
     }
 
-    /// Lets `user` log in only with `password`. A new user gets all rights. Both texts go into a
-    /// statement as they are.
+    /// Lets `user` log in only with `password`. A new user gets all permissions. Both texts go into
+    /// a statement as they are.
     ///
     /// # Panics
     ///
