@@ -12,10 +12,13 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header::RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use fencelock::{LockError, Locks};
-use tokio::signal;
+use tokio::{signal, sync::RwLock};
 
 /// How long a payment usually takes.
 const USUAL_TIME: Duration = Duration::from_secs(2);
+
+/// Each payment is a reader, so that `main` can wait for all of them.
+static PAYMENTS: RwLock<()> = RwLock::const_new(());
 
 /// Pays an order, unless another request is paying it.
 pub async fn pay(State(locks): State<Locks>, Path(order): Path<u64>) -> Response {
@@ -31,7 +34,11 @@ pub async fn pay(State(locks): State<Locks>, Path(order): Path<u64>) -> Response
     };
     // In a task of its own, because the server drops this handler if the client disconnects.
     // `charge` is cancelled if the lock is lost.
-    let charging = tokio::spawn(async move { guard.run(charge(order)).await });
+    let under_way = PAYMENTS.read().await;
+    let charging = tokio::spawn(async move {
+        let _under_way = under_way;
+        guard.run(charge(order)).await
+    });
     match charging.await {
         Ok(Ok(())) => StatusCode::OK.into_response(),
         _ => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
@@ -48,11 +55,14 @@ async fn main() -> std::io::Result<()> {
     let locks = Locks::new(fencelock::MemoryBackend::new());
     let app = axum::Router::new()
         .route("/orders/{order}/payment", axum::routing::post(pay))
-        .with_state(locks);
+        .with_state(locks.clone());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
     axum::serve(listener, app)
         .with_graceful_shutdown(stop_signal())
-        .await
+        .await?;
+    let _all_done = PAYMENTS.write().await;
+    locks.shutdown().await;
+    Ok(())
 }
 
 /// Ready after Ctrl-C or SIGTERM, which systemd and Kubernetes send.

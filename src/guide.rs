@@ -1,4 +1,5 @@
-//! How to use fencelock, by topic. Begin with [`recipes`] and [`stores`].
+//! How to use fencelock, by topic. Begin with [`recipes`] and [`stores`]. The programs need the
+//! feature `memory`.
 
 // A page links to the files of the others. `links.txt` defines the same labels first, as paths
 // of rustdoc, and the first definition of a label counts.

@@ -229,7 +229,7 @@ impl PostgresBackend {
     }
 
     /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
-    /// table lacks it. The user needs the permission to that only if there is something to do.
+    /// table lacks it. The user needs that permission only if there is something to do.
     ///
     /// # Errors
     ///

@@ -16,7 +16,7 @@ pub enum Gap {
     Fencing,
     /// The store sends no wake-ups: [`Capabilities::wakeups`].
     Wakeups,
-    /// The store does not serve waiters in order: [`Capabilities::order`].
+    /// The store does not serve waiters in FIFO order: [`Capabilities::order`].
     Order,
     /// The store cannot hand a lock over to another owner: [`Capabilities::hand_over`].
     HandOver,

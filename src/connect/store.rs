@@ -84,7 +84,7 @@ impl Store {
 
     /// Creates what the store needs and does not have yet, such as the table on PostgreSQL and its
     /// migration. Locks stay held meanwhile. In production a migration of the application can do
-    /// this, so that its user needs no permission to it.
+    /// this, so that its user needs no permission to create tables.
     ///
     /// # Errors
     ///

@@ -235,8 +235,8 @@ impl Workload for Part {
 
 impl Part {
     async fn compete<C: Client>(&self) -> Vec<Grant> {
-        // Some contestants connect only when they take their first lock, and then wait forever
-        // periodically.
+        // Some contestants connect only when they take their first lock, and then sometimes wait
+        // forever.
         let connect = async || {
             let client = C::connect(&self.target).await;
             let held = client.take(&format!("compare:{}", process::id())).await;

@@ -17,7 +17,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// An error is no failure of the command: a user may have the permission to the lock alone.
+    /// An error is no failure of the command: a user may have the permission for the lock alone.
     pub(crate) async fn read(lock: &DistributedLock) -> Self {
         let read = async {
             let (runs, is_only_kept) = (lock.job_runs().await?, lock.is_only_kept().await?);

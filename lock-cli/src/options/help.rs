@@ -96,7 +96,7 @@ Servers with limits:
   --at-most are not supported.
 
   --without-wakeups neither sends nor expects messages when a lock is free. Waiting commands then
-  poll, without FIFO order. So they do behind a pooler of PostgreSQL, unless --wakeup-url names
+  poll, without FIFO order. They also do behind a pooler of PostgreSQL, unless --wakeup-url names
   the server itself.";
 
 pub(crate) const RUN: &str = "\

@@ -49,6 +49,7 @@ impl PostgresBackend {
     /// The backend has connections of its own, so it keeps its locks while the pool is exhausted.
     /// They are made as the pool makes them: with its present options, its TLS and its
     /// `after_connect`. They come on top of `max_connections`, and are opened at the first call.
+    ///
     /// **Warning:** PgBouncer has one pool for each user and database. If the application exhausts
     /// that one, locks are lost. Behind PgBouncer, give the locks a user of their own.
     ///

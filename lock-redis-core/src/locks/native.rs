@@ -139,7 +139,7 @@ impl<C: Client> Native<C> {
     ) -> Result<(), BackendError> {
         let is_cluster = self.deployment.is_cluster();
         let check_first = |replies: Vec<Result<Reply, Failure>>| match replies.into_iter().next() {
-            // See OPTIONAL in `lua/permissions.lua`.
+            // See OPTIONAL in `lua/rights.lua`.
             Some(Err(failure)) if !(is_cluster && failure.is_unknown_command()) => {
                 let failure = failure.about(&[check.channel]);
                 Err(self.deployment.request_failed(&failure))

@@ -9,7 +9,7 @@
 //!     let guard = locks.lock("nightly").acquire()?;
 //!     let mut rows = 0;
 //!     for part in 0..100 {
-//!         guard.check()?; // A lost lock cannot stop a thread, so check now and then.
+//!         guard.check()?; // A lost lock cannot stop a thread, so check periodically.
 //!         rows += part;
 //!     }
 //!     guard.release()?;

@@ -90,7 +90,7 @@ impl DistributedLock {
     /// A waiting writer is served before readers that come later. A reader cannot become a writer:
     /// it releases the lock first. Readers that hold the lock together have the same fencing token.
     ///
-    /// The store must support it ([`LockError::Unsupported`]): all of ours do, but no quorum.
+    /// The store must support it ([`LockError::Unsupported`]): all of ours do, except a quorum.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -176,8 +176,8 @@ impl DistributedLock {
     /// and two operation timeouts.
     ///
     /// Callers that wait with the same [`Locks`](crate::Locks) or its clones are served in FIFO
-    /// order. Only the first of them asks the store. For [`shared`](Self::shared) locks, all of
-    /// them do.
+    /// order. Only the first of them asks the store. For [`shared`](Self::shared) locks, up to 32
+    /// do at first.
     ///
     /// # Errors
     ///

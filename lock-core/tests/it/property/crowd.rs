@@ -27,7 +27,7 @@ const GRANTS: usize = 200;
 /// Longer than any request can have an effect.
 const LONG: Duration = Duration::from_secs(20);
 
-/// Each key is blocked periodically, because its next waiter does not run.
+/// Each key is blocked occasionally, because its next waiter does not run.
 const KEYS: usize = 8;
 
 /// An acquisition in progress.
@@ -38,7 +38,7 @@ struct Crowd {
     backend: Scripted,
     processes: [Locks; 2],
     keys: [Seen; KEYS],
-    /// Started acquisitions, which other tasks poll periodically.
+    /// Started acquisitions, which other tasks poll occasionally.
     begun: Mutex<Vec<Begun>>,
     /// Guards that are dropped outside of any runtime.
     strays: Mutex<Vec<Arc<LockGuard>>>,

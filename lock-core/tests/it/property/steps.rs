@@ -112,7 +112,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A step on a machine that is suspended periodically, so that the two clocks of a lease differ.
+/// A step on a machine that is suspended occasionally, so that the two clocks of a lease differ.
 pub(super) fn stalling_step() -> impl Strategy<Value = Step> {
     prop_oneof![
         1 => (1_u64..120).prop_map(Step::Stall),

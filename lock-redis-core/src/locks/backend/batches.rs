@@ -192,7 +192,7 @@ impl<C: Client> Backend<C> {
                 }
                 let error = self.request_failed(&failure);
                 // The server may accept a request for each, for example if the user has no
-                // permission to one of the keys.
+                // permission for one of the keys.
                 let is_refusal = match error.kind() {
                     BackendErrorKind::Transient => failure.is_split(),
                     kind => kind != BackendErrorKind::Unknown,
