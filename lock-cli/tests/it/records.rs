@@ -95,9 +95,9 @@ fn the_command_works_on_s3_and_on_azure() {
     }
 }
 
-/// The command renews less often in a bucket. On MinIO, a renewal has two round trips.
+/// The command renews less often in a bucket. On MinIO, an operation has up to three round trips.
 #[test]
-fn a_job_keeps_its_lock_in_a_bucket_that_needs_4_s_for_a_renewal() {
+fn a_job_keeps_its_lock_in_a_bucket_that_needs_4_s_for_an_operation() {
     if !bucket::Kind::Minio.is_here() {
         return;
     }
@@ -110,7 +110,7 @@ fn a_job_keeps_its_lock_in_a_bucket_that_needs_4_s_for_a_renewal() {
     job.env("LOCK_URL", server.url(proxy.port(), "folder"));
     let job = Tool::start(job);
     stage.read("pid");
-    proxy.set_delay(SECOND);
+    proxy.set_delay(4 * SECOND / 6);
     let output = job.output();
     assert_eq!(output.status.code(), Some(5), "{output:?}");
 }

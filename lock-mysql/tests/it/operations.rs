@@ -1,7 +1,10 @@
 //! Backups, many locks, old rows and wrong set-ups.
 
 use futures_util::{StreamExt as _, stream};
-use lock_core::{ForceRelease as _, LockKey, Locks};
+use lock_core::{
+    AcquireRequest, ForceRelease as _, LockBackend as _, LockKey, Locks, Owner, Ownership, Renew,
+    RenewRequest,
+};
 use lock_mysql::MysqlBackend;
 use lock_testkit::eventually;
 use lock_testkit::server::MysqlServer;
@@ -36,7 +39,7 @@ async fn a_backup_costs_no_lock_and_leaves_no_entry() {
 
 /// The proxy makes each statement take 10 ms.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_locks_share_eight_connections_and_their_renewals() {
+async fn a_thousand_locks_share_eight_connections() {
     let server = start();
     let proxy = TcpProxy::start(server.port());
     proxy.set_delay(SECOND / 200);
@@ -45,14 +48,32 @@ async fn a_thousand_locks_share_eight_connections_and_their_renewals() {
     let guards: Vec<_> = stream::iter(0..1000).map(take).buffered(50).collect().await;
     sleep(31 * SECOND).await;
     assert!(guards.iter().all(|guard| guard.is_held()));
-    let status = |name| -> u32 {
-        let row = server.sql(&format!("SHOW GLOBAL STATUS LIKE '{name}'"));
-        row.split_once('\t').unwrap().1.parse().unwrap()
-    };
     // One connection is that of this query.
-    assert!(status("Max_used_connections") <= 9);
-    let updates = status("Com_update");
-    assert!(updates < 1000, "{updates} for 3,000 renewals");
+    assert!(status(&server, "Max_used_connections") <= 9);
+}
+
+fn status(server: &MysqlServer, name: &str) -> u32 {
+    let row = server.sql(&format!("SHOW GLOBAL STATUS LIKE '{name}'"));
+    row.split_once('\t').unwrap().1.parse().unwrap()
+}
+
+#[tokio::test]
+async fn renewals_that_are_due_together_share_statements() {
+    let server = start();
+    let backend = MysqlBackend::connect(server.url()).await.unwrap();
+    let (owner, ttl) = (Owner::fresh(None).unwrap(), 600 * SECOND);
+    let keys = Vec::from_iter((0..200_u32).map(|it| LockKey::new(("k", it)).unwrap()));
+    let mut renewals = Vec::new();
+    for key in &keys {
+        let attempt = AcquireRequest::new(key, &owner, ttl);
+        backend.try_acquire(attempt).await.unwrap();
+        renewals.push(RenewRequest::new(key, &owner, ttl, Renew::AtLeast));
+    }
+    for answer in backend.renew(&renewals).await {
+        assert_eq!(answer.unwrap(), Ownership::Held);
+    }
+    let updates = status(&server, "Com_update");
+    assert!((7..=50).contains(&updates), "{updates}");
 }
 
 #[tokio::test]
