@@ -54,7 +54,7 @@ impl MysqlBackend {
     ///
     /// # Errors
     ///
-    /// If the server refuses to create it, or does not answer.
+    /// If the table has another layout, or the server refuses to create it or does not answer.
     ///
     /// # Cancel safety
     ///

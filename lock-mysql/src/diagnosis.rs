@@ -1,17 +1,16 @@
 //! Checks the connection, the table, the permissions and the server's settings, for operators.
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendError, LockKey};
+use lock_core::{BackendError, BackendErrorKind};
 
 use crate::table::Table;
 use crate::url::Mode;
 
-const LAYOUT: &str =
-    "InnoDB ends:bigint,name:varbinary(512),record:mediumblob,version:bigint,written:bigint";
-
-pub(crate) async fn diagnose(table: &Table, key: &LockKey) -> Vec<Finding> {
+pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
     if let Err(error) = table.0.get().await {
-        return vec![Finding::not_connected(&error)];
+        let mut finding = Finding::not_connected(&error);
+        finding.advice = error.advice().map(Into::into).or(finding.advice);
+        return vec![finding];
     }
     let url = table.url();
     let mut findings = vec![
@@ -30,7 +29,7 @@ pub(crate) async fn diagnose(table: &Table, key: &LockKey) -> Vec<Finding> {
             error.advice().unwrap_or("check again"),
         )
     };
-    if let Err(error) = check_layout(table, key).await {
+    if let Err(error) = table.check_layout().await {
         findings.push(finding("table", Verdict::Failed, error));
         return findings;
     }
@@ -39,11 +38,11 @@ pub(crate) async fn diagnose(table: &Table, key: &LockKey) -> Vec<Finding> {
         format!("the table {table} exists"),
     ));
     // The trial lock tries the other permissions.
-    if let Err(failure) = table
-        .query(format!("DELETE FROM {table} WHERE FALSE LIMIT 1"))
-        .await
+    let deletion = table.query(format!("DELETE FROM {table} WHERE FALSE"));
+    if let Err(error) = deletion.await.map_err(BackendError::from)
+        && error.kind() == BackendErrorKind::Permanent
     {
-        let error = BackendError::from(failure).with_prefix("the rows of old locks stay");
+        let error = error.with_prefix("the rows of old locks stay");
         findings.push(finding("rights", Verdict::Warning, error));
     }
     let settings = table
@@ -57,25 +56,6 @@ pub(crate) async fn diagnose(table: &Table, key: &LockKey) -> Vec<Finding> {
             .filter_map(|row| warning(&row.join("="))),
     );
     findings
-}
-
-async fn check_layout(table: &Table, key: &LockKey) -> Result<(), BackendError> {
-    table.read(key).await?;
-    let is_ours = format!(
-        "table_schema = DATABASE() AND table_name = '{}'",
-        table.url().table
-    );
-    let text = format!(
-        "SELECT (SELECT engine FROM information_schema.tables WHERE {is_ours}), \
-         GROUP_CONCAT(column_name, ':', IF(column_key = 'PRI', column_type, data_type) \
-         ORDER BY column_name) FROM information_schema.columns WHERE {is_ours}"
-    );
-    let layout = table.query(text).await?.rows.concat().join(" ");
-    if layout == LAYOUT {
-        return Ok(());
-    }
-    let error = BackendError::permanent(format!("the table has {layout}, and needs {LAYOUT}"));
-    Err(error.with_advice("create it as in `MysqlBackend::TABLE`"))
 }
 
 fn warning(setting: &str) -> Option<Finding> {

@@ -5,7 +5,7 @@ use std::io;
 
 use lock_core::BackendError;
 use lock_core::BackendErrorKind::{Permanent, Transient, Unknown};
-use lock_core::backend::BackendErrorCause::{Credentials, MissingTable};
+use lock_core::backend::BackendErrorCause::Credentials;
 
 pub(crate) const READ_ONLY: u16 = 1290;
 
@@ -51,13 +51,18 @@ impl From<Failure> for BackendError {
             1020 | 1205 | 1213 => (Transient, "another session has locked the row or table", ""),
             1040 | 1203 | 1226 => (
                 Transient,
-                "too many connections",
+                "too many connections or statements",
                 "raise the server's limit",
             ),
             1045 | 1130 | 1698 => (
                 Permanent,
                 "access denied",
-                "check the user and the password",
+                "check the user, the password, and whether the account requires TLS",
+            ),
+            1820 | 1862 | 3118 | 4151 => (
+                Permanent,
+                "the account is locked, or its password has expired",
+                "change that with ALTER USER",
             ),
             1044 | 1049 => (
                 Permanent,
@@ -74,7 +79,7 @@ impl From<Failure> for BackendError {
                 "the table of the locks does not exist",
                 "run `fencelock init`, or call `create_table`",
             ),
-            1054 | 1176 | 1406 => (
+            1054 | 1176 | 1264 | 1364 | 1406 => (
                 Permanent,
                 "the table has other columns or keys",
                 "create it as in `MysqlBackend::TABLE`",
@@ -90,11 +95,7 @@ impl From<Failure> for BackendError {
                 "look the code up with `perror`",
             ),
         };
-        let cause = match code {
-            1045 | 1698 => Some(Credentials),
-            1146 => Some(MissingTable),
-            _ => None,
-        };
+        let cause = matches!(code, 1045 | 1698).then_some(Credentials);
         Self::new(kind, format!("{text} (error {code})"))
             .with_advice(advice)
             .with_cause(cause)

@@ -28,7 +28,8 @@ pub(crate) const PACE: Duration = Duration::from_secs(3);
 /// confirm a write that is rolled back.
 const SESSION: [&str; 2] = [
     "SET autocommit = 1, sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
-     innodb_lock_wait_timeout = 1, lock_wait_timeout = 1",
+     innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, sql_safe_updates = 0, \
+     sql_select_limit = 18446744073709551615",
     "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
 ];
 
@@ -126,7 +127,10 @@ impl Login {
                 wire.send(SslRequest::new(flags, MAX_PACKET, UTF8MB4))
                     .await?;
                 let stream = tls.wrap(&self.url.server.host, wire.stream).await;
-                wire.stream = stream.map_err(|error| of_tls(error.to_string()))?;
+                wire.stream = stream.map_err(|error| {
+                    of_tls(error.to_string())
+                        .with_advice("check ssl-ca and the name in the certificate")
+                })?;
             }
             None if requires_tls => return Err(of_tls("the server offers no TLS".into()).into()),
             None => {}

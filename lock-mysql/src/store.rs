@@ -92,8 +92,8 @@ impl RecordStore for Rows {
         self.table.list(prefix).await
     }
 
-    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
-        diagnose(&self.table, key).await
+    async fn diagnose(&self, _key: &LockKey) -> Vec<Finding> {
+        diagnose(&self.table).await
     }
 
     fn capabilities(&self) -> Capabilities {

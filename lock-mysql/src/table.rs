@@ -20,6 +20,9 @@ const DAY: u64 = 86_400_000_000;
 
 pub(crate) const DEFINITION: &str = include_str!("table.sql");
 
+const LAYOUT: &str = "InnoDB ends:bigint,name:varbinary(512),record:mediumblob,\
+                      version:bigint unsigned,written:bigint";
+
 /// It displays its quoted name.
 #[derive(Debug, Clone)]
 pub(crate) struct Table(pub(crate) Reconnecting<Server>);
@@ -45,11 +48,29 @@ impl Table {
 
     pub(crate) async fn create(&self) -> Result<(), BackendError> {
         // `IF NOT EXISTS` needs the permission to create too.
-        if self.select("FALSE".into()).await.is_err() {
+        if self.select("WHERE FALSE".into()).await.is_err() {
             self.query(DEFINITION.replace("fencelock", &self.to_string()))
                 .await?;
         }
-        Ok(())
+        self.check_layout().await
+    }
+
+    pub(crate) async fn check_layout(&self) -> Result<(), BackendError> {
+        self.select("WHERE FALSE".into()).await?;
+        let name = &self.url().table;
+        let is_ours = format!("table_schema = DATABASE() AND table_name = '{name}'");
+        let text = format!(
+            "SELECT (SELECT engine FROM information_schema.tables WHERE {is_ours}), \
+             GROUP_CONCAT(column_name, ':', IF(column_key = 'PRI', column_type, data_type), \
+             IF(column_type LIKE '%unsigned', ' unsigned', '') ORDER BY column_name) \
+             FROM information_schema.columns WHERE {is_ours}"
+        );
+        let layout = self.query(text).await?.rows.concat().join(" ");
+        if layout == LAYOUT {
+            return Ok(());
+        }
+        let error = BackendError::permanent(format!("the table has {layout}, and needs {LAYOUT}"));
+        Err(error.with_advice("create it as in `MysqlBackend::TABLE`"))
     }
 
     pub(crate) async fn now(&self) -> Result<Stamp, BackendError> {
@@ -63,21 +84,27 @@ impl Table {
         )
     }
 
+    /// Fails on a table without a primary key, where two clients could both insert a lock.
     pub(crate) async fn read(&self, key: &LockKey) -> Result<Option<Stored<u64>>, BackendError> {
         Ok(self
-            .select(format!("name = {}", Hex(key.as_str())))
+            .select(format!(
+                "FORCE INDEX (PRIMARY) WHERE name = {}",
+                Hex(key.as_str())
+            ))
             .await?
             .pop())
     }
 
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Stored<u64>>, BackendError> {
         let (length, prefix) = (prefix.len(), Hex(prefix));
-        self.select(format!("ends > {NOW} AND LEFT(name, {length}) = {prefix}"))
-            .await
+        self.select(format!(
+            "WHERE ends > {NOW} AND LEFT(name, {length}) = {prefix}"
+        ))
+        .await
     }
 
-    async fn select(&self, condition: String) -> Result<Vec<Stored<u64>>, BackendError> {
-        let text = format!("SELECT record, version, written FROM {self} WHERE {condition}");
+    async fn select(&self, clauses: String) -> Result<Vec<Stored<u64>>, BackendError> {
+        let text = format!("SELECT record, version, written FROM {self} {clauses}");
         let stored = |row: Vec<String>| {
             let [record, version, written] = row.try_into().unwrap_or_default();
             Ok(Stored::new(

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 /// Clones share the table, as the clients of one server do.
 #[derive(Debug, Clone)]
 pub(crate) struct Table {
-    rows: Arc<Mutex<HashMap<String, Stored<u64>>>>,
+    pub(crate) rows: Arc<Mutex<HashMap<String, Stored<u64>>>>,
     /// One counter for all rows, so that a row that is deleted does not begin again.
     revisions: Arc<AtomicU64>,
     /// The start of the table's clock, and the time since 1970 then.
@@ -74,9 +74,13 @@ impl RecordStore for Table {
     }
 }
 
-/// The table has one clock, so it needs no margin.
+/// The table has one clock, so it needs no margin. Only tests in virtual time need another wall
+/// clock.
 pub(crate) fn client(table: &Table) -> RecordBackend<Table> {
-    RecordBackend::new(table.clone()).with_margin(Duration::ZERO)
+    let clock = table.clone();
+    RecordBackend::new(table.clone())
+        .with_margin(Duration::ZERO)
+        .with_wall_clock(move || clock.stamp().since_epoch)
 }
 
 #[tokio::main(flavor = "current_thread")]

@@ -54,6 +54,7 @@
 //! - [`Ability`] names something that only some stores offer: shared locks, semaphores, and the
 //!   optional methods for operators. Their cases run only if the fixture declares it, and are
 //!   skipped otherwise.
+//! - [`extended`] has opt-in cases that each new store should run, such as the model.
 //! - [`deployment`] has optional cases for a store behind a network address: silent and closed
 //!   connections, dead addresses, a failover, a new password, late copies, and high latency.
 //! - [`Scripted`] is an in-memory backend for tests in virtual time. The test decides which calls

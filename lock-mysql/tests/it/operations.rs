@@ -119,6 +119,8 @@ async fn a_wrong_set_up_gets_advice() {
     for (change, expected) in [
         ("DO 1", "fencelock init"),
         (MysqlBackend::TABLE, ""),
+        ("SET GLOBAL sql_safe_updates = 1", ""),
+        ("SET GLOBAL sql_select_limit = 1", ""),
         (
             "SET GLOBAL innodb_flush_log_at_trx_commit = 2",
             "set it to 1",
@@ -128,7 +130,11 @@ async fn a_wrong_set_up_gets_advice() {
         ("ALTER TABLE fencelock ENGINE = MyISAM", "MyISAM"),
         ("REVOKE SELECT ON shop.* FROM app", "GRANT SELECT"),
         ("SET GLOBAL read_only = 1", "name the primary"),
-        ("ALTER USER app IDENTIFIED BY 'other'", "the password"),
+        ("ALTER USER app ACCOUNT LOCK", "ALTER USER"),
+        (
+            "ALTER USER app IDENTIFIED BY 'other' ACCOUNT UNLOCK",
+            "the password",
+        ),
     ] {
         server.sql(&format!("USE shop; {change}"));
         let backend = MysqlBackend::builder(server.url()).connect_lazy().unwrap();
@@ -140,5 +146,27 @@ async fn a_wrong_set_up_gets_advice() {
             said.contains(expected) && !said.contains("secret"),
             "{said}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_table_with_another_layout_is_refused() {
+    for (table, change) in [
+        ("signed", "MODIFY version BIGINT"),
+        ("keyless", "DROP PRIMARY KEY"),
+    ] {
+        let url = format!("{}?table={table}", SHARED.url());
+        let backend = MysqlBackend::connect(url).await.unwrap();
+        backend.create_table().await.unwrap();
+        SHARED.sql(&format!("ALTER TABLE shop.{table} {change}"));
+        let error = backend.create_table().await.unwrap_err();
+        assert!(error.to_string().contains("MysqlBackend::TABLE"), "{error}");
+        if table == "keyless" {
+            Locks::new(backend)
+                .lock("k")
+                .try_acquire()
+                .await
+                .unwrap_err();
+        }
     }
 }

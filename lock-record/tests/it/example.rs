@@ -6,7 +6,7 @@ mod table_store;
 
 use std::sync::Arc;
 
-use lock_core::ForceRelease;
+use lock_core::{ForceRelease, LockKey};
 use lock_record::RecordBackend;
 use lock_testkit::{Fixture, Gap};
 
@@ -19,7 +19,6 @@ impl Fixture for Table {
     const GAPS: &[Gap] = &[
         Gap::Wakeups,
         Gap::SurvivesRestart,
-        Gap::Evict,
         Gap::Obstruct,
         Gap::Restart,
         Gap::Stop,
@@ -34,6 +33,10 @@ impl Fixture for Table {
 
     async fn client(&self) -> RecordBackend<Self> {
         client(self)
+    }
+
+    async fn evict(&self, key: &LockKey) -> bool {
+        self.rows.lock().await.remove(key.as_str()).is_some()
     }
 
     async fn operator(&self) -> Option<Arc<dyn ForceRelease>> {

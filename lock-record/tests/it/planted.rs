@@ -1,7 +1,7 @@
 //! The kit finds the faults of a careless store, and names the rule. `check.rs` has further ones.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
 use lock_core::{BackendError, ForceRelease, LockKey, Locks};
@@ -13,6 +13,8 @@ use lock_testkit::{Fixture, extended};
 struct Careless {
     rows: Arc<Mutex<HashMap<String, Stored<u64>>>>,
     fault: &'static str,
+    first_read: OnceLock<Option<Stored<u64>>>,
+    has_written: OnceLock<()>,
 }
 
 fn with(fault: &'static str) -> Careless {
@@ -38,10 +40,14 @@ impl RecordStore for Careless {
     type Version = u64;
 
     async fn read(&self, key: &LockKey) -> Result<Option<Stored<u64>>, BackendError> {
+        let row = self.rows.lock().unwrap().get(&self.name(key)).cloned();
         match self.fault {
+            "cache" if self.has_written.get().is_none() => {
+                Ok(self.first_read.get_or_init(|| row).clone())
+            }
             "broken" => Err(BackendError::unknown("the connection broke")),
             "stale" => Ok(None),
-            _ => Ok(self.rows.lock().unwrap().get(&self.name(key)).cloned()),
+            _ => Ok(row),
         }
     }
 
@@ -51,6 +57,7 @@ impl RecordStore for Careless {
         expected: Option<&u64>,
         draft: Draft<'_>,
     ) -> Result<Option<u64>, BackendError> {
+        self.has_written.get_or_init(|| ());
         if self.read(key).await?.map(|it| it.version).as_ref() != expected {
             return Ok(None);
         }
@@ -142,4 +149,10 @@ async fn an_empty_list_is_found() {
 #[should_panic = "differs from the model"]
 async fn a_wrong_limit_is_found() {
     extended::random_requests_get_the_answers_of_the_model(with("limit")).await;
+}
+
+#[tokio::test]
+#[should_panic = "stale read"]
+async fn a_cache_in_the_client_is_found() {
+    extended::a_read_sees_the_last_write_of_another_client(with("cache")).await;
 }

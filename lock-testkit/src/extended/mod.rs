@@ -22,6 +22,7 @@ macro_rules! extended_conformance {
     ($fixture:ty) => {
         $crate::extended_conformance! { $fixture:
             random_requests_get_the_answers_of_the_model []
+            a_read_sees_the_last_write_of_another_client []
             a_list_has_the_held_locks_of_its_prefix [ForceRelease]
             a_deleted_entry_cannot_replace_the_next_one [Evict]
             a_client_with_a_wrong_clock_gets_no_held_lock [Processes]
@@ -54,6 +55,19 @@ pub fn __run<F: Fixture, Fut: Future<Output = ()>>(
         Case::new("extended", test.rsplit(':').next().unwrap_or(test), needs),
         case,
     );
+}
+
+/// No cache and no replica answers a read.
+pub async fn a_read_sees_the_last_write_of_another_client<F: Fixture>(fixture: F) {
+    let (writer, reader) = (fixture.client().await, fixture.client().await);
+    let key = key(&fixture, "k");
+    let is_held = async || reader.inspect(&key).await.expect("an answer").is_some();
+    for me in [owner(), owner()] {
+        take(&fixture, &writer, &key, &me, 10 * HOLD).await;
+        assert!(is_held().await, "a stale read misses a grant");
+        release(&writer, &key, &me).await;
+        assert!(!is_held().await, "a stale read misses a release");
+    }
 }
 
 /// A list has each held lock of its prefix, and no other one.
