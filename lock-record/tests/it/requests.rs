@@ -182,3 +182,27 @@ async fn the_readers_of_one_process_share_their_requests() {
         assert!(guards.iter().all(|guard| guard.is_held()));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_readers_takes_no_longer_than_one_reader() {
+    let mut times = Vec::new();
+    for readers in [1, 20] {
+        let sim = Sim::new(
+            Config {
+                latency: 400 * MS,
+                ..USUAL
+            },
+            1,
+        );
+        let (lock, start) = (sim.process().lock("k").shared(), lock_core::Moment::now());
+        let guards = join_all((0..readers).map(async |_| lock.try_acquire().await.unwrap())).await;
+        join_all(
+            guards
+                .into_iter()
+                .map(async |it| it.release().await.unwrap()),
+        )
+        .await;
+        times.push(start.elapsed());
+    }
+    assert!(times[1] < times[0] + 100 * MS, "{times:?}");
+}

@@ -16,14 +16,15 @@ use tokio::sync::oneshot;
 
 use self::turns::Turns;
 use super::lock;
+use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 
 /// Keeps the tasks of one process from racing for one row or record.
 ///
-/// A step `S` goes out at once if its key has no request in flight. Otherwise it waits for its
-/// turn, for a second at most. The caller that gets the turn sends all waiting steps of its key,
-/// its group `G` and its runtime, and gives each its answer `A`.
+/// A step `S` waits while its key has a request in flight, for a second at most. The caller that
+/// gets the turn sends all waiting steps of its key, its group `G` and its runtime, and gives each
+/// its answer `A`.
 ///
 /// A turn is no mutual exclusion: the store must still make each request atomic.
 pub struct Combiner<G, S, A> {
@@ -86,6 +87,8 @@ impl<G: Clone + Eq + Hash, S, A> Combiner<G, S, A> {
         let answer = match first.await {
             Err(answer) => answer,
             Ok(turn) => {
+                // Otherwise a burst needs two requests, which may not fit into one timeout.
+                let_ready_tasks_run().await;
                 if let Some(ready) = waiting.take_lane() {
                     send_all(ready, send).await;
                 }
@@ -93,7 +96,7 @@ impl<G: Clone + Eq + Hash, S, A> Combiner<G, S, A> {
                 answer.await
             }
         };
-        let cancelled = "the request was cancelled by another task that shared it";
+        let cancelled = "another task that shared the request has timed out, or was dropped";
         answer.unwrap_or_else(|_| Err(BackendError::unknown(cancelled)))
     }
 

@@ -18,6 +18,8 @@ impl Store {
             sleep(LATENCY * if steps.contains(&LOST) { 1000 } else { 1 }).await;
             Ok(vec![steps.clone(); steps.len()])
         };
+        // Steps above 1 come while the first request is in flight.
+        sleep(LATENCY / 10 * u32::from(step > 1)).await;
         let key = LockKey::new(key).unwrap();
         self.0.run((&key, ()), step, Duration::MAX, send).await.ok()
     }
@@ -43,7 +45,7 @@ async fn the_steps_that_wait_for_a_key_share_a_request() {
 async fn a_step_fails_if_its_sender_is_dropped() {
     let store = Store::default();
     let sender = timeout(3 * LATENCY, store.run("k", LOST));
-    let (.., carried) = join!(biased; store.run("k", 1), sender, store.run("k", 2));
+    let (_, carried) = join!(biased; sender, store.run("k", 1));
     assert_eq!(carried, None);
 }
 
@@ -51,7 +53,7 @@ async fn a_step_fails_if_its_sender_is_dropped() {
 async fn a_stuck_request_delays_its_key_by_one_second_in_all() {
     let (store, start) = (Store::default(), crate::Moment::now());
     join!(biased; store.run("k", LOST), async {
-        for step in 1..=3 {
+        for step in 2..=4 {
             assert_eq!(store.run("k", step).await, Some(vec![step]));
         }
         assert!(start.elapsed() < 14 * LATENCY);
