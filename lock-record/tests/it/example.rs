@@ -5,6 +5,7 @@
 mod table_store;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::{ForceRelease, LockKey};
 use lock_record::RecordBackend;
@@ -36,6 +37,8 @@ impl Fixture for Table {
     }
 
     async fn evict(&self, key: &LockKey) -> bool {
+        // After a deletion, tokens grow only with the clock, which stands still in virtual time.
+        tokio::time::sleep(Duration::from_millis(1)).await;
         self.rows.lock().await.remove(key.as_str()).is_some()
     }
 
