@@ -157,8 +157,11 @@ fn is_number(argument: &[u8]) -> bool {
 /// Whether a fencing counter is among these keys. The key of a lock never ends like that of a
 /// counter.
 fn has_counter(keys: &[Vec<u8>]) -> bool {
-    keys.iter()
-        .any(|key| key.ends_with(b":fencelock:fence") || key.ends_with(b":fencelock:tag:fence"))
+    // A release that can grant a parked attempt has the counter last.
+    !matches!(keys, [_, queue, _] if queue.ends_with(b":queue"))
+        && keys
+            .iter()
+            .any(|key| key.ends_with(b":fencelock:fence") || key.ends_with(b":fencelock:tag:fence"))
 }
 
 /// A rule in construction. It says which of the matching requests the rule applies to. Created by
