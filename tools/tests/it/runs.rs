@@ -1,6 +1,8 @@
 //! Runs the nemesis.
 
 use std::process::Command;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::output::Output;
 
@@ -37,7 +39,7 @@ pub(crate) fn assert_sound(mut command: Command, kinds: &[&str]) -> Output {
     let is_local = command
         .get_args()
         .any(|it| it.as_encoded_bytes().starts_with(b"file:"));
-    let output = Output::of(command);
+    let output = run_in_turn(command);
     output.assert(0, "\nSOUND\n");
     let served = output.after("\nserved: ").split(", ");
     let served: Vec<_> = served.map(|it| it.rsplit_once(' ').unwrap().0).collect();
@@ -51,4 +53,12 @@ pub(crate) fn assert_sound(mut command: Command, kinds: &[&str]) -> Output {
         assert!(output.after("\nfaults: ").contains(fault), "{output}");
     }
     output
+}
+
+/// Too many runs at once starve each other of CPU, and then find no progress.
+fn run_in_turn(command: Command) -> Output {
+    static TURNS: [Mutex<()>; 3] = [const { Mutex::new(()) }; 3];
+    static STARTED: AtomicUsize = AtomicUsize::new(0);
+    let _turn = TURNS[STARTED.fetch_add(1, Ordering::Relaxed) % 3].lock();
+    Output::of(command)
 }
