@@ -13,10 +13,16 @@ use crate::table::{Table, Update, Write};
 /// One in so many new rows starts a cleaning.
 const CLEANING: u64 = 64;
 
+/// A connection runs one statement at a time. At high latency the batches must grow, and not their
+/// number: otherwise statements time out in the pool's queue.
+const MAX_BATCH: usize = 128;
+const BATCHES_IN_FLIGHT: usize = 2;
+
 #[derive(Debug)]
 pub(crate) struct Rows {
     pub(crate) table: Table,
     runtime: SharedRuntime,
+    reads: Batches<(), LockKey, Option<Stored<u64>>>,
     updates: Batches<(), Update, Option<u64>>,
 }
 
@@ -25,14 +31,17 @@ impl Rows {
         Self {
             table,
             runtime,
-            updates: Batches::new(32),
+            reads: Batches::new(MAX_BATCH).with_max_in_flight(BATCHES_IN_FLIGHT),
+            updates: Batches::new(MAX_BATCH).with_max_in_flight(BATCHES_IN_FLIGHT),
         }
     }
 
     async fn update(&self, update: Update) -> Result<Option<u64>, BackendError> {
         let pending = self.updates.begin();
         if !pending.is_alone()
-            && let Some(answer) = self.updates.join((), update.clone(), &self.table, together)
+            && let Some(answer) = self
+                .updates
+                .join((), update.clone(), &self.table, update_batch)
         {
             match answer.await {
                 // Another row of the batch may be locked.
@@ -44,7 +53,7 @@ impl Rows {
     }
 }
 
-async fn together(
+async fn update_batch(
     table: Table,
     (): (),
     updates: Vec<Update>,
@@ -52,12 +61,33 @@ async fn together(
     vec![table.update(&updates).await; updates.len()]
 }
 
+async fn read_batch(
+    table: Table,
+    (): (),
+    keys: Vec<LockKey>,
+) -> Vec<Result<Option<Stored<u64>>, BackendError>> {
+    match table.read(&keys).await {
+        Ok(rows) => keys
+            .iter()
+            .map(|key| Ok(rows.get(key.as_str()).cloned()))
+            .collect(),
+        Err(error) => vec![Err(error); keys.len()],
+    }
+}
+
 #[async_trait]
 impl RecordStore for Rows {
     type Version = u64;
 
     async fn read(&self, key: &LockKey) -> Result<Option<Stored<u64>>, BackendError> {
-        self.table.read(key).await
+        let pending = self.reads.begin();
+        if !pending.is_alone()
+            && let Some(answer) = self.reads.join((), key.clone(), &self.table, read_batch)
+        {
+            return answer.await;
+        }
+        let rows = self.table.read(std::slice::from_ref(key)).await?;
+        Ok(rows.into_values().next())
     }
 
     async fn write(
@@ -89,7 +119,7 @@ impl RecordStore for Rows {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Stored<u64>>, BackendError> {
-        self.table.list(prefix).await
+        Ok(self.table.list(prefix).await?.into_values().collect())
     }
 
     async fn diagnose(&self, _key: &LockKey) -> Vec<Finding> {

@@ -1,5 +1,6 @@
 //! The statements. Each commits by itself, and has the text of users only as hex.
 
+use std::collections::HashMap;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ pub(crate) struct Write {
 
 /// A write, and the version that it replaces.
 pub(crate) type Update = (Write, u64);
+
+type RowsByName = HashMap<String, Stored<u64>>;
 
 impl Table {
     pub(crate) fn url(&self) -> &Url {
@@ -85,17 +88,13 @@ impl Table {
     }
 
     /// Fails on a table without a primary key, where two clients could both insert a lock.
-    pub(crate) async fn read(&self, key: &LockKey) -> Result<Option<Stored<u64>>, BackendError> {
-        Ok(self
-            .select(format!(
-                "FORCE INDEX (PRIMARY) WHERE name = {}",
-                Hex(key.as_str())
-            ))
-            .await?
-            .pop())
+    pub(crate) async fn read(&self, keys: &[LockKey]) -> Result<RowsByName, BackendError> {
+        let names = Vec::from_iter(keys.iter().map(|key| Hex(key.as_str()).to_string())).join(",");
+        self.select(format!("FORCE INDEX (PRIMARY) WHERE name IN ({names})"))
+            .await
     }
 
-    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Stored<u64>>, BackendError> {
+    pub(crate) async fn list(&self, prefix: &str) -> Result<RowsByName, BackendError> {
         let (length, prefix) = (prefix.len(), Hex(prefix));
         self.select(format!(
             "WHERE ends > {NOW} AND LEFT(name, {length}) = {prefix}"
@@ -103,15 +102,12 @@ impl Table {
         .await
     }
 
-    async fn select(&self, clauses: String) -> Result<Vec<Stored<u64>>, BackendError> {
-        let text = format!("SELECT record, version, written FROM {self} {clauses}");
+    async fn select(&self, clauses: String) -> Result<RowsByName, BackendError> {
+        let text = format!("SELECT name, record, version, written FROM {self} {clauses}");
         let stored = |row: Vec<String>| {
-            let [record, version, written] = row.try_into().unwrap_or_default();
-            Ok(Stored::new(
-                Some(record),
-                number(&version)?,
-                Some(stamp(&written)?),
-            ))
+            let [name, record, version, written] = row.try_into().unwrap_or_default();
+            let stored = Stored::new(Some(record), number(&version)?, Some(stamp(&written)?));
+            Ok((name, stored))
         };
         self.query(text)
             .await?

@@ -170,3 +170,20 @@ async fn a_table_with_another_layout_is_refused() {
         }
     }
 }
+
+#[tokio::test]
+async fn many_locks_stay_held_when_the_latency_rises() {
+    let hold = async |count: u32, round_trip: std::time::Duration| {
+        let proxy = TcpProxy::start(SHARED.port());
+        let locks = Locks::new(MysqlBackend::connect(url(proxy.port())).await.unwrap());
+        let mut guards = Vec::new();
+        for number in 0..count {
+            guards.push(locks.lock(("far", count, number)).acquire().await.unwrap());
+        }
+        proxy.set_delay(round_trip / 2);
+        sleep(60 * SECOND).await;
+        guards.iter().filter(|guard| !guard.is_held()).count()
+    };
+    let lost = tokio::join!(hold(300, 2 * SECOND / 5), hold(32, 4 * SECOND / 3));
+    assert_eq!(lost, (0, 0));
+}
