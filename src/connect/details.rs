@@ -17,7 +17,7 @@ const AGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Store {
     /// For operators: each holder of the lock `key`, and its waiters. The
-    /// [guide](crate::guide::operations#see-who-holds-a-lock) says what each store knows.
+    /// [guide](crate::guide::operations#holders-and-waiters) says what each store knows.
     ///
     /// A quorum names the holder that a majority has, with an upper bound of its age. It knows no
     /// waiters and no fencing token.

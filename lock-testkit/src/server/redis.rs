@@ -174,7 +174,7 @@ impl RedisServer {
         pid
     }
 
-    /// Whether the server is older than Redis 7, whose scripts can ask for the user's permissions.
+    /// Whether the server is older than Redis 7, so that scripts cannot query permissions.
     ///
     /// # Panics
     ///
