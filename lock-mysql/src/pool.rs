@@ -32,8 +32,6 @@ pub(crate) struct Pool {
     requests: mpsc::UnboundedSender<Request>,
     queue: Weak<Queue>,
     further: Arc<Semaphore>,
-    /// One further connection is opened at a time.
-    opening: Arc<Semaphore>,
     runtime: Handle,
 }
 
@@ -57,7 +55,6 @@ impl Connect for Server {
             requests,
             queue: Arc::downgrade(&queue),
             further: Arc::new(Semaphore::new(FURTHER)),
-            opening: Arc::new(Semaphore::new(1)),
             runtime: Handle::current(),
         };
         pool.runtime.spawn(queue.serve(wire, Duration::MAX));
@@ -101,18 +98,18 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
 }
 
 impl Pool {
+    /// Logins overlap, because each takes several round trips.
     fn grow(&self, login: Arc<Login>) {
-        let permits = [&self.further, &self.opening].map(|it| Arc::clone(it).try_acquire_owned());
-        let ([Ok(place), Ok(opening)], queue) = (permits, Weak::clone(&self.queue)) else {
+        let Ok(permit) = Arc::clone(&self.further).try_acquire_owned() else {
             return;
         };
+        let queue = Weak::clone(&self.queue);
         self.runtime.spawn(async move {
             let (Ok(wire), Some(queue)) = (login.open().await, queue.upgrade()) else {
                 return sleep(PACE).await;
             };
-            drop(opening);
             queue.serve(wire, FURTHER_LASTS).await;
-            drop(place);
+            drop(permit);
         });
     }
 }
