@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lock_core::backend::kit::{Connect, Reconnecting};
+use lock_core::backend::kit::{Connect, PendingReply, Reconnecting};
 use lock_core::{BackendError, Moment};
 use mysql_common::constants::Command;
 use tokio::runtime::Handle;
@@ -40,6 +40,25 @@ struct Queue {
     requests: Mutex<mpsc::UnboundedReceiver<Request>>,
     /// The statements that wait or run.
     load: AtomicUsize,
+    replies: AtomicUsize,
+}
+
+/// A timeout is no sign of silence if the server has answered another statement meanwhile.
+/// Replacing a pool that is only busy would leave it with one connection.
+struct SilenceWatch<'a> {
+    pending: Option<PendingReply<'a, Server>>,
+    pool: &'a Pool,
+    replies: Option<usize>,
+}
+
+impl Drop for SilenceWatch<'_> {
+    fn drop(&mut self) {
+        if let Some(pending) = self.pending.take()
+            && self.pool.replies() != self.replies
+        {
+            pending.finish();
+        }
+    }
 }
 
 impl Connect for Server {
@@ -50,6 +69,7 @@ impl Connect for Server {
         let queue = Arc::new(Queue {
             requests: Mutex::new(receiver),
             load: AtomicUsize::new(0),
+            replies: AtomicUsize::new(0),
         });
         let pool = Pool {
             requests,
@@ -78,7 +98,11 @@ impl fmt::Display for Server {
 
 pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result<Reply, Failure> {
     let (pool, (caller, reply)) = (server.get().await?, oneshot::channel());
-    let pending = server.pending_reply(&pool, Moment::now());
+    let _watch = SilenceWatch {
+        pending: Some(server.pending_reply(&pool, Moment::now())),
+        pool: &pool,
+        replies: pool.replies(),
+    };
     let load = pool
         .queue
         .upgrade()
@@ -90,7 +114,6 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
     let _ = pool.requests.send((text, caller));
     let not_sent = |_| Err(BackendError::transient("the connection has ended").into());
     let reply = reply.await.unwrap_or_else(not_sent);
-    pending.finish();
     if reply.as_ref().is_err_and(Failure::is_read_only) {
         server.discard(&pool);
     }
@@ -98,6 +121,11 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
 }
 
 impl Pool {
+    /// `None` after the last connection has ended.
+    fn replies(&self) -> Option<usize> {
+        Some(self.queue.upgrade()?.replies.load(Ordering::Relaxed))
+    }
+
     /// Logins overlap, because each takes several round trips.
     fn grow(&self, login: Arc<Login>) {
         let Ok(permit) = Arc::clone(&self.further).try_acquire_owned() else {
@@ -133,6 +161,8 @@ impl Queue {
             let mut reply = Ok(Reply::default());
             if !caller.is_closed() {
                 let answer = timeout(REPLY_TIMEOUT, wire.query(&text)).await;
+                self.replies
+                    .fetch_add(answer.is_ok().into(), Ordering::Relaxed);
                 let silent =
                     |_| BackendError::unknown(format!("no answer within {REPLY_TIMEOUT:?}"));
                 reply = answer.unwrap_or_else(|it| Err(silent(it).into()));
