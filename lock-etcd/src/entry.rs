@@ -37,6 +37,8 @@ pub(crate) struct Value {
     pub(crate) first: u64,
     /// No renewal may keep this lease alive: see `locks::renewals`.
     pub(crate) is_fixed: bool,
+    /// The grant has found waiters, and respected their order.
+    pub(crate) is_queued: bool,
 }
 
 impl Value {
@@ -52,7 +54,8 @@ impl Value {
         let beginning = Self::beginning_with_owner(self.limit, &self.owner);
         let (ttl, term, fixed) = (self.ttl, self.term, self.is_fixed);
         let (tokens, first) = (self.tokens, self.first);
-        format!("{beginning}ttl={ttl} term={term} tokens={tokens} first={first} fixed={fixed}")
+        let end = if self.is_queued { " queued=true" } else { "" };
+        format!("{beginning}ttl={ttl} term={term} tokens={tokens} first={first} fixed={fixed}{end}")
             .into()
     }
 
@@ -69,6 +72,7 @@ impl Value {
             tokens: field(line, "tokens=")?,
             first: field(line, "first=")?,
             is_fixed: field(line, "fixed=")?,
+            is_queued: field(line, "queued=").unwrap_or(false),
         })
     }
 
@@ -93,7 +97,7 @@ fn field<T: FromStr>(line: &str, name: &str) -> Option<T> {
 }
 
 /// The value of a waiter's key. That key is named after its lease, as those of etcd's Go client, so
-/// versions without the queue do not take it for one of our holders.
+/// versions without the queue do not take a barrier for one of our holders.
 #[derive(Clone, Copy)]
 pub(crate) struct Waiter {
     pub(crate) id: u64,
@@ -103,6 +107,13 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
+    pub(crate) const fn barrier(self) -> Self {
+        Self {
+            is_barrier: true,
+            ..self
+        }
+    }
+
     pub(crate) fn encode(self) -> Vec<u8> {
         let Self {
             id,
@@ -183,7 +194,7 @@ impl Entry {
 pub(crate) struct Entries {
     /// The oldest first.
     pub(crate) all: Vec<Entry>,
-    /// Our waiters, the oldest first. They are not among `all`.
+    /// Our waiters and their barriers, the oldest first. They are not among `all`.
     pub(crate) waiters: Vec<(KeyValue, Waiter)>,
     has_data: bool,
 }
@@ -194,7 +205,8 @@ impl Entries {
         let (mut all, mut waiters, mut has_data) = (Vec::new(), Vec::new(), false);
         for stored in stored {
             let waiter = Waiter::decode(&stored.value);
-            if let Some(waiter) = waiter.filter(|_| stored.key == directory.waiter(stored.lease)) {
+            let fits = |it: &Waiter| stored.key == directory.waiter(stored.lease, it.is_barrier);
+            if let Some(waiter) = waiter.filter(fits) {
                 waiters.push((stored, waiter));
             } else if let Some(entry) = Entry::decode(directory, stored) {
                 all.push(entry);

@@ -1,7 +1,8 @@
 //! The keys of a lock in etcd. They are a stored format.
 //!
 //! As with `etcdctl lock`, each holder has one key in the directory `<folder><lock>/`. Our keys
-//! there are `fencelock-<slot>`. Those of waiters and of etcd's Go client are their leases in hex.
+//! there are `fencelock-<slot>`. Those of etcd's Go client are their leases in hex, and so are those
+//! of our waiters in `<folder><lock>%queue/`. In the directory they would starve older versions.
 
 use lock_core::LockKey;
 
@@ -22,7 +23,17 @@ impl Folder {
     }
 
     pub(crate) fn directory(&self, lock: &LockKey) -> Directory {
-        Directory(self.beginning(lock.as_str()) + "/")
+        Directory {
+            path: self.beginning(lock.as_str()) + "/",
+            queue: None,
+        }
+    }
+
+    pub(crate) fn directory_and_queue(&self, lock: &LockKey) -> Directory {
+        Directory {
+            queue: Some(self.beginning(lock.as_str()) + "%queue/"),
+            ..self.directory(lock)
+        }
     }
 
     /// The lock that has `key` in its directory. `None` for helper keys too.
@@ -34,27 +45,47 @@ impl Folder {
     }
 }
 
-/// The beginning of all keys of one lock, with a `/` at its end.
+/// The prefixes of one lock's keys, each with a `/` at its end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Directory(String);
+pub(crate) struct Directory {
+    path: String,
+    /// `None` for an operation that ignores the queue.
+    queue: Option<String>,
+}
 
 impl Directory {
     pub(crate) fn as_bytes(&self) -> &[u8] {
-        self.0.as_bytes()
+        self.path.as_bytes()
+    }
+
+    pub(crate) const fn has_queue(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    pub(crate) fn prefixes(&self) -> impl Iterator<Item = &String> {
+        self.queue.iter().chain([&self.path])
     }
 
     /// The beginning of our keys.
     pub(crate) fn ours(&self) -> Vec<u8> {
-        format!("{}{OURS}", self.0).into()
+        format!("{}{OURS}", self.path).into()
     }
 
-    pub(crate) fn waiter(&self, lease: i64) -> Vec<u8> {
-        format!("{}{lease:x}", self.0).into()
+    /// A barrier is in the directory, where it also stops clients that ignore the queue.
+    pub(crate) fn waiter(&self, lease: i64, is_barrier: bool) -> Vec<u8> {
+        let queue = self.queue.as_ref().filter(|_| !is_barrier);
+        format!("{}{lease:x}", queue.unwrap_or(&self.path)).into()
+    }
+
+    /// All keys that a waiter with this lease can have.
+    pub(crate) fn waiter_keys(&self, lease: i64) -> impl Iterator<Item = Vec<u8>> {
+        self.prefixes()
+            .map(move |it| format!("{it}{lease:x}").into())
     }
 
     /// The slot of an entry is less than its limit of holders. So an exclusive lock has slot 0.
     pub(crate) fn slot(&self, slot: u32) -> Vec<u8> {
-        format!("{}{OURS}{slot}", self.0).into()
+        format!("{}{OURS}{slot}", self.path).into()
     }
 }
 
@@ -74,7 +105,7 @@ mod tests {
             assert_eq!(folder.directory(&lock).slot(0), key.as_bytes());
             assert_eq!(folder.lock_of(key.as_bytes()), Some(lock));
         }
-        for key in ["/f/a/b/1", "/f/a%/1", "/f/1", "/g/a/1"] {
+        for key in ["/f/a/b/1", "/f/a%queue/1", "/f/1", "/g/a/1"] {
             assert_eq!(folder.lock_of(key.as_bytes()), None, "{key}");
         }
     }

@@ -11,6 +11,7 @@ pub(crate) struct Line<'a> {
     limit: u32,
     /// The caller's key. Without one, the caller comes last.
     pub(crate) own: Option<&'a KeyValue>,
+    has_barrier: bool,
     ahead: Vec<&'a (KeyValue, Waiter)>,
 }
 
@@ -22,6 +23,10 @@ impl<'a> Line<'a> {
             entries,
             limit: caller.limit,
             own: entries.waiters.get(ahead.len()).map(|(stored, _)| stored),
+            has_barrier: entries
+                .waiters
+                .iter()
+                .any(|(_, it)| it.id == caller.id && it.is_barrier),
             ahead,
         }
     }
@@ -40,26 +45,28 @@ impl<'a> Line<'a> {
 
     /// The nearest waiter's key that must go before a release can concern the caller.
     pub(crate) fn predecessor(&self) -> Option<&'a KeyValue> {
-        let created = self.own?.create_revision;
         let blocks = |it: &Waiter| it.is_barrier || it.limit.min(self.limit) != UNLIMITED;
-        let ours = self
-            .ahead
-            .iter()
-            .filter(|(_, it)| blocks(it))
-            .map(|(stored, _)| stored);
-        let foreign = self.foreign().filter(|it| it.create_revision < created);
-        ours.chain(foreign).max_by_key(|it| it.create_revision)
+        let (nearest, _) = self.ahead.iter().rfind(|(_, it)| blocks(it))?;
+        self.own.and(Some(nearest))
     }
 
-    /// Whether the caller is first, and `etcdctl lock` waits behind it. That command waits only for
-    /// older keys, so it would not wait for the key of our grant.
+    /// Whether the caller is first, and a client that ignores the queue has overtaken it.
+    pub(crate) fn needs_barrier(&self) -> bool {
+        let is_overtaken = self.own.is_some_and(|own| {
+            let mut holders = self.entries.ours();
+            holders.any(|(key, it)| !it.is_queued && key.create_revision > own.create_revision)
+        });
+        is_overtaken && self.ahead.is_empty() && !self.has_barrier && !self.has_foreign_key()
+    }
+
+    /// Whether `etcdctl lock` may wait for the caller's barrier. That command waits only for older
+    /// keys, so it would not wait for the key of our grant.
     pub(crate) fn must_go_back(&self) -> bool {
-        self.own.is_some() && self.predecessor().is_none() && self.foreign().next().is_some()
+        self.has_barrier && self.has_foreign_key()
     }
 
-    fn foreign(&self) -> impl Iterator<Item = &'a KeyValue> + use<'a> {
-        let all = self.entries.all.iter();
-        all.filter(|it| it.value.is_none() && !it.is_nested)
-            .map(|it| &it.stored)
+    fn has_foreign_key(&self) -> bool {
+        let mut all = self.entries.all.iter();
+        all.any(|it| it.value.is_none() && !it.is_nested)
     }
 }

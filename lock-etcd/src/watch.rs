@@ -39,7 +39,7 @@ impl Wakeups for Watches {
         let (ticket, notify) = (place.and_then(Ticket::parse), Arc::new(Notify::new()));
         let mut watcher = Watcher {
             store: Arc::clone(&self.store),
-            directory: self.store.folder.directory(key),
+            directory: self.store.folder.directory_and_queue(key),
             waiter: ticket.map(|ticket| ticket.waiter),
             predecessor: None,
             notify: Arc::clone(&notify),
@@ -63,7 +63,7 @@ impl Wakeups for Watches {
             return Ok(());
         };
         self.store
-            .leave(&self.store.folder.directory(key), ticket.waiter)
+            .leave(&self.store.folder.directory_and_queue(key), ticket.waiter)
             .await
     }
 }

@@ -3,10 +3,11 @@
 use lock_core::{AcquireRequest, Attempt, BackendError, FencingRange, Grant, Owner};
 
 use super::leases::seconds;
-use super::{Outcome, Store, Ticket, all, has_no_new_key};
+use super::queue::Snapshot;
+use super::{Outcome, Store, Ticket, all, dequeue, has_no_new_key};
 use crate::client::messages::{Compare, KeyValue};
 use crate::client::{Effect, Keys};
-use crate::entry::{Entries, Value, Waiter};
+use crate::entry::{Entries, Value};
 use crate::layout::Directory;
 use crate::line::Line;
 
@@ -37,13 +38,18 @@ impl Store {
         request: AcquireRequest<'_>,
         has_queue: bool,
     ) -> Result<Attempt, BackendError> {
-        let directory = self.folder.directory(request.key);
         let waits = has_queue && request.waits && request.from.is_none();
         let kept = request.place.filter(|_| waits).and_then(Ticket::parse);
         // A quorum needs no tokens, and has claims of its own.
         let heeds_claim = waits && request.tokens > 0 && kept.is_none_or(|it| it.claim != 0);
         let claim = heeds_claim.then(|| request.key.__helper("next")).flatten();
-        let (entries, term, claim) = self.read_with_claim(&directory, claim).await?;
+        let Snapshot {
+            directory,
+            entries,
+            term,
+            claim,
+        } = self.snapshot(request.key, has_queue, claim).await?;
+        let waits = waits && directory.has_queue();
         let mut ticket = kept.unwrap_or_else(|| Ticket::new(&request, claim));
         ticket.waiter.limit = request.at_most.max(1);
         if claim != 0 && claim == ticket.claim && entries.of(request.owner).is_none() {
@@ -63,7 +69,7 @@ impl Store {
         let Round {
             directory, entries, ..
         } = &round;
-        if kept.is_some() {
+        if waits && kept.is_some() {
             let busy = self.busy_inside(directory, entries, ticket, seconds(request.max_silence));
             return busy.await.map(Attempt::Busy);
         }
@@ -110,10 +116,7 @@ impl Store {
                 return Ok(None);
             };
             if misses >= MISSES_BEFORE_BARRIER && !ticket.waiter.is_barrier {
-                let barrier = Waiter {
-                    is_barrier: true,
-                    ..ticket.waiter
-                };
+                let barrier = ticket.waiter.barrier();
                 round.entries = self
                     .enqueue(directory, barrier, ticket.ttl, line.own)
                     .await?;
@@ -124,9 +127,13 @@ impl Store {
                 Some(lease) => lease,
                 None => *unused.insert(self.leases.reuse_or_grant(ttl, term).await?),
             };
-            let value = Value { term, ..plan.value };
+            let value = Value {
+                term,
+                is_queued: directory.has_queue() && !entries.waiters.is_empty(),
+                ..plan.value
+            };
             let mut changes = vec![plan.key.put(value.encode(), Some(lease))];
-            changes.extend(line.own.map(|own| Keys::one(&own.key).delete()));
+            changes.extend(dequeue(directory, line.own));
             match self
                 .change(directory, plan.conditions, changes, Effect::Changes)
                 .await?
@@ -166,6 +173,7 @@ fn new_value(request: &AcquireRequest<'_>, limit: u32, other: Option<&Value>) ->
         tokens: other.map_or(request.tokens, |other| other.tokens),
         first: other.map_or(0, |other| other.first),
         is_fixed: false,
+        is_queued: false,
     }
 }
 
@@ -185,7 +193,7 @@ fn join(
     let key = Keys::one(&slots.find(|key| entries.all.iter().all(|it| it.stored.key != *key))?);
     let other = entries.ours().last();
     let mut conditions = Vec::from_iter(own.map(KeyValue::is_unchanged));
-    if other.is_none() && entries.waiters.is_empty() {
+    if other.is_none() && entries.waiters.iter().all(|(_, it)| !it.is_barrier) {
         conditions.push(all(directory).are_absent());
     } else {
         // `etcdctl lock` has no key here. It would not wait for our new one.

@@ -1,5 +1,6 @@
 //! Describes the holders of a lock. Each remaining time costs a request.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -28,10 +29,11 @@ impl Store {
 
     /// etcd has no clock that tells the age of a key.
     pub(crate) async fn details(&self, lock: &LockKey) -> Result<LockDetails, BackendError> {
-        let (entries, _) = self.read(&self.folder.directory(lock)).await?;
+        let entries = self.snapshot(lock, true, None).await?.entries;
         entries.check()?;
-        let waiters = entries.waiters.iter();
+        let (waiters, mut seen) = (entries.waiters.iter(), HashSet::new());
         let waiters = waiters
+            .filter(|(_, it)| seen.insert(it.id))
             .map(|(_, it)| WaiterDetails::new(None, Some(it.limit)))
             .collect();
         let entries = entries.holders();

@@ -12,7 +12,7 @@ mod turns;
 
 use lock_core::BackendError;
 
-use crate::client::messages::{Compare, RequestOp, Txn, TxnResponse};
+use crate::client::messages::{Compare, KeyValue, RequestOp, Txn, TxnResponse};
 use crate::client::{Client, Effect, Keys};
 use crate::entry::Entries;
 use crate::layout::{Directory, Folder};
@@ -44,12 +44,27 @@ impl Store {
 
     /// Also returns the term of etcd's leader.
     pub(crate) async fn read(&self, directory: &Directory) -> Result<(Entries, u64), BackendError> {
-        let found = self
-            .client
-            .call(all(directory).range(), Effect::None)
-            .await?;
-        let term = found.term();
-        Ok((Entries::decode(directory, found.kvs), term))
+        if !directory.has_queue() {
+            // Old versions of etcd refuse all transactions while the database is full.
+            let found = self
+                .client
+                .call(all(directory).range(), Effect::None)
+                .await?;
+            let term = found.term();
+            return Ok((Entries::decode(directory, found.kvs), term));
+        }
+        let response = self.apply(reads(directory)).await?;
+        let term = response.term();
+        Ok((Entries::decode(directory, response.into_keys()), term))
+    }
+
+    /// For operations that change no holder.
+    async fn apply(&self, success: Vec<RequestOp>) -> Result<TxnResponse, BackendError> {
+        let transaction = Txn {
+            success,
+            ..Txn::default()
+        };
+        self.client.call(transaction, Effect::None).await
     }
 
     /// Applies `changes` if all `conditions` hold. Otherwise reads the directory.
@@ -63,7 +78,7 @@ impl Store {
         let transaction = Txn {
             compare: conditions.into(),
             success: changes.into(),
-            failure: vec![all(directory).get()],
+            failure: reads(directory),
         };
         let response = self.client.call(transaction, effect).await?;
         Ok(if response.succeeded {
@@ -81,6 +96,19 @@ enum Outcome {
 
 fn all(directory: &Directory) -> Keys {
     Keys::beginning_with(directory.as_bytes())
+}
+
+fn reads(directory: &Directory) -> Vec<RequestOp> {
+    let prefixes = directory.prefixes();
+    prefixes
+        .map(|it| Keys::beginning_with(it.as_bytes()).get())
+        .collect()
+}
+
+/// Deletes a waiter's key and its barrier.
+fn dequeue(directory: &Directory, waiter: Option<&KeyValue>) -> Vec<RequestOp> {
+    let keys = waiter.iter().flat_map(|it| directory.waiter_keys(it.lease));
+    keys.map(|key| Keys::one(&key).delete()).collect()
 }
 
 fn has_no_new_key(directory: &Directory, entries: &Entries) -> Compare {

@@ -2,8 +2,9 @@
 //!
 //! A first attempt writes nothing. The waiter enters when it subscribes, or with its next attempt.
 //!
-//! Clients without the queue never get a lock that has waiters. They *claim* the next turn under a
-//! helper key. A waiter that finds a claim enters only after its end, so the queue drains.
+//! Clients without the queue race with its first waiter. If one of them wins, that waiter raises a
+//! barrier, and gets the next turn. If they keep losing, they *claim* a turn under a helper key. A
+//! waiter that finds a claim enters only after its end, so the queue drains.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
@@ -12,8 +13,8 @@ use futures_util::future::join;
 use lock_core::{AcquireRequest, BackendError, BackendErrorKind, Busy, LockKey, Place};
 
 use super::leases::seconds;
-use super::{Store, all};
-use crate::client::messages::{KeyValue, Txn};
+use super::{Store, dequeue, reads};
+use crate::client::messages::KeyValue;
 use crate::client::{Effect, Keys};
 use crate::entry::{Entries, Waiter};
 use crate::layout::Directory;
@@ -70,41 +71,51 @@ impl Ticket {
     }
 }
 
+/// A lock at one revision.
+pub(super) struct Snapshot {
+    pub(super) directory: Directory,
+    pub(super) entries: Entries,
+    pub(super) term: u64,
+    /// The revision of the lock's claim, or 0.
+    pub(super) claim: i64,
+}
+
 impl Store {
-    /// Reads the directory, the term, and the revision of the lock's claim or 0.
-    pub(super) async fn read_with_claim(
+    /// A user that has a permission for the lock's directory alone reads no queue and no claim.
+    pub(super) async fn snapshot(
         &self,
-        directory: &Directory,
+        lock: &LockKey,
+        has_queue: bool,
         claim: Option<LockKey>,
-    ) -> Result<(Entries, u64, i64), BackendError> {
-        if let Some(claim) = claim {
-            let claim = self.folder.directory(&claim).slot(0);
-            let success = vec![all(directory).get(), Keys::one(&claim).get()];
-            match self
-                .client
-                .call(
-                    Txn {
-                        success,
-                        ..Txn::default()
-                    },
-                    Effect::None,
-                )
-                .await
-            {
+    ) -> Result<Snapshot, BackendError> {
+        if has_queue {
+            let directory = self.folder.directory_and_queue(lock);
+            let claim = claim.map(|it| self.folder.directory(&it).slot(0));
+            let mut reads = reads(&directory);
+            reads.extend(claim.iter().map(|it| Keys::one(it).get()));
+            match self.apply(reads).await {
                 Ok(response) => {
                     let (term, mut keys) = (response.term(), response.into_keys());
-                    let claim = keys
-                        .pop_if(|it| it.key == claim)
-                        .map_or(0, |it| it.create_revision);
-                    return Ok((Entries::decode(directory, keys), term, claim));
+                    let claim = keys.pop_if(|it| Some(&it.key) == claim.as_ref());
+                    return Ok(Snapshot {
+                        entries: Entries::decode(&directory, keys),
+                        claim: claim.map_or(0, |it| it.create_revision),
+                        directory,
+                        term,
+                    });
                 }
-                // The user may have a permission for the lock alone.
                 Err(error) if error.kind() == BackendErrorKind::Permanent => {}
                 Err(error) => return Err(error),
             }
         }
-        let (entries, term) = self.read(directory).await?;
-        Ok((entries, term, 0))
+        let directory = self.folder.directory(lock);
+        let (entries, term) = self.read(&directory).await?;
+        Ok(Snapshot {
+            directory,
+            entries,
+            term,
+            claim: 0,
+        })
     }
 
     /// Puts the waiter at the back, and deletes its `old` key. Returns the directory after that.
@@ -117,21 +128,16 @@ impl Store {
     ) -> Result<Entries, BackendError> {
         // A lease that a former leader revokes only costs a place, so the term does not matter.
         let (lease, _) = self.waiter_leases.reuse_or_grant(ttl, 0).await?;
-        let mut success = Vec::from_iter(old.map(|it| Keys::one(&it.key).delete()));
-        success.push(Keys::one(&directory.waiter(lease)).put(waiter.encode(), Some(lease)));
-        success.push(all(directory).get());
-        let mut response = self
-            .client
-            .call(
-                Txn {
-                    success,
-                    ..Txn::default()
-                },
-                Effect::None,
-            )
-            .await?;
-        let found = response.responses.pop().unwrap_or_default();
-        Ok(Entries::decode(directory, found.into_keys()))
+        let key = directory.waiter(lease, waiter.is_barrier);
+        let mut operations = dequeue(directory, old);
+        // A late copy may have given this lease another key, which would block the waiter.
+        let stale = directory.waiter_keys(lease).filter(|it| *it != key);
+        operations.extend(stale.map(|it| Keys::one(&it).delete()));
+        operations.push(Keys::one(&key).put(waiter.encode(), Some(lease)));
+        operations.extend(reads(directory));
+        let responses = self.apply(operations).await?.responses.into_iter();
+        let found = responses.filter_map(|it| it.found).flat_map(|it| it.kvs);
+        Ok(Entries::decode(directory, found.collect()))
     }
 
     /// The answer to a waiter that stays outside the queue for now.
@@ -161,6 +167,12 @@ impl Store {
             if let Some(own) = line.own.filter(|_| !line.must_go_back())
                 && self.client.keep_alive(own.lease, Effect::None).await?.ttl > 0
             {
+                if line.needs_barrier() {
+                    let key = Keys::one(&directory.waiter(own.lease, true));
+                    let put = key.put(ticket.waiter.barrier().encode(), Some(own.lease));
+                    self.change(directory, [own.is_unchanged()], [put], Effect::None)
+                        .await?;
+                }
                 return Ok(());
             }
             self.enqueue(directory, ticket.waiter, ttl, line.own)
@@ -178,7 +190,7 @@ impl Store {
     ) -> Result<(), BackendError> {
         let (entries, _) = self.read(directory).await?;
         for (stored, _) in entries.waiters.iter().filter(|(_, it)| it.id == waiter.id) {
-            let deletion = [Keys::one(&stored.key).delete()];
+            let deletion = dequeue(directory, Some(stored));
             self.change(directory, [stored.is_unchanged()], deletion, Effect::None)
                 .await?;
         }

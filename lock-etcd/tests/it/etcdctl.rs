@@ -1,6 +1,6 @@
 //! Our locks and those of `etcdctl lock` exclude each other.
 
-use lock_core::{ForceRelease as _, LockBackend as _, Locks};
+use lock_core::{AcquireRequest, ForceRelease as _, LockBackend as _, Locks};
 use lock_testkit::server::{Directory, Process};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{sleep, timeout};
@@ -132,14 +132,33 @@ async fn our_waiter_goes_behind_a_later_etcdctl() {
         tokio::task::JoinSet::new(),
     );
     waiter.spawn(async move { lock.acquire().await });
-    eventually("it is queued", async || {
-        keys_in("/etcdctl/back/").len() == 2
-    })
-    .await;
+    eventually("it is queued", async || keys_in("/etcdctl/back").len() == 2).await;
     let etcdctl = Etcdctl::lock("back").await;
     guard.release().await.unwrap();
     etcdctl.gets_the_lock().await;
     assert!(timeout(2 * SECOND, waiter.join_next()).await.is_err());
     etcdctl.unlock();
     assert!(waiter.join_next().await.unwrap().unwrap().is_ok());
+}
+
+#[tokio::test]
+async fn a_barrier_gives_way_to_etcdctl() {
+    need_etcd!();
+    let (client, key, next) = (connect(&url()).await, key("barrier"), owner());
+    let holder = take(&client, &key, LASTING).await;
+    let place = enqueue(&client, &key).await;
+    let request = AcquireRequest::new(&key, &next, LASTING).with_place(Some(&place));
+    client.release(&key, &holder).await.unwrap();
+    let holder = take(&client.clone().without_wakeups(), &key, LASTING).await;
+    assert!(!is_granted(&client, request).await);
+    assert_eq!(keys_in("/etcdctl/barrier/").len(), 2);
+    let etcdctl = Etcdctl::lock("barrier").await;
+    client.release(&key, &holder).await.unwrap();
+    assert!(!is_granted(&client, request).await);
+    etcdctl.gets_the_lock().await;
+    etcdctl.unlock();
+    eventually("it is our turn", async || {
+        is_granted(&client, request).await
+    })
+    .await;
 }

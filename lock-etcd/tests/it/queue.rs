@@ -1,6 +1,7 @@
 //! The FIFO queue.
 
 use futures_util::FutureExt as _;
+use lock_core::backend::UNLIMITED;
 use lock_core::{AcquireRequest, Attempt, DistributedLock, LockBackend as _};
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::task::JoinSet;
@@ -47,14 +48,45 @@ async fn a_distant_reader_and_a_writer_get_their_turns_beside_nearby_readers() {
     assert!(nearby.try_join_next().is_none());
 }
 
-/// Versions without the queue claim their turn in the same way.
+/// Versions without the queue behave in the same way.
 #[tokio::test]
 async fn a_client_outside_the_queue_does_not_starve() {
     need_etcd!();
-    let mut queued = contend("claimed", |lock| lock).await;
     let outside = lock_core::Locks::new(connect(&url()).await.without_wakeups()).with_wait(BOUND);
+    let mut queued = contend("claimed", |lock| lock).await;
     drop(outside.lock("claimed").acquire().await.unwrap());
     assert!(queued.try_join_next().is_none());
+}
+
+#[tokio::test]
+async fn a_client_outside_the_queue_can_overtake_each_waiter_once() {
+    need_etcd!();
+    let (client, outside) = (
+        connect(&url()).await,
+        connect(&url()).await.without_wakeups(),
+    );
+    for limit in [1, 2, UNLIMITED] {
+        let (name, stranger) = (format!("overtaken-{limit}"), owner());
+        let key = key(&name);
+        let mut holder = take(&client, &key, LASTING).await;
+        let places = [enqueue(&client, &key).await, enqueue(&client, &key).await];
+        let overtake = AcquireRequest::new(&key, &stranger, LASTING).with_at_most(limit);
+        for place in &places {
+            let next = owner();
+            let request = AcquireRequest::new(&key, &next, LASTING).with_place(Some(place));
+            assert!(!is_granted(&client, request).await);
+            client.release(&key, &holder).await.unwrap();
+            // df5f7b8 needs an empty directory.
+            assert_eq!(keys_in(&format!("/queue/{name}/")), [""; 0]);
+            assert!(is_granted(&outside, overtake).await);
+            assert!(!is_granted(&client, request).await);
+            outside.release(&key, &stranger).await.unwrap();
+            assert!(!is_granted(&outside, overtake).await);
+            assert!(is_granted(&client, request).await);
+            holder = next;
+        }
+        assert_eq!(keys_in(&format!("/queue/{name}")).len(), 1);
+    }
 }
 
 #[tokio::test]
@@ -74,7 +106,7 @@ async fn a_release_wakes_only_the_first_waiter_and_a_dead_one_is_skipped() {
         let place = busy.place.unwrap();
         waiters.push((wakeups.subscribe(&key, Some(&place)).await.unwrap(), place));
     }
-    let values = SHARED.cli(&["get", "--prefix", "/queue/woken/"]);
+    let values = SHARED.cli(&["get", "--prefix", "/queue/woken%queue/"]);
     assert!(values.contains("fencelock waiter=") && values.contains(" limit=1 barrier=false"));
     client.release(&key, &holder).await.unwrap();
     timeout(BOUND, waiters[0].0.notified()).await.unwrap();
@@ -83,5 +115,5 @@ async fn a_release_wakes_only_the_first_waiter_and_a_dead_one_is_skipped() {
     wakeups.leave(&key, &waiters[0].1).await.unwrap();
     timeout(BOUND, waiters[2].0.notified()).await.unwrap();
     assert!(is_granted(&client, request.with_place(Some(&waiters[2].1))).await);
-    assert_eq!(keys_in("/queue/woken/"), ["/queue/woken/fencelock-0"]);
+    assert_eq!(keys_in("/queue/woken"), ["/queue/woken/fencelock-0"]);
 }

@@ -125,3 +125,15 @@ pub(crate) fn leases_in(fields: &str) -> Vec<String> {
         .map(|it| format!("{:x}", it.parse::<i64>().unwrap()))
         .collect()
 }
+
+/// Enters the queue of a busy lock, and stays there without further attempts.
+pub(crate) async fn enqueue(client: &EtcdBackend, key: &LockKey) -> lock_core::Place {
+    let owner = owner();
+    let mut request = AcquireRequest::new(key, &owner, LASTING);
+    request.max_silence = LASTING;
+    let Attempt::Busy(busy) = client.try_acquire(request).await.unwrap() else {
+        panic!("the lock is free");
+    };
+    assert!(!is_granted(client, request.with_place(busy.place.as_ref())).await);
+    busy.place.unwrap()
+}

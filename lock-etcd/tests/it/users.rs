@@ -73,6 +73,22 @@ async fn the_rights_of_the_guide_are_enough_and_each_refusal_says_why() {
 }
 
 #[tokio::test]
+async fn a_permission_for_one_directory_is_enough_to_wait_without_the_queue() {
+    need_etcd!();
+    let server = EtcdServer::start();
+    require_login(&server, "secret");
+    let url = url(&server, "app:secret@", "");
+    let guard = locks(&url).await.lock("/locks").acquire().await.unwrap();
+    let lock = locks(&url).await.lock("/locks");
+    assert!(lock.try_acquire().await.unwrap_err().is_busy());
+    let (next, ()) = tokio::join!(lock.acquire(), async {
+        sleep(SECOND).await;
+        guard.release().await.unwrap();
+    });
+    assert!(next.unwrap().is_held());
+}
+
+#[tokio::test]
 async fn a_token_that_has_ended_is_replaced_without_an_error() {
     need_etcd!();
     let server = EtcdServer::start_with(&["--auth-token-ttl=3"]);
