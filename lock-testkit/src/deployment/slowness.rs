@@ -16,18 +16,23 @@ use crate::tcp_proxy::{LateCopy, TcpProxy};
 const LATENCY: Duration = Duration::from_secs(4);
 
 /// Each operation takes 4 s, for longer than a ttl; with `FENCELOCK_LONG`, for two minutes. A
-/// holder and a reader keep their locks, a caller that waits gets a free lock, and its release gets
-/// through. Each client has connected before.
+/// holder, a reader and a holder of 32 locks keep them, a caller that waits gets a free lock, and
+/// its release gets through. Each client has connected before.
 pub async fn locks_outlast_slow_answers(servers: Servers) {
     let slow_down = |proxy: &TcpProxy| proxy.set_delay(LATENCY / 2 / servers.0.round_trips());
     let other = servers.direct().await;
-    let holder = async |is_reader: bool| {
+    let holder = async |count: usize, is_reader: bool| {
         let (client, network) = servers.proxied().await;
-        let lock = new_lock(&Locks::new(client));
-        let guard = hold(&if is_reader { lock.shared() } else { lock }).await;
+        let (locks, mut guards) = (Locks::new(client), Vec::new());
+        for _ in 0..count {
+            let lock = new_lock(&locks);
+            guards.push(hold(&if is_reader { lock.shared() } else { lock }).await);
+        }
         network.each(slow_down);
         sleep(scaled(35, 120) * SECOND).await;
-        assert_entry_outlives(&other, &guard).await;
+        for guard in &guards {
+            assert_entry_outlives(&other, guard).await;
+        }
     };
     let waiter = async {
         let (client, network) = servers.proxied().await;
@@ -44,8 +49,9 @@ pub async fn locks_outlast_slow_answers(servers: Servers) {
         .await;
     };
     tokio::join!(
-        Box::pin(holder(false)),
-        Box::pin(holder(other.capabilities().shared)),
+        Box::pin(holder(1, false)),
+        Box::pin(holder(32, false)),
+        Box::pin(holder(1, other.capabilities().shared)),
         Box::pin(waiter)
     );
 }
