@@ -37,10 +37,17 @@ pub async fn pay(State(locks): State<Locks>, Path(order): Path<u64>) -> Response
     let under_way = PAYMENTS.read().await;
     let charging = tokio::spawn(async move {
         let _under_way = under_way;
-        guard.run(charge(order)).await
+        // `run` also fails if the lock is lost just as the charge ends. The order is paid then.
+        let mut is_paid = false;
+        let paying = async {
+            charge(order).await;
+            is_paid = true;
+        };
+        let _ = guard.run(paying).await;
+        is_paid
     });
     match charging.await {
-        Ok(Ok(())) => StatusCode::OK.into_response(),
+        Ok(true) => StatusCode::OK.into_response(),
         _ => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }

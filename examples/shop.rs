@@ -181,6 +181,7 @@ async fn process_payment(State(shop): State<Arc<Shop>>, Path(order_id): Path<Str
         .try_acquire()
         .await
         .map_err(busy_is(StatusCode::CONFLICT))?;
+    let mut is_paid = false;
     let pay = async {
         if shop
             .files
@@ -192,10 +193,12 @@ async fn process_payment(State(shop): State<Arc<Shop>>, Path(order_id): Path<Str
         }
         shop.work().await;
         shop.files.append("payments", order)?;
+        is_paid = true;
         Ok::<_, Refusal>("paid")
     };
-    // Cancelled if the lock is lost.
-    let status = guard.run(pay).await??;
+    // Cancelled if the lock is lost. A loss just after the payment does not undo it.
+    let outcome = guard.run(pay).await;
+    let status = if is_paid { "paid" } else { outcome?? };
     let token = guard.fencing_token().map(u64::from);
     // A release that fails is tried again in the background.
     let _ = guard.release().await;
