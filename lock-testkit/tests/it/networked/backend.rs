@@ -36,29 +36,29 @@ impl LockBackend for Client {
         &self,
         renewals: &'a [RenewRequest<'a>],
     ) -> Vec<Result<Ownership, BackendError>> {
-        let mut answers = Vec::new();
-        for &RenewRequest {
-            key,
-            owner,
-            ttl,
-            how,
-            ..
-        } in renewals
-        {
-            let text = format!("renew {key} {}", owner.expose());
-            let (key, owner) = (key.clone(), owner.clone());
-            let was_idle = self.last_request.lock().unwrap().elapsed() > Duration::from_secs(5);
-            let is_repeated = was_idle && self.flaw == ClientFlaw::RepeatsRenewalsAfterAPause;
-            let answer = self.call(text, is_repeated, move |backend| {
-                let (key, owner) = (key.clone(), owner.clone());
-                async move {
-                    let renewal = [RenewRequest::new(&key, &owner, ttl, how)];
-                    backend.renew(&renewal).await.remove(0)
-                }
-            });
-            answers.push(answer.await);
-        }
+        let named = renewals
+            .iter()
+            .map(|it| format!("renew {} {}", it.key, it.owner.expose()));
+        let text = named.collect::<Vec<_>>().join(" ");
+        let owned = renewals
+            .iter()
+            .map(|it| (it.key.clone(), it.owner.clone(), it.ttl, it.how));
+        let owned: Vec<_> = owned.collect();
+        let was_idle = self.last_request.lock().unwrap().elapsed() > Duration::from_secs(5);
+        let is_repeated = was_idle && self.flaw == ClientFlaw::RepeatsRenewalsAfterAPause;
+        let answers = self.call(text, is_repeated, move |backend| {
+            let owned = owned.clone();
+            async move {
+                let batch: Vec<_> = owned
+                    .iter()
+                    .map(|(key, owner, ttl, how)| RenewRequest::new(key, owner, *ttl, *how))
+                    .collect();
+                Ok(backend.renew(&batch).await)
+            }
+        });
         answers
+            .await
+            .unwrap_or_else(|error| vec![Err(error); renewals.len()])
     }
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
