@@ -1,8 +1,8 @@
 //! The keys of a lock in etcd. They are a stored format.
 //!
 //! As with `etcdctl lock`, each holder has one key in the directory `<folder><lock>/`. Our keys
-//! there are `fencelock-<slot>`. Those of etcd's Go client are their leases in hex, and so are those
-//! of our waiters in `<folder><lock>%queue/`. In the directory they would starve older versions.
+//! there are `fencelock-<slot>`. Those of etcd's Go client are their leases in hex. So are those of
+//! our waiters in `<folder><lock>%queue/`. In the directory they would starve older versions.
 
 use lock_core::LockKey;
 
