@@ -235,6 +235,15 @@ impl Entries {
         all.filter_map(|entry| Some((&entry.stored, entry.value.as_ref()?)))
     }
 
+    /// The newest key of etcd's Go client.
+    pub(crate) fn newest_foreign(&self) -> Option<&KeyValue> {
+        let newest = self
+            .all
+            .iter()
+            .rfind(|it| it.value.is_none() && !it.is_nested);
+        newest.map(|it| &it.stored)
+    }
+
     pub(crate) fn of(&self, owner: &Owner) -> Option<(&KeyValue, &Value)> {
         self.ours().find(|(_, value)| value.owner == owner.expose())
     }

@@ -11,7 +11,7 @@ pub(crate) struct Line<'a> {
     limit: u32,
     /// The caller's key. Without one, the caller comes last.
     pub(crate) own: Option<&'a KeyValue>,
-    has_barrier: bool,
+    barrier: Option<&'a KeyValue>,
     ahead: Vec<&'a (KeyValue, Waiter)>,
 }
 
@@ -19,14 +19,13 @@ impl<'a> Line<'a> {
     pub(crate) fn new(entries: &'a Entries, caller: Waiter) -> Self {
         let waiters = entries.waiters.iter();
         let ahead: Vec<_> = waiters.take_while(|(_, it)| it.id != caller.id).collect();
+        let mut waiters = entries.waiters.iter();
+        let barrier = waiters.find(|(_, it)| it.id == caller.id && it.is_barrier);
         Self {
             entries,
             limit: caller.limit,
             own: entries.waiters.get(ahead.len()).map(|(stored, _)| stored),
-            has_barrier: entries
-                .waiters
-                .iter()
-                .any(|(_, it)| it.id == caller.id && it.is_barrier),
+            barrier: barrier.map(|(stored, _)| stored),
             ahead,
         }
     }
@@ -56,17 +55,16 @@ impl<'a> Line<'a> {
             let mut holders = self.entries.ours();
             holders.any(|(key, it)| !it.is_queued && key.create_revision > own.create_revision)
         });
-        is_overtaken && self.ahead.is_empty() && !self.has_barrier && !self.has_foreign_key()
+        let is_foreign =
+            self.entries.ours().next().is_none() && self.entries.newest_foreign().is_some();
+        (is_overtaken || is_foreign) && self.ahead.is_empty() && self.barrier.is_none()
     }
 
-    /// Whether `etcdctl lock` may wait for the caller's barrier. That command waits only for older
-    /// keys, so it would not wait for the key of our grant.
+    /// Whether `etcdctl lock` waits for the caller's barrier. That command waits only for older
+    /// keys, so it would not wait for the key of our grant. The caller has missed its turn then,
+    /// and must not block the queue if it is too slow for any turn.
     pub(crate) fn must_go_back(&self) -> bool {
-        self.has_barrier && self.has_foreign_key()
-    }
-
-    fn has_foreign_key(&self) -> bool {
-        let mut all = self.entries.all.iter();
-        all.any(|it| it.value.is_none() && !it.is_nested)
+        let keys = self.barrier.zip(self.entries.newest_foreign());
+        keys.is_some_and(|(barrier, foreign)| foreign.create_revision > barrier.create_revision)
     }
 }

@@ -52,6 +52,10 @@ impl Store {
         let waits = waits && directory.has_queue();
         let mut ticket = kept.unwrap_or_else(|| Ticket::new(&request, claim));
         ticket.waiter.limit = request.at_most.max(1);
+        if entries.newest_foreign().is_some() {
+            // `etcdctl lock` ignores the claim, which may therefore never end.
+            ticket.claim = 0;
+        }
         if claim != 0 && claim == ticket.claim && entries.of(request.owner).is_none() {
             entries.check()?;
             return self.busy_outside(&entries, ticket).await.map(Attempt::Busy);

@@ -162,3 +162,22 @@ async fn a_barrier_gives_way_to_etcdctl() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_slow_waiter_or_a_claim_that_loses_to_etcdctl_blocks_no_other_waiter() {
+    need_etcd!();
+    let (client, key, next) = (connect(&url()).await, key("slow"), owner());
+    let request = AcquireRequest::new(&key, &next, LASTING);
+    let first = Etcdctl::lock("slow").await;
+    let slow = enqueue(&client, &key).await;
+    take(&client, &key.__helper("next").unwrap(), LASTING).await;
+    let quick = enqueue(&client, &key).await;
+    assert!(!is_granted(&client, request.with_place(Some(&slow))).await);
+    let second = Etcdctl::lock("slow").await;
+    first.unlock();
+    assert!(!is_granted(&client, request.with_place(Some(&slow))).await);
+    second.gets_the_lock().await;
+    second.unlock();
+    let request = request.with_place(Some(&quick));
+    eventually("it is granted", async || is_granted(&client, request).await).await;
+}
