@@ -133,7 +133,7 @@ impl MysqlBackendBuilder {
         login.tls()?;
         let no_thread = || BackendError::transient("the system has no thread left");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
-        let table = Table(Reconnecting::on(runtime.clone(), Server(Arc::new(login))));
+        let table = Table::new(Reconnecting::on(runtime.clone(), Server(Arc::new(login))));
         let backend = RecordBackend::new(Rows::new(table, runtime));
         Ok(MysqlBackend(Arc::new(match self.margin {
             Some(margin) => backend.with_margin(margin),

@@ -7,7 +7,7 @@ use crate::table::Table;
 use crate::url::Mode;
 
 pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
-    if let Err(error) = table.0.get().await {
+    if let Err(error) = table.server.get().await {
         let mut finding = Finding::not_connected(&error);
         finding.advice = error.advice().map(Into::into).or(finding.advice);
         return vec![finding];

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 use std::fmt::{self, Display};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::backend::kit::Reconnecting;
@@ -21,12 +23,15 @@ const DAY: u64 = 86_400_000_000;
 
 pub(crate) const DEFINITION: &str = include_str!("table.sql");
 
-const LAYOUT: &str = "InnoDB ends:bigint,name:varbinary(512),record:mediumblob,\
-                      version:bigint unsigned,written:bigint";
+const LAYOUT: &str = "InnoDB, PRIMARY KEY (name), ends:bigint,name:varbinary(512),\
+                      record:mediumblob,version:bigint unsigned,written:bigint";
 
 /// It displays its quoted name.
 #[derive(Debug, Clone)]
-pub(crate) struct Table(pub(crate) Reconnecting<Server>);
+pub(crate) struct Table {
+    pub(crate) server: Reconnecting<Server>,
+    is_checked: Arc<AtomicBool>,
+}
 
 #[derive(Clone)]
 pub(crate) struct Write {
@@ -41,12 +46,19 @@ pub(crate) type Update = (Write, u64);
 type RowsByName = HashMap<String, Stored<u64>>;
 
 impl Table {
+    pub(crate) fn new(server: Reconnecting<Server>) -> Self {
+        Self {
+            server,
+            is_checked: Arc::default(),
+        }
+    }
+
     pub(crate) fn url(&self) -> &Url {
-        &self.0.connector().0.url
+        &self.server.connector().0.url
     }
 
     pub(crate) async fn query(&self, text: String) -> Result<Reply, Failure> {
-        query(&self.0, text).await
+        query(&self.server, text).await
     }
 
     pub(crate) async fn create(&self) -> Result<(), BackendError> {
@@ -60,16 +72,24 @@ impl Table {
 
     pub(crate) async fn check_layout(&self) -> Result<(), BackendError> {
         self.select("WHERE FALSE".into()).await?;
+        self.compare_layout().await
+    }
+
+    async fn compare_layout(&self) -> Result<(), BackendError> {
         let name = &self.url().table;
         let is_ours = format!("table_schema = DATABASE() AND table_name = '{name}'");
         let text = format!(
             "SELECT (SELECT engine FROM information_schema.tables WHERE {is_ours}), \
-             GROUP_CONCAT(column_name, ':', IF(column_key = 'PRI', column_type, data_type), \
+             (SELECT IFNULL(CONCAT('PRIMARY KEY (', GROUP_CONCAT(column_name, \
+             IFNULL(CONCAT('(', sub_part, ')'), '')), ')'), 'no primary key') \
+             FROM information_schema.statistics WHERE {is_ours} AND index_name = 'PRIMARY'), \
+             GROUP_CONCAT(column_name, ':', IF(column_name = 'name', column_type, data_type), \
              IF(column_type LIKE '%unsigned', ' unsigned', '') ORDER BY column_name) \
              FROM information_schema.columns WHERE {is_ours}"
         );
-        let layout = self.query(text).await?.rows.concat().join(" ");
+        let layout = self.query(text).await?.rows.concat().join(", ");
         if layout == LAYOUT {
+            self.is_checked.store(true, Ordering::Relaxed);
             return Ok(());
         }
         let error = BackendError::permanent(format!("the table has {layout}, and needs {LAYOUT}"));
@@ -87,11 +107,16 @@ impl Table {
         )
     }
 
-    /// Fails on a table without a primary key, where two clients could both insert a lock.
+    /// The first read checks the layout: with another primary key, two clients could insert a lock.
     pub(crate) async fn read(&self, keys: &[LockKey]) -> Result<RowsByName, BackendError> {
         let names = Vec::from_iter(keys.iter().map(|key| Hex(key.as_str()).to_string())).join(",");
-        self.select(format!("FORCE INDEX (PRIMARY) WHERE name IN ({names})"))
-            .await
+        let rows = self
+            .select(format!("FORCE INDEX (PRIMARY) WHERE name IN ({names})"))
+            .await?;
+        if !self.is_checked.load(Ordering::Relaxed) {
+            self.compare_layout().await?;
+        }
+        Ok(rows)
     }
 
     pub(crate) async fn list(&self, prefix: &str) -> Result<RowsByName, BackendError> {

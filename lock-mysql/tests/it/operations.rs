@@ -154,20 +154,19 @@ async fn a_table_with_another_layout_is_refused() {
     for (table, change) in [
         ("signed", "MODIFY version BIGINT"),
         ("keyless", "DROP PRIMARY KEY"),
+        ("pair", "DROP PRIMARY KEY, ADD PRIMARY KEY (name, version)"),
+        ("short", "DROP PRIMARY KEY, ADD PRIMARY KEY (name(3))"),
+        ("orm", "DROP PRIMARY KEY, ADD id SERIAL PRIMARY KEY"),
     ] {
         let url = format!("{}?table={table}", SHARED.url());
-        let backend = MysqlBackend::connect(url).await.unwrap();
+        let backend = MysqlBackend::connect(&url).await.unwrap();
         backend.create_table().await.unwrap();
         SHARED.sql(&format!("ALTER TABLE shop.{table} {change}"));
         let error = backend.create_table().await.unwrap_err();
         assert!(error.to_string().contains("MysqlBackend::TABLE"), "{error}");
-        if table == "keyless" {
-            Locks::new(backend)
-                .lock("k")
-                .try_acquire()
-                .await
-                .unwrap_err();
-        }
+        let locks = Locks::new(MysqlBackend::connect(url).await.unwrap());
+        let error = locks.lock("k").try_acquire().await.unwrap_err();
+        assert!(!error.is_retryable(), "{error}");
     }
 }
 
