@@ -112,22 +112,19 @@ pub async fn a_deleted_entry_cannot_replace_the_next_one<F: Fixture>(fixture: F)
     );
 }
 
-/// A process with a wall clock that is ten minutes ahead finds a held lock busy. It needs
-/// `faketime`, and is skipped without it.
+/// A process with a wall clock that is ten minutes ahead finds a held lock busy, and one that is as
+/// far behind keeps its lock. It needs `faketime`, and is skipped without it.
 pub async fn a_client_with_a_wrong_clock_gets_no_held_lock<F: Fixture>(fixture: F) {
     const NAME: &str = "FENCELOCK_CASE_KEY";
+    const ADVICE: &str = "entries must begin and end by the store's clock, and not by the client's";
+    let is_busy = async |key: &LockKey| {
+        let answer = attempt(&fixture.client().await, key, &owner(), 8 * HOLD).await;
+        matches!(answer, Attempt::Busy(_))
+    };
     if let Some(child) = ChildContext::from_env() {
         let key = LockKey::with_prefix(fixture.prefix(), env::var(NAME).expect("a name"));
-        let answer = attempt(
-            &fixture.client().await,
-            &key.expect("a key"),
-            &owner(),
-            HOLD,
-        )
-        .await;
-        let advice = "entries must end by the store's clock, and not by the client's";
-        assert!(matches!(answer, Attempt::Busy(_)), "{advice}");
-        return fs::write(child.directory.join("done"), "").expect("a file can be written");
+        let answer = is_busy(&key.expect("a key")).await.to_string();
+        return fs::write(child.directory.join("busy"), answer).expect("a file can be written");
     }
     let library = Command::new("faketime")
         .args(["-m", "now", "printenv", "LD_PRELOAD"])
@@ -135,19 +132,26 @@ pub async fn a_client_with_a_wrong_clock_gets_no_held_lock<F: Fixture>(fixture: 
     let Some(library) = library.ok().filter(|it| it.status.success()) else {
         return skip("faketime is not installed");
     };
-    let (key, library) = (key(&fixture, "k"), String::from_utf8_lossy(&library.stdout));
-    take(&fixture, &fixture.client().await, &key, &owner(), 8 * HOLD).await;
-    let variables = [
-        (NAME, key.name()),
-        ("LD_PRELOAD", library.trim()),
-        // S3 refuses a client that is 15 minutes ahead.
-        ("FAKETIME", "+10m"),
-        ("DONT_FAKE_MONOTONIC", "1"),
-    ];
-    let mut child = ChildProcesses::start_with(&fixture, 1, &variables);
-    child.end().await;
+    let library = String::from_utf8_lossy(&library.stdout);
+    let is_busy_with_skew = async |key: &LockKey, skew| {
+        let variables = [
+            (NAME, key.name()),
+            ("LD_PRELOAD", library.trim()),
+            ("FAKETIME", skew),
+            ("DONT_FAKE_MONOTONIC", "1"),
+        ];
+        let mut child = ChildProcesses::start_with(&fixture, 1, &variables);
+        child.end().await;
+        let answer = fs::read_to_string(child.directory().join("busy"));
+        answer.expect("the other process has run the case") == "true"
+    };
+    let (ours, theirs) = (key(&fixture, "ours"), key(&fixture, "theirs"));
+    take(&fixture, &fixture.client().await, &ours, &owner(), 8 * HOLD).await;
+    // S3 refuses a skew of 15 minutes.
+    assert!(is_busy_with_skew(&ours, "+10m").await, "{ADVICE}");
     assert!(
-        child.directory().join("done").exists(),
-        "the other process has not run the case"
+        !is_busy_with_skew(&theirs, "-10m").await,
+        "a free lock is busy"
     );
+    assert!(is_busy(&theirs).await, "{ADVICE}");
 }

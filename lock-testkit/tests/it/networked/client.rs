@@ -39,7 +39,8 @@ pub(super) enum ClientFlaw {
 }
 use ClientFlaw::*;
 
-/// Clones are the same client. It has one connection for requests, and one for each subscription.
+/// Clones are the same client. It keeps one connection for requests, and opens one for each
+/// concurrent request and each subscription.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) store: Arc<Store>,
@@ -147,7 +148,8 @@ impl Client {
     }
 
     async fn send(&self, request: &str) -> Result<(), BackendError> {
-        let mut slot = self.wire.lock().await;
+        let (mut shared, mut extra) = (self.wire.try_lock(), None);
+        let slot = shared.as_deref_mut().unwrap_or(&mut extra);
         // The connection closes with this call, unless it is put back.
         let is_usable = |wire: &Wire| self.flaw == UsesClosedConnections || !wire.is_closed();
         let mut wire = match slot.take().filter(is_usable) {
