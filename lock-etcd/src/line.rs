@@ -49,22 +49,28 @@ impl<'a> Line<'a> {
         self.own.and(Some(nearest))
     }
 
-    /// Whether the caller is first, and a client that ignores the queue has overtaken it.
-    pub(crate) fn needs_barrier(&self) -> bool {
-        let is_overtaken = self.own.is_some_and(|own| {
-            let mut holders = self.entries.ours();
-            holders.any(|(key, it)| !it.is_queued && key.create_revision > own.create_revision)
-        });
-        let is_foreign =
-            self.entries.ours().next().is_none() && self.entries.newest_foreign().is_some();
-        (is_overtaken || is_foreign) && self.ahead.is_empty() && self.barrier.is_none()
+    /// What the first waiter writes: a barrier if a client that ignores the queue has overtaken it.
+    /// While `etcdctl lock` holds the lock, it rewrites its key once, to mark that it is next.
+    pub(crate) fn next_write(&self, caller: Waiter) -> Option<Waiter> {
+        let own = self
+            .own
+            .filter(|_| self.ahead.is_empty() && self.barrier.is_none())?;
+        let mut holders = self.entries.ours().peekable();
+        if holders.peek().is_none() {
+            let is_marked = own.mod_revision > own.create_revision;
+            return (!is_marked && self.entries.newest_foreign().is_some()).then_some(caller);
+        }
+        holders
+            .any(|(key, it)| !it.is_queued && key.create_revision > own.create_revision)
+            .then(|| caller.barrier())
     }
 
-    /// Whether `etcdctl lock` waits for the caller's barrier. That command waits only for older
-    /// keys, so it would not wait for the key of our grant. The caller has missed its turn then,
-    /// and must not block the queue if it is too slow for any turn.
+    /// Whether `etcdctl lock` has come after the caller's barrier or mark. It waits for a barrier,
+    /// but would not wait for the newer key of our grant. After a mark, the caller has missed its
+    /// turn, and must not block the queue if it is too slow for any.
     pub(crate) fn must_go_back(&self) -> bool {
-        let keys = self.barrier.zip(self.entries.newest_foreign());
-        keys.is_some_and(|(barrier, foreign)| foreign.create_revision > barrier.create_revision)
+        let mark = self.own.filter(|it| it.mod_revision > it.create_revision);
+        let keys = self.barrier.or(mark).zip(self.entries.newest_foreign());
+        keys.is_some_and(|(ours, foreign)| foreign.create_revision > ours.mod_revision)
     }
 }

@@ -167,9 +167,9 @@ impl Store {
             if let Some(own) = line.own.filter(|_| !line.must_go_back())
                 && self.client.keep_alive(own.lease, Effect::None).await?.ttl > 0
             {
-                if line.needs_barrier() {
-                    let key = Keys::one(&directory.waiter(own.lease, true));
-                    let put = key.put(ticket.waiter.barrier().encode(), Some(own.lease));
+                if let Some(waiter) = line.next_write(ticket.waiter) {
+                    let key = Keys::one(&directory.waiter(own.lease, waiter.is_barrier));
+                    let put = key.put(waiter.encode(), Some(own.lease));
                     self.change(directory, [own.is_unchanged()], [put], Effect::None)
                         .await?;
                 }

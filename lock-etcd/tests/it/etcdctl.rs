@@ -173,6 +173,8 @@ async fn a_slow_waiter_or_a_claim_that_loses_to_etcdctl_blocks_no_other_waiter()
     take(&client, &key.__helper("next").unwrap(), LASTING).await;
     let quick = enqueue(&client, &key).await;
     assert!(!is_granted(&client, request.with_place(Some(&slow))).await);
+    // Older versions can still race for the next turn.
+    assert_eq!(keys_in("/etcdctl/slow/").len(), 1);
     let second = Etcdctl::lock("slow").await;
     first.unlock();
     assert!(!is_granted(&client, request.with_place(Some(&slow))).await);
