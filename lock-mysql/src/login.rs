@@ -29,7 +29,7 @@ pub(crate) const PACE: Duration = Duration::from_secs(3);
 const SESSION: [&str; 2] = [
     "SET autocommit = 1, sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
      innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, sql_safe_updates = 0, \
-     sql_select_limit = 18446744073709551615",
+     sql_select_limit = 18446744073709551615, group_concat_max_len = 1024",
     "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
 ];
 

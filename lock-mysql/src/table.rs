@@ -80,10 +80,11 @@ impl Table {
         let is_ours = format!("table_schema = DATABASE() AND table_name = '{name}'");
         let text = format!(
             "SELECT (SELECT engine FROM information_schema.tables WHERE {is_ours}), \
-             (SELECT IFNULL(CONCAT('PRIMARY KEY (', GROUP_CONCAT(column_name, \
-             IFNULL(CONCAT('(', sub_part, ')'), '')), ')'), 'no primary key') \
-             FROM information_schema.statistics WHERE {is_ours} AND index_name = 'PRIMARY'), \
-             GROUP_CONCAT(column_name, ':', IF(column_name = 'name', column_type, data_type), \
+             (SELECT IFNULL(GROUP_CONCAT(index_name, ' KEY (', LOWER(column_name), \
+             IFNULL(CONCAT('(', sub_part, ')'), ''), ')'), 'no primary key') \
+             FROM information_schema.statistics WHERE {is_ours} AND non_unique = 0), \
+             GROUP_CONCAT(LOWER(column_name), ':', \
+             IF(column_name = 'name', column_type, data_type), \
              IF(column_type LIKE '%unsigned', ' unsigned', '') ORDER BY column_name) \
              FROM information_schema.columns WHERE {is_ours}"
         );

@@ -156,6 +156,7 @@ async fn a_table_with_another_layout_is_refused() {
         ("keyless", "DROP PRIMARY KEY"),
         ("pair", "DROP PRIMARY KEY, ADD PRIMARY KEY (name, version)"),
         ("short", "DROP PRIMARY KEY, ADD PRIMARY KEY (name(3))"),
+        ("twice", "ADD UNIQUE (version)"),
         ("orm", "DROP PRIMARY KEY, ADD id SERIAL PRIMARY KEY"),
     ] {
         let url = format!("{}?table={table}", SHARED.url());
