@@ -124,3 +124,19 @@ fn a_quorum_that_is_slow_before_the_first_renewal_keeps_the_lock() {
     proxies.iter().for_each(|it| it.set_delay(2 * SECOND));
     assert_eq!(tool.code(), 5);
 }
+
+/// A slow login would use up the timeout of the only attempt.
+#[test]
+fn without_a_wait_the_command_connects_before_its_attempt() {
+    let stage = Stage::new();
+    let [one_attempt, no_wait] = ["--try", "--wait 0"].map(|options| {
+        let mut command = stage.run(options, "true");
+        command.env(
+            "LOCK_URL",
+            format!("redis+unix://{}", stage.path("none").display()),
+        );
+        Tool::start(command).output()
+    });
+    assert_eq!(no_wait.status.code(), Some(69));
+    assert_eq!(no_wait, one_attempt);
+}

@@ -56,7 +56,7 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     // Before connecting, which may take until the next period.
     let period = held::period(run)?;
     // Waiting for a lock includes waiting for its store.
-    let connecting = if run.one_attempt {
+    let connecting = if run.one_attempt || run.wait.is_zero() {
         Connecting::Now
     } else {
         Connecting::NowOrLater
