@@ -105,7 +105,7 @@ mod tests {
             assert_eq!(folder.directory(&lock).slot(0), key.as_bytes());
             assert_eq!(folder.lock_of(key.as_bytes()), Some(lock));
         }
-        for key in ["/f/a/b/1", "/f/a%queue/1", "/f/1", "/g/a/1"] {
+        for key in ["/f/a/b/1", "/f/a%/1", "/f/a%queue/1", "/f/1", "/g/a/1"] {
             assert_eq!(folder.lock_of(key.as_bytes()), None, "{key}");
         }
     }
