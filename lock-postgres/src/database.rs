@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use lock_core::BackendError;
 
 use crate::client::Borrowed;
-use crate::connections::{Connections, Lent, Route};
+use crate::connections::{Connections, Lent, Route, renew};
 use crate::driver::Row;
 use crate::error::{Failure, code};
 use crate::statement::{Argument, Layout, Statement, TableName, Text};
@@ -80,7 +80,14 @@ impl Database {
         let text = self.text(statement, layout);
         let rows = match &self.transport {
             Transport::Own(connections) => {
-                let request = |session: Lent| async move { session.run(&text, &arguments).await };
+                let request = |session: Lent| async move {
+                    match route {
+                        Route::Renewal { patience } => {
+                            renew(session, text, arguments, patience).await
+                        }
+                        Route::Any | Route::Own => session.run(&text, &arguments).await,
+                    }
+                };
                 connections.run(route, request).await
             }
             Transport::Borrowed(borrowed) => borrowed.run(&text, &arguments).await,

@@ -52,9 +52,10 @@ pub(crate) trait Connection: Send + Sync {
     /// Runs statements without secrets, in one transaction.
     async fn execute(&self, text: &str) -> Result<(), Failure>;
 
-    /// Whether [`query`](Self::query) also takes several statements, and sends them as one request.
-    fn joins_statements(&self) -> bool {
-        false
+    /// Whether it sends a request before the last one has its answer. If not,
+    /// [`query`](Self::query) also takes several statements, and sends them as one request.
+    fn pipelines(&self) -> bool {
+        true
     }
 
     fn is_closed(&self) -> bool;

@@ -5,6 +5,7 @@
 //! the background, and closed when they are idle. No request waits for them, or fails without them.
 
 mod abandoned;
+mod renewals;
 mod session;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,6 +18,7 @@ use lock_core::{BackendError, Moment};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+pub(crate) use self::renewals::renew;
 pub(crate) use self::session::{Server, Session};
 use crate::error::Failure;
 
@@ -34,7 +36,7 @@ pub(crate) enum Route {
     Any,
     /// The first one. It has at most one other request while further ones are open, so renewals do
     /// not wait behind many grants.
-    First,
+    Renewal { patience: Duration },
     /// A new one, if the server allows that: for a request that takes long.
     Own,
 }
@@ -123,7 +125,11 @@ impl Connections {
         };
         let pending = connection.pending_reply(&session, Moment::now());
         let answer = self.spawn(request(Arc::clone(&session))).output().await;
-        pending.finish();
+        match &answer {
+            // Nothing was sent, so the connection may still be silent.
+            Err(Failure::Other(error)) if !error.may_have_been_applied() => pending.ignore(),
+            _ => pending.finish(),
+        }
         answer
     }
 
@@ -132,7 +138,7 @@ impl Connections {
     }
 
     fn choose(self: &Arc<Self>, route: Route) -> &Slot {
-        if matches!(route, Route::First) && self.first.is_open() {
+        if matches!(route, Route::Renewal { .. }) && self.first.is_open() {
             return &self.first;
         }
         let open = || self.slots().filter(|slot| slot.is_open());

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::abandoned::AbandonedSessions;
+use super::renewals::Renewals;
 use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage, Row};
 use crate::error::{Failure, code};
 use crate::statement::{Argument, Preamble, Text, tagged};
@@ -39,6 +40,7 @@ struct Shared {
 /// An open connection of our own.
 pub(crate) struct Session {
     pub(crate) connection: Box<dyn Connection>,
+    pub(super) renewals: Renewals,
     epoch: Epoch,
     /// The hashes of the statements that had their first use. The server may still lack them: the
     /// request may have been dropped, or a pooler may have changed the session.
@@ -82,6 +84,7 @@ impl Server {
         let epoch = *self.0.epoch.borrow();
         Ok(Session {
             epoch,
+            renewals: Renewals::default(),
             used: Mutex::default(),
             is_abandoned: AtomicBool::new(false),
             connection: self.0.driver.open(on_message).await?,
@@ -180,7 +183,7 @@ impl Session {
         let call = tagged(&text.execute(preamble, arguments));
         // sqlx sends one request at a time, so the steps below would take three round trips. With a
         // short timeout, each caller would give up before the statement is prepared.
-        if connection.joins_statements() && self.is_first_use(text) {
+        if !connection.pipelines() && self.is_first_use(text) {
             let both = format!("{}; {call}", tagged(&text.prepare(preamble)));
             match connection.query(&both).await {
                 // Another client of a pooler has prepared the statement. Nothing has run.

@@ -9,6 +9,7 @@ mod releases;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use lock_core::backend::kit::{Batches, Combiner};
 use lock_core::{BackendError, Holder, LockKey, Ownership, Renew, RenewRequest};
@@ -61,6 +62,8 @@ impl Store {
         renewals: &[RenewRequest<'_>],
     ) -> Result<Vec<Result<Ownership, BackendError>>, Failure> {
         self.database.ready().await?;
+        let patience = renewals.iter().filter_map(|one| one.patience).min();
+        let patience = patience.unwrap_or(Duration::MAX);
         let renew = |statement| {
             let arguments = vec![
                 Argument::array(renewals, |one| one.key.into()),
@@ -68,7 +71,8 @@ impl Store {
                 Argument::array(renewals, |one| one.ttl.into()),
                 Argument::array(renewals, |one| Flag(one.how == Renew::Exactly)),
             ];
-            self.database.run(Route::First, statement, arguments)
+            self.database
+                .run(Route::Renewal { patience }, statement, arguments)
         };
         // Skipping locked rows at once would fail renewals that only meet another client's attempt.
         // So a row that stays locked delays the others once, by 50 ms.

@@ -212,8 +212,8 @@ impl Connection for Remote {
         self.query(text).await.map(drop)
     }
 
-    fn joins_statements(&self) -> bool {
-        true
+    fn pipelines(&self) -> bool {
+        false
     }
 
     fn is_closed(&self) -> bool {

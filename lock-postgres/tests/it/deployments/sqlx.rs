@@ -2,6 +2,7 @@
 
 use lock_core::{
     BackendError, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError, Locks,
+    Ownership, Renew, RenewRequest,
 };
 use lock_postgres::PostgresBackend;
 use lock_testkit::deployment::Deployment;
@@ -102,6 +103,41 @@ async fn the_first_attempt_and_release_of_a_connection_take_one_round_trip_each(
     take(&backend, &k, &me).await;
     backend.release(&k, &me).await.unwrap();
     assert_eq!(proxy.round_trips() - before, 2);
+}
+
+#[tokio::test]
+async fn renewals_that_wait_for_the_connection_share_a_request_and_get_their_own_answers() {
+    let (server, _) = server_and_client().await;
+    let proxy = TcpProxy::start(server.port());
+    let url = format!("postgres://postgres@{}/postgres", proxy.address());
+    let backend = PostgresBackend::from_sqlx(&pool(&url)).unwrap();
+    let me = owner();
+    take(&backend, &key("mine"), &me).await;
+    take(&backend, &key("theirs"), &owner()).await;
+    let rows = [
+        ("mine", Ownership::Held),
+        ("theirs", Ownership::Taken),
+        ("free", Ownership::Absent),
+    ];
+    proxy.set_delay(100 * MS);
+    let (before, mut callers) = (proxy.round_trips(), JoinSet::new());
+    for caller in 0..30 {
+        let own = rows.into_iter().cycle().skip(caller).take(1 + caller % 4);
+        let (keys, expected): (Vec<_>, Vec<_>) = own.map(|(name, it)| (key(name), it)).unzip();
+        let (backend, me) = (backend.clone(), me.clone());
+        callers.spawn(async move {
+            let request = |key| RenewRequest::new(key, &me, TTL, Renew::AtLeast);
+            let answers = backend
+                .renew(&Vec::from_iter(keys.iter().map(request)))
+                .await;
+            assert_eq!(
+                Vec::from_iter(answers.into_iter().map(Result::unwrap)),
+                expected
+            );
+        });
+    }
+    callers.join_all().await;
+    assert!(proxy.round_trips() - before < 10);
 }
 
 /// The connection counts the statement as prepared, and the server has never seen it.
