@@ -122,8 +122,9 @@ rejections! {
         "addresses::a_first_address_that_stays_silent_is_skipped", "connecting does not end";
     waiting_for_a_dead_address_again: Nothing BeginsWithTheFirstAddress,
         "addresses::a_first_address_that_stays_silent_is_skipped", "after a reconnect fails";
+    // The attempts open new connections if a renewal has the old one at that moment.
     requests_to_a_demoted_server: Nothing StaysAtADemotedServer,
-        "failover::all_connections_leave_a_demoted_server", "read-only";
+        "failover::all_connections_leave_a_demoted_server", "read-only|the lock is renewed";
     listening_to_a_demoted_server: Nothing ListensToADemotedServer,
         "failover::all_connections_leave_a_demoted_server", "wake the subscriber";
     reading_the_password_once: Nothing ReadsThePasswordOnce,
