@@ -49,12 +49,20 @@ processes() {
 # The tests in virtual time, at full size. Without optimization they would take half an hour.
 simulations() { CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --tests --package=lock-{core,record}; }
 
-# long PACKAGE..: their tests at full size. They run at the same time, as load for each other.
-long() {
+# The tests that saturate the cores for minutes. They have no bounds for latency, unlike the others.
+soak_tests=(give_no_overlap_and_leave_nothing_behind proxied::soak twelve_processes)
+
+soaks() { at_full_size 'lock-redis lock-fred lock-postgres lock-etcd lock-files' "${soak_tests[@]}"; }
+
+# long PACKAGE..: their other tests.
+long() { at_full_size "$*" "${soak_tests[@]/#/--skip=}"; }
+
+# at_full_size PACKAGES FILTER..: the packages run at the same time, as load for each other.
+at_full_size() {
     local status=0
     build
-    printf '%s\n' "$@" | xargs -P "$#" -I % sh -c 'scripts/test --gate --long --tests --only=% >"$0" 2>&1' \
-        "$work/%.long" || status=1
+    tr ' ' '\n' <<<"$1" | xargs -P 0 -I % sh -c 'scripts/test --gate --long --tests --only=% -- "$@" >"$0" 2>&1' \
+        "$work/%.long" "${@:2}" || status=1
     cat "$work"/*.long
     rm "$work"/*.long
     return "$status"
