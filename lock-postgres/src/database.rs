@@ -49,6 +49,13 @@ impl Database {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn pipelines(&self) -> bool {
+        match &self.transport {
+            Transport::Own(connections) => connections.server.pipelines(),
+            Transport::Borrowed(_) => true,
+        }
+    }
+
     /// The layout with which the table was last seen.
     pub(crate) fn known_layout(&self) -> Option<Layout> {
         self.state().layout
@@ -80,12 +87,13 @@ impl Database {
         let text = self.text(statement, layout);
         let rows = match &self.transport {
             Transport::Own(connections) => {
+                let pipelines = self.pipelines();
                 let request = |session: Lent| async move {
                     match route {
-                        Route::Renewal { patience } => {
-                            renew(session, text, arguments, patience).await
+                        Route::Renewal { since, patience } if !pipelines => {
+                            renew(session, text, arguments, (since, patience)).await
                         }
-                        Route::Any | Route::Own => session.run(&text, &arguments).await,
+                        _ => session.run(&text, &arguments).await,
                     }
                 };
                 connections.run(route, request).await

@@ -31,6 +31,12 @@ pub(crate) trait Driver: Display + Send + Sync + 'static {
         CONNECT_TIMEOUT
     }
 
+    /// Whether a connection sends a request before the last one has its answer. If not,
+    /// [`Connection::query`] also takes several statements, and sends them as one request.
+    fn pipelines(&self) -> bool {
+        true
+    }
+
     /// Connects to each of several hosts.
     async fn diagnose_hosts(&self) -> Vec<Finding> {
         Vec::new()
@@ -52,10 +58,12 @@ pub(crate) trait Connection: Send + Sync {
     /// Runs statements without secrets, in one transaction.
     async fn execute(&self, text: &str) -> Result<(), Failure>;
 
-    /// Whether it sends a request before the last one has its answer. If not,
-    /// [`query`](Self::query) also takes several statements, and sends them as one request.
-    fn pipelines(&self) -> bool {
-        true
+    /// Without pipelining, waits for the answers to all earlier requests, also dropped ones.
+    async fn idle(&self) {}
+
+    /// Without pipelining, whether the next answer is not overdue, judged by the last round trip.
+    fn is_on_time(&self) -> bool {
+        false
     }
 
     fn is_closed(&self) -> bool;

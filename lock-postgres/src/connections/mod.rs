@@ -7,13 +7,14 @@
 mod abandoned;
 mod renewals;
 mod session;
+mod turns;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{Open, Reconnecting};
+use lock_core::backend::kit::{Open, PendingReply, Reconnecting};
 use lock_core::{BackendError, Moment};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -36,7 +37,7 @@ pub(crate) enum Route {
     Any,
     /// The first one. It has at most one other request while further ones are open, so renewals do
     /// not wait behind many grants.
-    Renewal { patience: Duration },
+    Renewal { since: Moment, patience: Duration },
     /// A new one, if the server allows that: for a request that takes long.
     Own,
 }
@@ -124,11 +125,13 @@ impl Connections {
             session: &session,
         };
         let pending = connection.pending_reply(&session, Moment::now());
+        let mut waiting = Waiting {
+            pending: Some(pending),
+            session: &session,
+        };
         let answer = self.spawn(request(Arc::clone(&session))).output().await;
-        match &answer {
-            // Nothing was sent, so the connection may still be silent.
-            Err(Failure::Other(error)) if !error.may_have_been_applied() => pending.ignore(),
-            _ => pending.finish(),
+        if let Some(pending) = waiting.pending.take() {
+            pending.finish();
         }
         answer
     }
@@ -187,6 +190,23 @@ async fn close_when_idle(all: Weak<Connections>, index: usize, session: Weak<Ope
         let is_idle = |slot: &&Slot| !slot.was_used.swap(false, Ordering::Relaxed);
         if let Some(slot) = all.further.get(index).filter(is_idle) {
             return slot.connection.discard(&session);
+        }
+    }
+}
+
+/// A request without an answer. Without pipelining, its caller may give up because of earlier
+/// requests, which does not make the connection silent.
+struct Waiting<'a> {
+    pending: Option<PendingReply<'a, Server>>,
+    session: &'a Session,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some(pending) = self.pending.take()
+            && self.session.connection.is_on_time()
+        {
+            pending.ignore();
         }
     }
 }

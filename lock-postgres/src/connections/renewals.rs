@@ -1,96 +1,105 @@
 //! Renewals on a connection without pipelining, as those of sqlx.
 //!
 //! Such a connection answers one request per round trip. At a high latency, renewals come faster
-//! than that. So those that wait for the connection go out as one statement.
+//! than that. So those that wait for the connection go out as one statement. Unlike in the kit's
+//! `Batches`, a batch stays open while the connection is busy with any request.
+//!
+//! All of this runs on the one thread of the connections.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use lock_core::BackendError;
-use lock_core::backend::kit::Batches;
-use tokio::sync::oneshot;
+use lock_core::{BackendError, Moment};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::Lent;
+use super::{Lent, Task};
 use crate::driver::Row;
 use crate::error::Failure;
 use crate::statement::{Argument, Text};
 
-/// The most requests in a batch. Each has several renewals.
-const MAX_TOGETHER: usize = 256;
+/// The longest round trip that must cost no lock, with a margin.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(4500);
 
-/// A request fails unsent if less than this is left of its timeout: the answer of a slow store
-/// would come too late. lock-core repeats it with a new timeout, and it joins the same batch.
-const SLOW_ROUND_TRIP: Duration = Duration::from_secs(4);
-
-/// A request with the default operation timeout waits for all of it.
-const MIN_WAIT: Duration = Duration::from_secs(2);
+/// Each request may wait this long for the connection.
+const MIN_WAIT: Duration = Duration::from_secs(1);
 
 type Answer = Result<Vec<Row>, Failure>;
 
-/// The renewals that wait for one connection, by the hash of their statement.
-pub(super) struct Renewals(Batches<u64, Request, Answer>);
+/// The arguments are arrays of the same length. The answer has as many rows.
+type Request = (Vec<Argument>, oneshot::Sender<Answer>);
 
-struct Request {
-    /// Arrays of the same length. The answer has as many rows.
-    arguments: Vec<Argument>,
-    /// Is dropped when the request is sent.
-    _waiting: oneshot::Sender<()>,
+/// The newest batches of one connection, by the hash of their statement.
+#[derive(Default)]
+pub(super) struct Renewals(Mutex<HashMap<u64, Weak<Batch>>>);
+
+/// It ends with its last caller.
+struct Batch {
+    /// Is closed when the batch is sent.
+    requests: mpsc::UnboundedSender<Request>,
+    _task: Task<()>,
 }
 
-impl Default for Renewals {
-    fn default() -> Self {
-        Self(Batches::new(MAX_TOGETHER).with_max_in_flight(1))
-    }
-}
-
-/// Runs a statement that renews entries. The caller waits for `patience`.
+/// Runs a statement that renews entries, for a caller that waits for `patience` from `since`.
+///
+/// It fails unsent if the answer of a slow store would come too late. lock-core then repeats it at
+/// once with a new timeout, so it does not miss the batch.
 pub(crate) async fn renew(
     session: Lent,
     text: Arc<Text>,
     arguments: Vec<Argument>,
-    patience: Duration,
+    (since, patience): (Moment, Duration),
 ) -> Answer {
-    if session.connection.pipelines() {
-        return session.run(&text, &arguments).await;
+    let (batch, (caller, answer)) = (open_batch(&session, text), oneshot::channel());
+    let _ = batch.requests.send((arguments, caller));
+    if let Some(spare) = patience.checked_sub(SLOW_ROUND_TRIP) {
+        let wait = spare.max(MIN_WAIT).saturating_sub(since.elapsed());
+        let is_sent = timeout(wait, batch.requests.closed()).await.is_ok();
+        // Otherwise the connection may be silent, which only a timeout shows.
+        if !is_sent && session.connection.is_on_time() {
+            return Err(BackendError::transient("an earlier request has no answer yet").into());
+        }
     }
-    let (_waiting, sent) = oneshot::channel();
-    let request = Request {
-        arguments,
-        _waiting,
-    };
-    let (group, target) = (text.hash, (Arc::clone(&session), text));
-    let wait = patience.saturating_sub(SLOW_ROUND_TRIP).max(MIN_WAIT);
-    match session.renewals.0.join(group, request, &target, together) {
-        Some(answer) if timeout(wait, sent).await.is_ok() => answer.await?,
-        _ => Err(BackendError::transient("an earlier renewal has no answer yet").into()),
-    }
+    let ended = |_| Err(BackendError::unknown("the batch has ended without an answer").into());
+    answer.await.unwrap_or_else(ended)
 }
 
-async fn together(
-    (session, text): (Lent, Arc<Text>),
-    _: u64,
-    requests: Vec<Request>,
-) -> Vec<Result<Answer, BackendError>> {
-    let (arguments, counts) = concatenate(requests);
-    let mut rows = session.run(&text, &arguments).await.map(Vec::into_iter);
-    let answer = |count| match &mut rows {
-        Ok(rows) => Ok(rows.take(count).collect()),
-        Err(failure) => Err(failure.clone()),
-    };
-    counts.into_iter().map(answer).map(Ok).collect()
+fn open_batch(session: &Lent, text: Arc<Text>) -> Arc<Batch> {
+    let Renewals(batches) = &session.renewals;
+    let mut batches = batches.lock().unwrap_or_else(PoisonError::into_inner);
+    let newest = batches.entry(text.hash).or_default();
+    let open = newest.upgrade().filter(|it| !it.requests.is_closed());
+    open.unwrap_or_else(|| {
+        let (requests, queue) = mpsc::unbounded_channel();
+        let _task = Task(Handle::current().spawn(send(Arc::clone(session), text, queue)));
+        let batch = Arc::new(Batch { requests, _task });
+        *newest = Arc::downgrade(&batch);
+        batch
+    })
 }
 
-/// The arguments of the batch, and the number of renewals in each request.
-fn concatenate(requests: Vec<Request>) -> (Vec<Argument>, Vec<usize>) {
-    let (mut arrays, mut counts) = (Vec::new(), Vec::new());
-    for request in requests {
-        let own = Vec::from_iter(request.arguments.into_iter().map(Argument::into_items));
-        counts.push(own.first().map_or(0, Vec::len));
+async fn send(session: Lent, text: Arc<Text>, mut queue: mpsc::UnboundedReceiver<Request>) {
+    let _turn = session.turns.for_renewals(&*session.connection).await;
+    queue.close();
+    let requests = std::iter::from_fn(|| queue.try_recv().ok());
+    let (mut arrays, mut callers) = (Vec::new(), Vec::new());
+    for (arguments, caller) in requests.filter(|(_, caller)| !caller.is_closed()) {
+        let own = Vec::from_iter(arguments.into_iter().map(Argument::into_items));
+        callers.push((caller, own.first().map_or(0, Vec::len)));
         arrays.resize_with(own.len(), Vec::new);
         for (array, items) in arrays.iter_mut().zip(own) {
             array.extend(items);
         }
     }
-    (arrays.into_iter().map(Argument::Array).collect(), counts)
+    let arguments = Vec::from_iter(arrays.into_iter().map(Argument::Array));
+    let mut rows = session.send(&text, &arguments).await.map(Vec::into_iter);
+    for (caller, count) in callers {
+        // This caller may have gone.
+        let _ = caller.send(match &mut rows {
+            Ok(rows) => Ok(rows.take(count).collect()),
+            Err(failure) => Err(failure.clone()),
+        });
+    }
 }

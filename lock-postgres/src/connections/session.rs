@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use super::abandoned::AbandonedSessions;
 use super::renewals::Renewals;
+use super::turns::Turns;
 use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage, Row};
 use crate::error::{Failure, code};
 use crate::statement::{Argument, Preamble, Text, tagged};
@@ -41,6 +42,7 @@ struct Shared {
 pub(crate) struct Session {
     pub(crate) connection: Box<dyn Connection>,
     pub(super) renewals: Renewals,
+    pub(super) turns: Turns,
     epoch: Epoch,
     /// The hashes of the statements that had their first use. The server may still lack them: the
     /// request may have been dropped, or a pooler may have changed the session.
@@ -71,6 +73,10 @@ impl Server {
         }))
     }
 
+    pub(crate) fn pipelines(&self) -> bool {
+        self.0.driver.pipelines()
+    }
+
     pub(crate) async fn diagnose_hosts(&self) -> Vec<Finding> {
         self.0.driver.diagnose_hosts().await
     }
@@ -85,6 +91,7 @@ impl Server {
         Ok(Session {
             epoch,
             renewals: Renewals::default(),
+            turns: Turns::default(),
             used: Mutex::default(),
             is_abandoned: AtomicBool::new(false),
             connection: self.0.driver.open(on_message).await?,
@@ -154,6 +161,19 @@ impl Session {
         text: &Text,
         arguments: &[Argument],
     ) -> Result<Vec<Row>, Failure> {
+        let _turn = if self.server.pipelines() {
+            None
+        } else {
+            Some(self.turns.for_other(&*self.connection).await)
+        };
+        self.send(text, arguments).await
+    }
+
+    pub(super) async fn send(
+        &self,
+        text: &Text,
+        arguments: &[Argument],
+    ) -> Result<Vec<Row>, Failure> {
         let unanswered = Unanswered(self);
         let rows = match self.connection.as_direct() {
             Some(direct) => direct.run(text, arguments).await,
@@ -183,7 +203,7 @@ impl Session {
         let call = tagged(&text.execute(preamble, arguments));
         // sqlx sends one request at a time, so the steps below would take three round trips. With a
         // short timeout, each caller would give up before the statement is prepared.
-        if !connection.pipelines() && self.is_first_use(text) {
+        if !self.server.pipelines() && self.is_first_use(text) {
             let both = format!("{}; {call}", tagged(&text.prepare(preamble)));
             match connection.query(&both).await {
                 // Another client of a pooler has prepared the statement. Nothing has run.

@@ -51,7 +51,7 @@ impl PostgresBackend {
     /// `after_connect`. They come on top of `max_connections`, and are opened at the first call.
     ///
     /// sqlx has no pipelining: a request waits for the earlier ones on its connection. At a latency
-    /// of seconds, attempts can so delay renewals. [`connect`](Self::connect) has no such limit.
+    /// of seconds, that can delay renewals. [`connect`](Self::connect) has no such limit.
     ///
     /// **Warning:** PgBouncer has one pool for each user and database. If the application exhausts
     /// that one, locks are lost. Behind PgBouncer, give the locks a user of their own.

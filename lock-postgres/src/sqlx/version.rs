@@ -5,12 +5,13 @@
 
 use std::convert::Infallible;
 use std::fmt;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::BackendErrorCause;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::{BackendError, BackendErrorKind, Moment};
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::raw_sql;
@@ -97,14 +98,22 @@ impl Driver for Sibling {
             })?;
         let (requests, mut queue) = mpsc::unbounded_channel();
         let (_alive, dropped) = oneshot::channel();
+        let (report, pace) = watch::channel(Pace {
+            sent: Moment::now(),
+            latency: Duration::ZERO,
+        });
         Handle::current().spawn(async move {
             tokio::select! {
-                _ = owned.serve(&mut queue, on_message) => {}
+                _ = owned.serve(&mut queue, on_message, report) => {}
                 _ = dropped => {}
             }
             fail_remaining(queue).await;
         });
-        let connection = Remote { requests, _alive };
+        let connection = Remote {
+            requests,
+            pace,
+            _alive,
+        };
         let read_only = timeout(
             LOGIN_TIMEOUT,
             connection.query("SHOW transaction_read_only"),
@@ -115,6 +124,10 @@ impl Driver for Sibling {
             return Err(transient(&"database does not allow writes"));
         }
         Ok(Box::new(connection))
+    }
+
+    fn pipelines(&self) -> bool {
+        false
     }
 }
 
@@ -137,6 +150,12 @@ async fn fail_remaining(mut queue: mpsc::UnboundedReceiver<Request>) {
     while queue.recv().await.is_some() {}
 }
 
+/// When the last request was sent, and the latency of the last answer.
+struct Pace {
+    sent: Moment,
+    latency: Duration,
+}
+
 /// A connection in its task.
 struct Owned(Option<PgListener>);
 
@@ -146,6 +165,7 @@ impl Owned {
         mut self,
         queue: &mut mpsc::UnboundedReceiver<Request>,
         mut on_message: OnMessage,
+        report: watch::Sender<Pace>,
     ) -> Option<()> {
         let listener = self.0.as_mut()?;
         loop {
@@ -158,10 +178,14 @@ impl Owned {
                 }
                 request = queue.recv() => request?,
             };
-            if caller.is_closed() {
+            // An empty request only waits for the earlier ones.
+            if caller.is_closed() || text.is_empty() {
+                let _ = caller.send(Ok(Vec::new()));
                 continue;
             }
+            report.send_modify(|pace| pace.sent = Moment::now());
             let answer = rows((&mut *listener).fetch_all(raw_sql(&text)).await);
+            report.send_modify(|pace| pace.latency = pace.sent.elapsed());
             let has_ended = match &answer {
                 Ok(_) => false,
                 Err(Failure::Refused(refusal)) => refusal.is_fatal,
@@ -194,6 +218,7 @@ impl Drop for Owned {
 /// The way to the task of a connection.
 struct Remote {
     requests: mpsc::UnboundedSender<Request>,
+    pace: watch::Receiver<Pace>,
     /// Ends the task when it is dropped.
     _alive: oneshot::Sender<Infallible>,
 }
@@ -212,8 +237,14 @@ impl Connection for Remote {
         self.query(text).await.map(drop)
     }
 
-    fn pipelines(&self) -> bool {
-        false
+    async fn idle(&self) {
+        let _ = self.query("").await;
+    }
+
+    fn is_on_time(&self) -> bool {
+        let pace = self.pace.borrow();
+        // The clock panics while a thread is being destroyed.
+        Handle::try_current().is_ok() && pace.sent.elapsed() < pace.latency.mul_f64(1.25)
     }
 
     fn is_closed(&self) -> bool {
@@ -297,9 +328,7 @@ fn failure(error: Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use std::thread;
-    use std::time::Duration;
 
-    use lock_core::Moment;
     use tokio::sync::oneshot::error::TryRecvError;
 
     use super::*;

@@ -1,0 +1,28 @@
+//! Turns on a connection without pipelining, as those of sqlx.
+
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::driver::Connection;
+
+#[derive(Default)]
+pub(super) struct Turns {
+    /// Other statements pass this first, so that renewals wait for one of them at most.
+    others: Mutex<()>,
+    turn: Mutex<()>,
+}
+
+impl Turns {
+    /// Waits until `connection` sends the next statement at once.
+    pub(super) async fn for_renewals(&self, connection: &dyn Connection) -> MutexGuard<'_, ()> {
+        let turn = self.turn.lock().await;
+        connection.idle().await;
+        turn
+    }
+
+    pub(super) async fn for_other(&self, connection: &dyn Connection) -> [MutexGuard<'_, ()>; 2] {
+        [
+            self.others.lock().await,
+            self.for_renewals(connection).await,
+        ]
+    }
+}
