@@ -80,7 +80,8 @@ impl Table {
         let is_ours = format!("table_schema = DATABASE() AND table_name = '{name}'");
         let text = format!(
             "SELECT (SELECT engine FROM information_schema.tables WHERE {is_ours}), \
-             (SELECT IFNULL(GROUP_CONCAT(index_name, ' KEY (', LOWER(column_name), \
+             (SELECT IFNULL(GROUP_CONCAT(index_name, ' KEY (', \
+             IFNULL(LOWER(column_name), 'an expression'), \
              IFNULL(CONCAT('(', sub_part, ')'), ''), ')'), 'no primary key') \
              FROM information_schema.statistics WHERE {is_ours} AND non_unique = 0), \
              GROUP_CONCAT(LOWER(column_name), ':', \

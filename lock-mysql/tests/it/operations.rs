@@ -157,6 +157,11 @@ async fn a_table_with_another_layout_is_refused() {
         ("pair", "DROP PRIMARY KEY, ADD PRIMARY KEY (name, version)"),
         ("short", "DROP PRIMARY KEY, ADD PRIMARY KEY (name(3))"),
         ("twice", "ADD UNIQUE (version)"),
+        // MariaDB skips the comments: it has no keys on expressions.
+        (
+            "computed",
+            "ADD UNIQUE (/*!80013 (1 + */ ends /*!80013 ) */)",
+        ),
         ("orm", "DROP PRIMARY KEY, ADD id SERIAL PRIMARY KEY"),
     ] {
         let url = format!("{}?table={table}", SHARED.url());
