@@ -204,7 +204,8 @@ impl LockGuard {
 
     /// Sets the remaining time of the entry to `ttl`, 10 ms to 24 h, which may be shorter or longer
     /// than now. A shorter time applies as soon as the request is sent, even without an answer.
-    /// Automatic renewal continues. Takes at most one operation timeout.
+    /// Automatic renewal continues, unless a shortening may still arrive late: if it has no answer,
+    /// or the client resends requests. Takes at most one operation timeout.
     ///
     /// # Errors
     ///
