@@ -93,7 +93,8 @@ pub async fn a_busy_answer_names_the_holder<F: Fixture>(fixture: F) {
         let granted = Moment::now();
         // Wait, so that the remaining time differs from the ttl.
         sleep(50 * MILLISECOND + 2 * resolution(&fixture)).await;
-        let most = (HOLD + resolution(&fixture)).saturating_sub(granted.elapsed());
+        // A client that estimates the store's clock adds its allowance for drift to the rounding.
+        let most = (HOLD + resolution(&fixture) * 5 / 4).saturating_sub(granted.elapsed());
         let busy = refused(&b, &key, &owner()).await;
         assert_eq!(busy.holder.label.as_deref(), label);
         let left = busy.holder.remaining.expect("an entry has an end");
