@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use crate::measure::Spread;
-use crate::report::number;
+use crate::measure::{Spread, number};
 use crate::rotation::Outcome;
 
 /// A limit for a figure of one contestant, which may be relative to another one.

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 
+use crate::measure::number;
 use crate::plot;
-use crate::report::number;
 use crate::rotation::Outcome;
 use crate::workloads::contended::{HELD, SLOW_WAIT};
 use crate::workloads::pairs::{PAIRS, TIME};

@@ -1,6 +1,6 @@
 //! Plots as SVG: bars in real units, on an axis that begins at zero.
 
-use crate::report::number;
+use crate::measure::number;
 
 const WIDTH: f64 = 760.0;
 const LEFT: f64 = 200.0;

@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use crate::goal::Goal;
-use crate::measure::Spread;
+use crate::measure::{Spread, number};
 use crate::rotation::Outcome;
-use crate::suite::Entry;
+use crate::suite::entry::Entry;
 
 /// The conditions of the run.
 pub(crate) struct Conditions {
@@ -122,15 +122,4 @@ fn with_spread(spread: Spread) -> String {
         number(spread.lower),
         number(spread.upper)
     )
-}
-
-/// Formats a number with three significant digits.
-pub(crate) fn number(value: f64) -> String {
-    match value.abs() {
-        0.0 => "0".to_owned(),
-        size if size >= 100.0 => format!("{value:.0}"),
-        size if size >= 10.0 => format!("{value:.1}"),
-        size if size >= 1.0 => format!("{value:.2}"),
-        _ => format!("{value:.3}"),
-    }
 }

@@ -1,6 +1,6 @@
 //! The workloads on etcd.
 
-use super::{Entry, GRANTS, pairs};
+use super::entry::{Entry, GRANTS, pairs};
 use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
 use crate::workloads::contended::GAP;

@@ -1,6 +1,6 @@
 //! The workloads without a server.
 
-use super::{CPU, Entry, OURS, pairs};
+use super::entry::{CPU, Entry, OURS, pairs};
 use crate::arguments::Arguments;
 use crate::client::Workload as _;
 use crate::contestants;

@@ -1,5 +1,6 @@
 //! The workloads and their targets, in a file for each store.
 
+pub(crate) mod entry;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod local;
@@ -9,31 +10,7 @@ mod postgres;
 mod quorum;
 mod redis;
 
-use std::time::Duration;
-
-use crate::arguments::Arguments;
-use crate::goal::Goal;
-use crate::rotation::{Environment, Outcome};
-use crate::waiters::{Crowd, Habit};
-use crate::workloads::contended::Contended;
-use crate::workloads::pairs::{Keys, Pairs};
-
-pub(crate) struct Entry {
-    pub(crate) name: &'static str,
-    /// What readers need to know about it.
-    pub(crate) note: &'static str,
-    pub(crate) run: fn(&Environment, &Arguments) -> Outcome,
-    pub(crate) goals: &'static [Goal],
-}
-
-const OURS: &str = "fencelock (redis)";
-const CPU: &str = "CPU a pair, us";
-const GRANTS: &str = "throughput, ops/s";
-const FAIRNESS: &str = "Jain index";
-const UNSERVED: &str = "never served";
-const WORK_NOTE: &str = "Each process holds the lock for 5 ms, and then pauses at random. Together \
-                         they want the lock nearly all of the time. The first half of each run \
-                         does not count.";
+use self::entry::Entry;
 
 pub(crate) fn entries() -> impl Iterator<Item = &'static Entry> {
     let stores = [
@@ -47,44 +24,4 @@ pub(crate) fn entries() -> impl Iterator<Item = &'static Entry> {
         local::ENTRIES,
     ];
     stores.into_iter().flatten()
-}
-
-fn pairs<'a>(
-    environment: &'a Environment,
-    arguments: &Arguments,
-    tasks: usize,
-    keys: Keys,
-    count: usize,
-    figure: &'static str,
-) -> Pairs<'a> {
-    Pairs {
-        environment,
-        target: environment.target(),
-        tasks,
-        keys,
-        count: arguments.size(count),
-        figure,
-        runs: Vec::new(),
-    }
-}
-
-/// Processes that work under one lock. `url` leads through a network.
-fn working<'a>(
-    environment: &'a Environment,
-    arguments: &Arguments,
-    url: String,
-    processes: usize,
-) -> Contended<'a> {
-    Contended {
-        environment,
-        url,
-        far_url: None,
-        crowd: Crowd {
-            waiters: processes,
-            processes,
-            habit: Habit::Working,
-            duration: Duration::from_millis(arguments.size(4000) as u64),
-        },
-        runs: Vec::new(),
-    }
 }

@@ -1,6 +1,6 @@
 //! The workload on MySQL or MariaDB.
 
-use super::{Entry, pairs};
+use super::entry::{Entry, pairs};
 use crate::client::Target;
 use crate::contestants;
 use crate::goal::Bound::AtMost;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Entry, FAIRNESS, WORK_NOTE, pairs, working};
+use super::entry::{Entry, FAIRNESS, WORK_NOTE, pairs, working};
 use crate::arguments::Arguments;
 use crate::client::Target;
 use crate::contestants;

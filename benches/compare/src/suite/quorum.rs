@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Entry, GRANTS, UNSERVED};
+use super::entry::{Entry, GRANTS, UNSERVED};
 use crate::arguments::Arguments;
 use crate::client::Workload as _;
 use crate::contestants;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{CPU, Entry, FAIRNESS, OURS, UNSERVED, WORK_NOTE, pairs, working};
+use super::entry::{CPU, Entry, FAIRNESS, OURS, UNSERVED, WORK_NOTE, pairs, working};
 use crate::arguments::Arguments;
 use crate::client::Target;
 use crate::contestants;
