@@ -2,11 +2,10 @@
 
 use std::io::{self, Write as _};
 
-use fencelock::{BackendErrorKind, FencingToken, Holder, LockKey};
-use serde_json::json;
+use fencelock::{BackendErrorKind, Holder, LockKey};
 
 use crate::commands::job::Job;
-use crate::commands::report::Report;
+use crate::commands::report::{Report, as_json};
 use crate::commands::table;
 use crate::failure::Failure;
 use crate::log::print_error;
@@ -119,29 +118,6 @@ pub(crate) fn describe(holder: Option<&Holder>) -> String {
         None => String::new(),
     };
     format!("{holder}{end}{token}")
-}
-
-/// The state of a lock as a JSON object. A free lock has no label, remaining time and token. The
-/// number of further holders, and a blocker, are there only if there are any.
-pub(crate) fn as_json(key: &LockKey, holder: Option<&Holder>) -> serde_json::Value {
-    let remaining = holder.and_then(|holder| holder.remaining);
-    let mut json = json!({
-        "key": key.as_str(),
-        "prefix": key.prefix(),
-        "held": holder.is_some(),
-        "label": holder.and_then(|holder| holder.label.as_ref()),
-        "remaining_ms": remaining.and_then(|time| u64::try_from(time.as_millis()).ok()),
-        "fencing_token": holder.and_then(|holder| holder.fencing).map(FencingToken::get),
-    });
-    let others = holder.map_or(0, |holder| holder.others);
-    if let Some(fields) = json.as_object_mut().filter(|_| others > 0) {
-        fields.insert("others".to_owned(), others.into());
-    }
-    let blocker = holder.and_then(Holder::blocker);
-    if let (Some(fields), Some(blocker)) = (json.as_object_mut(), blocker) {
-        fields.insert("blocker".to_owned(), blocker.into());
-    }
-    json
 }
 
 pub(crate) fn print_line(line: &str) -> Result<(), Failure> {

@@ -7,7 +7,6 @@ use fencelock::backend::{HolderDetails, LockDetails, UNLIMITED, WaiterDetails};
 use fencelock::{BackendError, FencingToken, Holder, LockKey, Store};
 use serde_json::{Value, json};
 
-use crate::commands::inspect::as_json;
 use crate::duration::for_people;
 
 /// The year 10000, which RFC 3339 cannot express.
@@ -154,6 +153,29 @@ impl Report {
     fn expires(&self, holder: &Holder) -> Option<String> {
         date(self.now.checked_add(holder.remaining?)?)
     }
+}
+
+/// The state of a lock as a JSON object. A free lock has no label, remaining time and token. The
+/// number of further holders, and a blocker, are there only if there are any.
+pub(crate) fn as_json(key: &LockKey, holder: Option<&Holder>) -> Value {
+    let remaining = holder.and_then(|holder| holder.remaining);
+    let mut json = json!({
+        "key": key.as_str(),
+        "prefix": key.prefix(),
+        "held": holder.is_some(),
+        "label": holder.and_then(|holder| holder.label.as_ref()),
+        "remaining_ms": remaining.and_then(|time| u64::try_from(time.as_millis()).ok()),
+        "fencing_token": holder.and_then(|holder| holder.fencing).map(FencingToken::get),
+    });
+    let others = holder.map_or(0, |holder| holder.others);
+    if let Some(fields) = json.as_object_mut().filter(|_| others > 0) {
+        fields.insert("others".to_owned(), others.into());
+    }
+    let blocker = holder.and_then(Holder::blocker);
+    if let (Some(fields), Some(blocker)) = (json.as_object_mut(), blocker) {
+        fields.insert("blocker".to_owned(), blocker.into());
+    }
+    json
 }
 
 /// The label in quotes, or what stands in for it.

@@ -6,7 +6,8 @@ use fencelock::{FencingToken, Holder, LockBackend as _, LockKey, Moment, Wakeup}
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::commands::inspect::{as_json, describe, print_line};
+use crate::commands::inspect::{describe, print_line};
+use crate::commands::report::as_json;
 use crate::failure::Failure;
 use crate::options::args::Watch;
 use crate::store::Store;

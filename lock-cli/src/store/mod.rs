@@ -125,7 +125,8 @@ async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
     let mut connector = Connector::from_urls(urls).for_several_processes();
     // The variables for a server do not concern --local.
     if let Some(path) = args.password_file().filter(|_| !args.local) {
-        let file = PasswordFile::open(path).await?;
+        let file = PasswordFile::open(path).await;
+        let file = file.map_err(|error| Failure::usage(error.to_string()))?;
         connector = connector.with_credentials(move || file.clone().read());
     }
     if args.without_server_clock {

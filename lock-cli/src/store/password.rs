@@ -7,8 +7,6 @@ use std::sync::OnceLock;
 
 use fencelock::backend::kit::read_credentials_file;
 
-use crate::failure::Failure;
-
 /// User and password.
 pub(crate) type Credentials = (String, String);
 
@@ -25,14 +23,13 @@ pub(crate) struct PasswordFile {
 
 impl PasswordFile {
     /// Reads the file, unless this process has done so before.
-    pub(crate) async fn open(path: PathBuf) -> Result<&'static Self, Failure> {
+    pub(crate) async fn open(path: PathBuf) -> io::Result<&'static Self> {
         if let Some(file) = Self::opened() {
             return Ok(file);
         }
         let is_file = path.is_file();
         let mut file = Self { path, piped: None };
-        let read = file.clone().read().await;
-        let credentials = read.map_err(|error| Failure::usage(error.to_string()))?;
+        let credentials = file.clone().read().await?;
         file.piped = (!is_file).then_some(credentials);
         Ok(file.install())
     }

@@ -11,7 +11,7 @@ use fencelock::{
 };
 use tokio::time::timeout;
 
-use crate::commands::run::environment::runs_under;
+use crate::commands::run::nesting::runs_under;
 use crate::duration::for_people;
 use crate::exit;
 use crate::failure::Failure;

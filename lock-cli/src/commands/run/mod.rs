@@ -3,6 +3,7 @@
 
 mod environment;
 mod held;
+mod nesting;
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
