@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::header::RETRY_AFTER;
-use fencelock::{Locks, MemoryBackend};
+use fencelock::{Locks, MemoryBackend, Per, Period};
 use tokio::time::sleep;
 
 #[path = "../../examples/exports.rs"]
@@ -54,8 +54,14 @@ async fn a_second_payment_is_answered_with_409() {
     assert_eq!(second.headers()[RETRY_AFTER], "2");
 }
 
+/// The calendar of a paused test begins at the real time, which may be shortly before midnight.
+async fn start_of_next_day() {
+    sleep(Period::now(Per::Day).unwrap().remaining() + SECOND).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_nightly_job_runs_on_one_machine() {
+    start_of_next_day().await;
     let (store, runs) = (MemoryBackend::new(), AtomicU32::new(0));
     let start = async |delay: u32, fails: bool| {
         let locks = Locks::new(store.client());
@@ -81,6 +87,7 @@ async fn a_nightly_job_runs_on_one_machine() {
 
 #[tokio::test(start_paused = true)]
 async fn a_nightly_job_that_fails_runs_on_a_machine_that_started_at_the_same_time() {
+    start_of_next_day().await;
     let (store, runs) = (MemoryBackend::new(), AtomicU32::new(0));
     let machine = async || {
         let client = store.client();
