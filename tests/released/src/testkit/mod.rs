@@ -1,4 +1,13 @@
-//! The tools of lock-testkit that the second release added. `deployment` has the later ones.
+//! The tools of lock-testkit. This file has those that the second release added, and `deployment`
+//! has those of the third.
+
+mod checks;
+mod doubles;
+#[cfg(target_os = "linux")]
+mod nemesis;
+mod proxy;
+#[cfg(unix)]
+mod redis_servers;
 
 use std::io;
 
