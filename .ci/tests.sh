@@ -4,7 +4,7 @@
 build() { scripts/test --gate --locked --no-run; }
 
 tests() {
-    FENCELOCK_SEED=${FENCELOCK_SEED:-1} PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} scripts/test --gate
+    FENCELOCK_SEED=${FENCELOCK_SEED:-1} scripts/test --gate
 }
 
 # matrix PACKAGES: all their test targets, on the Redis and PostgreSQL of the system.
@@ -32,7 +32,9 @@ batches() {
 
 # The packages that no store's part has.
 other_packages() {
-    matrix "$(query '[$ours[].name] - [stores.name] + ["lock-memory"] - ["tools"] | join(",")')"
+    local names
+    names=$(query '[$ours[].name] - [stores.name] + ["lock-memory"] - ["tools"] | join(",")')
+    matrix "$names"
     scripts/test --all --only=tools --without=stores:: --without=manual::
 }
 
