@@ -30,7 +30,7 @@ pub use store::Store;
 ///
 /// The scheme chooses [the store](crate::guide::stores), which needs its feature. Three or five
 /// URLs with spaces between them make a [`Quorum`](crate::Quorum), of which a majority must answer.
-/// Blanks, line ends, a byte order mark and quotes around a URL are ignored, and so is the case of
+/// Spaces, line ends, a byte order mark and quotes around a URL are ignored, and so is the case of
 /// the scheme.
 ///
 /// ```

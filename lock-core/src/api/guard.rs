@@ -345,7 +345,8 @@ impl LockGuard {
     /// # async fn write_report() -> u32 { 7 }
     /// # async fn doc(guard: LockGuard) -> Result<(), LockError> {
     /// let rows = guard.run(write_report()).await?;
-    /// guard.release().await?;
+    /// // The work is done even if this fails. A failed release is repeated in the background.
+    /// let _ = guard.release().await;
     /// # Ok(()) }
     /// ```
     pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {

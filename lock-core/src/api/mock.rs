@@ -76,7 +76,7 @@ use crate::types::name::LockName;
 ///
 /// async fn charge(lock: &dyn Lock) -> Result<&'static str, LockError> {
 ///     let guard = lock.try_acquire().await?;
-///     guard.release().await?;
+///     let _ = guard.release().await; // A failed release does not undo the charge.
 ///     Ok("charged")
 /// }
 ///
