@@ -10,6 +10,7 @@ use std::future::{Future, pending, poll_fn};
 use std::panic::catch_unwind;
 use std::pin::{Pin, pin};
 use std::task::Poll;
+use std::thread::LocalKey;
 use std::time::Duration;
 
 use tokio::runtime::{Handle, Id};
@@ -19,6 +20,7 @@ use crate::runtime::clock::{Moment, Reading};
 
 thread_local! {
     static IS_LAST_POLL: Cell<bool> = const { Cell::new(false) };
+    static REQUEST_LIMIT: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
 /// Whether the current runtime has a time driver.
@@ -108,11 +110,15 @@ pub(crate) fn request_timeout<F: Future + Unpin>(
     mut call: F,
 ) -> impl Future<Output = Option<F::Output>> {
     async move {
-        if let Some(answer) = timeout_from(now, limit, &mut call).await {
+        let limited = poll_fn(|context| {
+            let _restore = Restore::set(&REQUEST_LIMIT, Some(limit));
+            Pin::new(&mut call).poll(context)
+        });
+        if let Some(answer) = timeout_from(now, limit, limited).await {
             return Some(answer);
         }
         poll_fn(|context| {
-            let _restore = RestoreLastPoll(IS_LAST_POLL.replace(true));
+            let _restore = Restore::set(&IS_LAST_POLL, true);
             Poll::Ready(match Pin::new(&mut call).poll(context) {
                 Poll::Ready(answer) => Some(answer),
                 Poll::Pending => None,
@@ -127,12 +133,23 @@ pub(crate) fn is_last_poll() -> bool {
     IS_LAST_POLL.get()
 }
 
-/// Also works if the backend panics.
-struct RestoreLastPoll(bool);
+/// The limit of the [`request_timeout`] that polls the current future.
+pub(crate) fn request_limit() -> Option<Duration> {
+    REQUEST_LIMIT.get()
+}
 
-impl Drop for RestoreLastPoll {
+/// Gives a variable of the thread its former value, also if the backend panics.
+struct Restore<T: Copy + 'static>(&'static LocalKey<Cell<T>>, T);
+
+impl<T: Copy> Restore<T> {
+    fn set(variable: &'static LocalKey<Cell<T>>, value: T) -> Self {
+        Self(variable, variable.replace(value))
+    }
+}
+
+impl<T: Copy> Drop for Restore<T> {
     fn drop(&mut self) {
-        IS_LAST_POLL.set(self.0);
+        self.0.set(self.1);
     }
 }
 

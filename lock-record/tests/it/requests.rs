@@ -206,3 +206,14 @@ async fn a_burst_of_readers_takes_no_longer_than_one_reader() {
     }
     assert!(times[1] < times[0] + 100 * MS, "{times:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_with_a_short_timeout_fails_no_other_reader() {
+    let latency = 100 * MS;
+    let sim = Sim::new(Config { latency, ..USUAL }, 1);
+    let lock = sim.process().lock("k").shared();
+    let hasty = lock.clone().with_op_timeout(MS);
+    let (late, guard) = tokio::join!(biased; hasty.try_acquire(), lock.try_acquire());
+    late.expect_err("the store needs longer");
+    guard.unwrap().release().await.unwrap();
+}

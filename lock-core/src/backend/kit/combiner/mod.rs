@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use self::turns::Turns;
 use super::lock;
+use crate::runtime::timer;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
 use crate::types::key::LockKey;
@@ -24,7 +25,8 @@ use crate::types::key::LockKey;
 ///
 /// A step `S` waits while its key has a request in flight, for a second at most. The caller that
 /// gets the turn sends all waiting steps of its key, its group `G` and its runtime, and gives each
-/// its answer `A`.
+/// its answer `A`. The request ends at that caller's timeout, so attempts and releases share it only
+/// if their timeouts differ by less than a factor of two.
 ///
 /// A turn is no mutual exclusion: the store must still make each request atomic.
 pub struct Combiner<G, S, A> {
@@ -35,7 +37,8 @@ pub struct Combiner<G, S, A> {
 type Lanes<G, S, A> = HashMap<Lane<G>, Vec<Ready<S, A>>>;
 
 /// Steps that can share a request. Another runtime may be blocked, so it carries none of them.
-type Lane<G> = (LockKey, G, Option<Id>);
+/// The last part is the binary logarithm of the callers' timeouts.
+type Lane<G> = (LockKey, G, Option<Id>, Option<u32>);
 
 struct Ready<S, A> {
     ticket: Arc<()>,
@@ -78,7 +81,8 @@ impl<G: Clone + Eq + Hash, S, A> Combiner<G, S, A> {
     ) -> Result<A, BackendError> {
         let (caller, mut answer) = oneshot::channel();
         let runtime = Handle::try_current().ok().map(|runtime| runtime.id());
-        let waiting = self.add((key.clone(), group, runtime), step, caller);
+        let timeout = timer::request_limit().and_then(|it| it.as_millis().checked_ilog2());
+        let waiting = self.add((key.clone(), group, runtime, timeout), step, caller);
         let mut turn = pin!(self.turns.take(key, patience));
         let first = poll_fn(|context| match Pin::new(&mut answer).poll(context) {
             Poll::Ready(answer) => Poll::Ready(Err(answer)),
