@@ -243,7 +243,7 @@ impl Locks {
     /// Stops using the backend, for this `Locks` and all clones. Call it at the end of `main`, so
     /// that no lock stays busy until its ttl ends.
     ///
-    /// 1. New calls and current waiters get [`LockError::Closed`].
+    /// 1. New calls and current waiters get [`LockError::Closed`]. Waiters leave the store's queue.
     /// 2. Every guard loses its lock, with the reason
     ///    [`ShutDown`](crate::LossReason::ShutDown), and all locks are released. The log and the
     ///    metrics count them as released, not as lost.

@@ -7,17 +7,22 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
 use crate::engine::release::abandoned::AbandonedAttempts;
 use crate::engine::release::pending::PendingReleases;
 use crate::engine::shutdown::{Call, InFlight};
 use crate::engine::slowness::Slowness;
+use crate::runtime::timer;
 use crate::telemetry::loss_log::LossLog;
 use crate::telemetry::outage_log::OutageLog;
 use crate::types::error::{BackendError, LockError};
 use crate::types::key::LockKey;
 use crate::types::released::Released;
+
+/// How long a shutdown waits for the waiters that it has woken. Their futures may not be polled.
+const WAITER_POLL_LIMIT: Duration = Duration::from_millis(500);
 
 /// Work at the store that a shutdown waits for. `C` is a value that leads to the [`StoreHandle`].
 pub(crate) type InFlightCall<C = Arc<StoreHandle>> = Call<C>;
@@ -36,6 +41,8 @@ pub(crate) struct StoreHandle {
     pub(crate) slowness: Slowness,
     /// The bodies of jobs that are being polled, or have just returned.
     pub(crate) job_polls: Arc<InFlight>,
+    /// The places that waiters have in the store's queue.
+    pub(crate) places: Arc<InFlight>,
     /// Whether the store has failed to record the success of a job during the shutdown.
     pub(crate) has_unrecorded_job: AtomicBool,
     has_accepted: AtomicBool,
@@ -54,6 +61,7 @@ impl StoreHandle {
             abandoned: AbandonedAttempts::default(),
             slowness: Slowness::default(),
             job_polls: Arc::default(),
+            places: Arc::default(),
             has_unrecorded_job: AtomicBool::new(false),
             has_accepted: AtomicBool::new(false),
             in_flight: InFlight::default(),
@@ -96,9 +104,12 @@ impl StoreHandle {
     }
 
     /// Rejects new requests from now on, and runs `release_scheduled`. Then waits until no request
-    /// is in flight, also in the background of the backend.
+    /// is in flight, also in the background of the backend, and the waiters have left the store's
+    /// queue.
     pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
         self.in_flight.shut_down(release_scheduled).await;
+        timer::timeout(WAITER_POLL_LIMIT, pin!(self.places.idle())).await;
+        self.in_flight.idle().await;
         self.backend_idle().await;
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use crate::backend::{MAX_SILENCE, Place, USUAL_SILENCE, Wakeup};
+use crate::engine::shutdown::{Call, InFlight};
 use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
@@ -43,6 +44,8 @@ pub(crate) struct PlaceGuard {
     key: LockKey,
     op_timeout: Duration,
     is_owned: bool,
+    /// Dropped after the request to leave counts as a call, so a shutdown waits for one of the two.
+    _counted: Call<Arc<InFlight>>,
 }
 
 impl StoreSession {
@@ -76,6 +79,7 @@ impl StoreSession {
                     key: key.clone(),
                     op_timeout,
                     is_owned: true,
+                    _counted: Call::new(Arc::clone(&store.places)),
                 });
             }
             (_, None) => self.forget_place(),

@@ -11,7 +11,8 @@ use std::time::Duration;
 use crate::common::*;
 use crate::runtimes::often_renewed;
 use lock_core::{
-    GuardPolicy, LocalHandoff, LockError, LockGuard, Locks, LossReason, RenewalPolicy,
+    GuardPolicy, LocalHandoff, LockBackend as _, LockError, LockGuard, Locks, LossReason,
+    RenewalPolicy,
 };
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -155,6 +156,38 @@ async fn a_shutdown_ends_every_wait() {
             "{scenario}: sent after the end"
         );
     }
+}
+
+fn ordered() -> Scripted {
+    let backend = Scripted::honest();
+    let capabilities = backend.capabilities().with_order(true);
+    backend.with_capabilities(capabilities)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_until_the_waiters_have_left_the_stores_queue() {
+    let backend = ordered();
+    backend.steal("k", HOUR);
+    backend.on(Op::Leave).always(Effect::DelayBefore(SECOND));
+    let locks = locks(&backend);
+    let _waiters = waiters(&locks.lock("k"), 3).await;
+    sleep(100 * MS).await;
+    let (is_done, took) = timed(locks.shutdown()).await;
+    assert!(is_done && is_about(took, SECOND), "{took:?}");
+    assert_eq!(count(&backend, Op::Leave), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_is_not_polled_fails_no_shutdown() {
+    let backend = ordered();
+    backend.steal("k", HOUR);
+    let locks = locks(&backend);
+    let mut waiter = acquiring(&locks.lock("k"));
+    tokio::time::timeout(100 * MS, &mut waiter)
+        .await
+        .unwrap_err();
+    let (is_done, took) = timed(locks.shutdown()).await;
+    assert!(is_done && took < SECOND, "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
