@@ -77,8 +77,15 @@ pub(crate) async fn run(
     ensure(created.is_none(), CheckError::SwapsMissing)
 }
 
-/// The checks that leave more records.
-pub(crate) async fn run_extended(store: &impl RecordStore, prefix: &str) -> Result<(), CheckError> {
+/// The checks that take longer, or leave more records.
+pub(crate) async fn run_extended(
+    store: &impl RecordStore,
+    prefix: &str,
+    margin: Option<Duration>,
+) -> Result<(), CheckError> {
+    if let Some(margin) = margin {
+        check_resolution(store, margin).await?;
+    }
     for _ in 0..RACES {
         Probe::new(store, prefix)?.race(None).await?;
     }
@@ -92,6 +99,7 @@ pub(crate) async fn run_extended(store: &impl RecordStore, prefix: &str) -> Resu
         ("a", "A", "case"),
         ("b", "b ", "a trailing space"),
         ("o", "ö", "an accent"),
+        ("🔒", "🔑", "a character of four bytes"),
         (
             &format!("{long}1"),
             &format!("{long}2"),
@@ -114,6 +122,37 @@ pub(crate) async fn run_extended(store: &impl RecordStore, prefix: &str) -> Resu
     let (text, _) = probe.write(None).await?;
     let found = store.read(&probe.key).await?.and_then(|it| it.text);
     ensure(found == Some(text), CheckError::CutsRecords)
+}
+
+/// Samples the clock for more than a second, so that a clock of whole seconds must jump.
+async fn check_resolution(store: &impl RecordStore, margin: Duration) -> Result<(), CheckError> {
+    let mut last: Option<(Moment, Stamp)> = None;
+    for _ in 0..12 {
+        let asked = Moment::now();
+        let Some(now) = store.now().await? else {
+            break;
+        };
+        if let Some((asked, before)) = last.replace((asked, now)) {
+            ensure_in_step(asked, before, now, margin)?;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
+
+/// The store's clock has counted no more than the time since `first` was `asked` for.
+fn ensure_in_step(
+    asked: Moment,
+    first: Stamp,
+    second: Stamp,
+    margin: Duration,
+) -> Result<(), CheckError> {
+    let latest = first.rounded_up().saturating_add(margin);
+    let counted = second.since_epoch.saturating_sub(latest);
+    ensure(
+        counted <= at_fastest(asked.elapsed()),
+        CheckError::FastClock,
+    )
 }
 
 fn ensure(holds: bool, error: CheckError) -> Result<(), CheckError> {
@@ -212,8 +251,6 @@ impl<'a, S: RecordStore> Probe<'a, S> {
         let is_between =
             before.since_epoch <= latest(written) && written.since_epoch <= latest(after);
         ensure(is_between, CheckError::WrongStamp)?;
-        let counted = after.since_epoch.saturating_sub(latest(first));
-        let is_in_step = counted <= at_fastest(start.elapsed());
-        ensure(is_in_step, CheckError::FastClock)
+        ensure_in_step(start, first, after, margin)
     }
 }

@@ -124,8 +124,8 @@ impl<S: RecordStore> RecordBackend<S> {
         check::run(&self.store, prefix, self.margin).await
     }
 
-    /// [`check`](Self::check), and also simultaneous creations, similar keys and a long record. For
-    /// the tests of a store: it leaves the records of about ten free locks.
+    /// [`check`](Self::check), and also simultaneous creations, similar keys, a long record and the
+    /// clock's resolution. For the tests of a store: it leaves the records of about ten free locks.
     ///
     /// # Errors
     ///
@@ -136,7 +136,7 @@ impl<S: RecordStore> RecordBackend<S> {
     /// It touches no record but its own.
     pub async fn check_extended(&self, prefix: &str) -> Result<(), CheckError> {
         self.check(prefix).await?;
-        check::run_extended(&self.store, prefix).await
+        check::run_extended(&self.store, prefix, self.margin).await
     }
 
     fn state(&self, view: &View<S::Version>, moment: Moment) -> LockState<Notes> {

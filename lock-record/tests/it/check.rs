@@ -46,6 +46,23 @@ async fn each_flaw_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_extended_check_finds_a_hidden_resolution_at_any_time() {
+    for tenths in 0..10 {
+        for flaw in [None, Some(Flaw::HidesResolution)] {
+            let sim = Sim::new(Config { flaw, ..USUAL }, 1);
+            tokio::time::sleep(SECOND / 10 * tenths).await;
+            let backend = sim.backend(0).with_margin(Duration::ZERO);
+            let found = backend
+                .check_extended("")
+                .await
+                .err()
+                .map(|it| it.to_string());
+            assert_eq!(found, flaw.map(|_| CheckError::FastClock.to_string()));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_clock_that_jumps_during_the_check_is_found() {
     let sim = Sim::new(USUAL, 1);
     let backend = sim.backend(0).with_margin(Duration::ZERO);
