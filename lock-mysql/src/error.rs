@@ -20,9 +20,9 @@ impl Failure {
         matches!(self, Self::Refused(READ_ONLY | 1792 | 1836))
     }
 
-    /// A duplicate key or a deadlock: another client has written the row.
+    /// A deadlock: another client has written the row.
     pub(crate) const fn is_lost_race(&self) -> bool {
-        matches!(self, Self::Refused(1062 | 1213))
+        matches!(self, Self::Refused(1213))
     }
 }
 

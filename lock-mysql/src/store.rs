@@ -8,7 +8,7 @@ use lock_core::{BackendError, Capabilities, LockKey};
 use lock_record::{Draft, RecordStore, Stamp, Stored};
 
 use crate::diagnosis::diagnose;
-use crate::table::{Table, Update, Write};
+use crate::table::{Table, Write};
 
 /// One in so many new rows starts a cleaning.
 const CLEANING: u64 = 64;
@@ -23,7 +23,8 @@ pub(crate) struct Rows {
     pub(crate) table: Table,
     runtime: SharedRuntime,
     reads: Batches<(), LockKey, Option<Stored<u64>>>,
-    updates: Batches<(), Update, Option<u64>>,
+    /// Grouped by whether they create a row.
+    writes: Batches<bool, Write, Option<u64>>,
 }
 
 impl Rows {
@@ -32,16 +33,16 @@ impl Rows {
             table,
             runtime,
             reads: Batches::new(MAX_BATCH).with_max_in_flight(BATCHES_IN_FLIGHT),
-            updates: Batches::new(MAX_BATCH).with_max_in_flight(BATCHES_IN_FLIGHT),
+            writes: Batches::new(MAX_BATCH).with_max_in_flight(BATCHES_IN_FLIGHT),
         }
     }
 
-    async fn update(&self, update: Update) -> Result<Option<u64>, BackendError> {
-        let pending = self.updates.begin();
+    async fn send(&self, write: Write) -> Result<Option<u64>, BackendError> {
+        let (pending, creates) = (self.writes.begin(), write.expected.is_none());
         if !pending.is_alone()
             && let Some(answer) = self
-                .updates
-                .join((), update.clone(), &self.table, update_batch)
+                .writes
+                .join(creates, write.clone(), &self.table, write_batch)
         {
             match answer.await {
                 // Another row of the batch may be locked.
@@ -49,16 +50,16 @@ impl Rows {
                 answer => return answer,
             }
         }
-        self.table.update(&[update]).await
+        self.table.write(&[write]).await
     }
 }
 
-async fn update_batch(
+async fn write_batch(
     table: Table,
-    (): (),
-    updates: Vec<Update>,
+    _creates: bool,
+    writes: Vec<Write>,
 ) -> Vec<Result<Option<u64>, BackendError>> {
-    vec![table.update(&updates).await; updates.len()]
+    vec![table.write(&writes).await; writes.len()]
 }
 
 async fn read_batch(
@@ -100,12 +101,10 @@ impl RecordStore for Rows {
             key: key.clone(),
             record: draft.text.to_owned(),
             lasts: draft.lasts(),
+            expected: expected.copied(),
         };
-        if let Some(expected) = expected {
-            return self.update((write, *expected)).await;
-        }
-        let version = self.table.insert(&write).await?;
-        if version.is_some_and(|random| random.is_multiple_of(CLEANING)) {
+        let version = self.send(write).await?;
+        if expected.is_none() && getrandom::u64().is_ok_and(|it| it.is_multiple_of(CLEANING)) {
             let table = self.table.clone();
             self.runtime
                 .handle()

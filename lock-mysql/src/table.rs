@@ -38,10 +38,9 @@ pub(crate) struct Write {
     pub(crate) key: LockKey,
     pub(crate) record: String,
     pub(crate) lasts: Duration,
+    /// The version to replace. `None` creates the row.
+    pub(crate) expected: Option<u64>,
 }
-
-/// A write, and the version that it replaces.
-pub(crate) type Update = (Write, u64);
 
 type RowsByName = HashMap<String, Stored<u64>>;
 
@@ -144,43 +143,54 @@ impl Table {
             .collect()
     }
 
-    pub(crate) async fn insert(&self, write: &Write) -> Result<Option<u64>, BackendError> {
-        let (name, record) = (Hex(write.key.as_str()), Hex(&write.record));
-        let (version, lasts) = (new_version()?, write.lasts.as_micros());
-        let text = format!(
-            "INSERT INTO {self} (name, version, written, ends, record) \
-             VALUES ({name}, {version}, {NOW}, {NOW} + {lasts}, {record})"
-        );
-        Ok(self.changes(text, 1).await?.then_some(version))
+    /// Sends writes that all create a row, or all replace one. Returns the new version if all were
+    /// applied. Otherwise some may have been, and lock-record finds out which.
+    pub(crate) async fn write(&self, writes: &[Write]) -> Result<Option<u64>, BackendError> {
+        let version = new_version()?;
+        let text = if writes.iter().all(|write| write.expected.is_none()) {
+            self.insert(writes, version)
+        } else {
+            self.update(writes, version)
+        };
+        match self.query(text).await {
+            Err(failure) if failure.is_lost_race() => Ok(None),
+            reply => Ok((reply?.changed.try_into() == Ok(writes.len())).then_some(version)),
+        }
     }
 
-    /// Returns the new version if all updates were applied. Otherwise some may have been, and
-    /// lock-record finds out which.
-    pub(crate) async fn update(&self, updates: &[Update]) -> Result<Option<u64>, BackendError> {
+    fn insert(&self, writes: &[Write], version: u64) -> String {
+        // Clients lock rows in one order, and do not deadlock.
+        let mut writes = Vec::from_iter(writes);
+        writes.sort_by_key(|write| write.key.as_str());
+        let rows = writes.iter().map(|write| {
+            let (name, record) = (Hex(write.key.as_str()), Hex(&write.record));
+            let lasts = write.lasts.as_micros();
+            format!("({name}, {version}, {NOW}, {NOW} + {lasts}, {record})")
+        });
+        let rows = Vec::from_iter(rows).join(",");
+        // A row that exists is skipped, and not counted. `ON DUPLICATE KEY` would count it behind a
+        // proxy that sets `CLIENT_FOUND_ROWS`. The checked layout has room for each value.
+        format!("INSERT IGNORE INTO {self} (name, version, written, ends, record) VALUES {rows}")
+    }
+
+    fn update(&self, writes: &[Write], version: u64) -> String {
         let (mut rows, mut records, mut times) = (Vec::new(), String::new(), String::new());
-        for (write, expected) in updates {
-            let row = format!(
-                "name = {} AND version = {expected}",
-                Hex(write.key.as_str())
-            );
+        for write in writes {
+            let Some(expected) = write.expected else {
+                continue;
+            };
+            let name = Hex(write.key.as_str());
+            let row = format!("name = {name} AND version = {expected}");
             records += &format!("WHEN {row} THEN {} ", Hex(&write.record));
             times += &format!("WHEN {row} THEN {} ", write.lasts.as_micros());
             rows.push(row);
         }
         // The version comes last, because later assignments see the new value.
-        let (version, rows) = (new_version()?, rows.join(" OR "));
-        let text = format!(
+        let rows = rows.join(" OR ");
+        format!(
             "UPDATE {self} FORCE INDEX (PRIMARY) SET record = CASE {records}END, written = {NOW}, \
              ends = {NOW} + CASE {times}END, version = {version} WHERE {rows}"
-        );
-        Ok(self.changes(text, updates.len()).await?.then_some(version))
-    }
-
-    async fn changes(&self, text: String, rows: usize) -> Result<bool, Failure> {
-        match self.query(text).await {
-            Err(failure) if failure.is_lost_race() => Ok(false),
-            reply => Ok(reply?.changed.try_into() == Ok(rows)),
-        }
+        )
     }
 
     /// Deletes by name and version: a `DELETE` by the end would deadlock with attempts.

@@ -1,9 +1,12 @@
 //! Backups, many locks, old rows and wrong set-ups.
 
+use std::collections::HashSet;
+
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use lock_core::{
-    AcquireRequest, ForceRelease as _, LockBackend as _, LockKey, Locks, Owner, Ownership, Renew,
-    RenewRequest,
+    AcquireRequest, ForceRelease as _, LockBackend as _, LockError, LockKey, Locks, Owner,
+    Ownership, Renew, RenewRequest,
 };
 use lock_mysql::MysqlBackend;
 use lock_testkit::eventually;
@@ -191,4 +194,46 @@ async fn many_locks_stay_held_when_the_latency_rises() {
     };
     let lost = tokio::join!(hold(300, 2 * SECOND / 5), hold(32, 4 * SECOND / 3));
     assert_eq!(lost, (0, 0));
+}
+
+#[tokio::test]
+async fn new_names_share_their_statements() {
+    let server = start();
+    let locks = Locks::new(MysqlBackend::connect(url(server.port())).await.unwrap());
+    let take = async |number: u32| {
+        let lock = locks.lock(("order", number)).with_op_timeout(20 * SECOND);
+        lock.acquire().await.unwrap()
+    };
+    let guards = join_all((0..600).map(take)).await;
+    assert!(guards.iter().all(|guard| guard.is_held()));
+    // One statement for each name would keep renewals waiting at high latency.
+    let inserts = status(&server, "Com_insert");
+    assert!(inserts <= 100, "{inserts}");
+}
+
+#[tokio::test]
+async fn each_new_name_goes_to_one_of_the_clients_that_race_for_it() {
+    let take = async |first: u32| {
+        let backend = MysqlBackend::connect(url(SHARED.port())).await.unwrap();
+        let locks = Locks::new(backend);
+        let attempts = (first..first + 200).map(async |number| {
+            let lock = locks.lock(("race", number % 250));
+            match lock.with_op_timeout(20 * SECOND).try_acquire().await {
+                Err(LockError::Busy { .. }) => None,
+                guard => Some(guard.unwrap()),
+            }
+        });
+        join_all(attempts).await
+    };
+    let guards = join_all([0, 100, 200].map(take)).await;
+    let keys = guards
+        .iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.key().as_str());
+    let keys: Vec<_> = keys.collect();
+    assert_eq!(
+        (keys.len(), HashSet::<_>::from_iter(keys).len()),
+        (250, 250)
+    );
 }
