@@ -3,7 +3,7 @@
 //! pool as a whole.
 
 use std::fmt;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -41,22 +41,28 @@ struct Queue {
     /// The statements that wait or run.
     load: AtomicUsize,
     replies: AtomicUsize,
+    /// How long the last successful statement took, in milliseconds.
+    latency: AtomicU64,
 }
 
-/// A timeout is no sign of silence if the server has answered another statement meanwhile.
-/// Replacing a pool that is only busy would leave it with one connection.
+/// A timeout is no sign of silence if the server has answered another statement meanwhile, or if no
+/// reply was due yet. Replacing a pool that is only busy would leave it with one connection.
 struct SilenceWatch<'a> {
     pending: Option<PendingReply<'a, Server>>,
     pool: &'a Pool,
     replies: Option<usize>,
+    sent: Moment,
 }
 
 impl Drop for SilenceWatch<'_> {
     fn drop(&mut self) {
-        if let Some(pending) = self.pending.take()
-            && self.pool.replies() != self.replies
-        {
-            pending.finish();
+        // The clock panics while a thread is being destroyed.
+        let is_early =
+            || Handle::try_current().is_ok() && self.sent.elapsed() < self.pool.latency();
+        match self.pending.take() {
+            Some(pending) if self.pool.replies() != self.replies => pending.finish(),
+            Some(pending) if is_early() => pending.ignore(),
+            unanswered => drop(unanswered),
         }
     }
 }
@@ -70,6 +76,7 @@ impl Connect for Server {
             requests: Mutex::new(receiver),
             load: AtomicUsize::new(0),
             replies: AtomicUsize::new(0),
+            latency: AtomicU64::new(0),
         });
         let pool = Pool {
             requests,
@@ -98,8 +105,10 @@ impl fmt::Display for Server {
 
 pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result<Reply, Failure> {
     let (pool, (caller, reply)) = (server.get().await?, oneshot::channel());
+    let sent = Moment::now();
     let _watch = SilenceWatch {
-        pending: Some(server.pending_reply(&pool, Moment::now())),
+        pending: Some(server.pending_reply(&pool, sent)),
+        sent,
         pool: &pool,
         replies: pool.replies(),
     };
@@ -124,6 +133,11 @@ impl Pool {
     /// `None` after the last connection has ended.
     fn replies(&self) -> Option<usize> {
         Some(self.queue.upgrade()?.replies.load(Ordering::Relaxed))
+    }
+
+    fn latency(&self) -> Duration {
+        let queue = self.queue.upgrade();
+        Duration::from_millis(queue.map_or(0, |it| it.latency.load(Ordering::Relaxed)))
     }
 
     /// Logins overlap, because each takes several round trips.
@@ -160,7 +174,11 @@ impl Queue {
             };
             let mut reply = Ok(Reply::default());
             if !caller.is_closed() {
+                let sent = Moment::now();
                 let answer = timeout(REPLY_TIMEOUT, wire.query(&text)).await;
+                if let (Ok(Ok(_)), Ok(took)) = (&answer, sent.elapsed().as_millis().try_into()) {
+                    self.latency.store(took, Ordering::Relaxed);
+                }
                 self.replies
                     .fetch_add(answer.is_ok().into(), Ordering::Relaxed);
                 let silent =

@@ -1,6 +1,8 @@
 //! Backups, many locks, old rows and wrong set-ups.
 
 use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
@@ -236,4 +238,25 @@ async fn each_new_name_goes_to_one_of_the_clients_that_race_for_it() {
         (keys.len(), HashSet::<_>::from_iter(keys).len()),
         (250, 250)
     );
+}
+
+#[tokio::test]
+async fn timeouts_below_the_latency_replace_no_pool() {
+    let server = start();
+    let proxy = TcpProxy::start(server.port());
+    proxy.set_delay(SECOND / 10);
+    let logins = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&logins);
+    let backend = MysqlBackend::builder(url(proxy.port())).with_credentials(move || {
+        counted.fetch_add(1, Ordering::Relaxed);
+        async { Ok::<_, std::io::Error>((String::new(), "secret".to_owned())) }
+    });
+    let (backend, key) = (backend.connect().await.unwrap(), LockKey::new("k").unwrap());
+    for _ in 0..200 {
+        let asked = tokio::time::timeout(SECOND / 20, backend.inspect(&key));
+        asked.await.expect_err("the reply needs 200 ms");
+    }
+    // The first connection, and seven further ones that last 30 s each.
+    let logins = logins.load(Ordering::Relaxed);
+    assert!(logins <= 15, "{logins}");
 }
