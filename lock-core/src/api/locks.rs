@@ -243,7 +243,8 @@ impl Locks {
     /// Stops using the backend, for this `Locks` and all clones. Call it at the end of `main`, so
     /// that no lock stays busy until its ttl ends.
     ///
-    /// 1. New calls and current waiters get [`LockError::Closed`]. Waiters leave the store's queue.
+    /// 1. New calls and current waiters get [`LockError::Closed`]. Waiters ask once to leave the
+    ///    store's queue. That does not change the result, because a place expires within seconds.
     /// 2. Every guard loses its lock, with the reason
     ///    [`ShutDown`](crate::LossReason::ShutDown), and all locks are released. The log and the
     ///    metrics count them as released, not as lost.
