@@ -2,8 +2,8 @@
 
 use crate::measure::number;
 
-const WIDTH: f64 = 760.0;
-const LEFT: f64 = 200.0;
+const WIDTH: f64 = 820.0;
+const LEFT: f64 = 260.0;
 const RIGHT: f64 = 70.0;
 const ROW: f64 = 22.0;
 
