@@ -25,8 +25,8 @@ use crate::types::key::LockKey;
 ///
 /// A step `S` waits while its key has a request in flight, for a second at most. The caller that
 /// gets the turn sends all waiting steps of its key, its group `G` and its runtime, and gives each
-/// its answer `A`. The request ends at that caller's timeout, so attempts and releases share it only
-/// if their timeouts differ by less than a factor of two.
+/// its answer `A`. The request ends at that caller's timeout, so attempts and releases share it
+/// only if their timeouts differ by less than a factor of two.
 ///
 /// A turn is no mutual exclusion: the store must still make each request atomic.
 pub struct Combiner<G, S, A> {
