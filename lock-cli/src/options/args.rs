@@ -34,7 +34,7 @@ pub(crate) enum Task {
     /// Run a command while holding a lock
     #[command(after_long_help = help::RUN)]
     Run(Run),
-    /// Run a command as the leader: on one machine at a time, and again after a loss
+    /// Leader election: run a command on one machine at a time, and again after a loss
     #[command(after_long_help = help::LEAD)]
     Lead(Lead),
     /// Print the state of a lock: `free`, or `held` with label, remaining time and fencing token
@@ -99,8 +99,7 @@ pub(crate) struct StoreArgs {
 
     /// The store, such as redis://host or postgres://user@host/database
     ///
-    /// `fencelock --help` lists all URLs. Three or five times --url makes a lock over so many
-    /// servers.
+    /// `fencelock --help` lists all URLs. Give --url three or five times for a quorum (Redlock).
     #[arg(
         short,
         long,
@@ -218,13 +217,13 @@ pub(crate) struct Run {
     #[arg(short = 'n', long = "try", conflicts_with = "wait")]
     pub(crate) one_attempt: bool,
 
-    /// Hold the lock as one of many readers
+    /// Take a read-write lock as a reader
     ///
     /// Any number of commands with --shared run together, but never with one without it.
     #[arg(short, long, conflicts_with_all = ["at_most", "period"])]
     pub(crate) shared: bool,
 
-    /// Let N commands hold the lock at the same time
+    /// Take one of N permits of a semaphore
     ///
     /// Use the same N for all of them, because the smallest one applies. With --every, N commands
     /// can succeed in that time.

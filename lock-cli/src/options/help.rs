@@ -83,8 +83,8 @@ URLs, for --url and LOCK_URL:
 
   If the scheme is unknown, the error lists the schemes of all stores in this build.
 
-  Three or five times --url makes a lock over so many independent servers, which works while most of
-  them answer. They can be of different kinds. In LOCK_URL, put spaces between the URLs.
+  Give --url three or five times for a quorum (Redlock) of independent servers, which works while a
+  majority answers. They can be of different kinds. In LOCK_URL, put spaces between the URLs.
 
   In a password, write %2F for /, %3F for ?, %23 for #, %40 for @ and %25 for %.
 
@@ -124,10 +124,12 @@ If the lock is lost:
 
 Waiting for the lock:
   Commands get the lock in FIFO order. So a command with --shared also waits while an earlier
-  command without it is waiting. On several servers, right after an outage of the store, on MySQL,
-  on Kubernetes, in a bucket, and on PostgreSQL before its table is migrated, the first command
-  that finds the lock free gets it. Inside a command that has the same lock, fencelock makes a
-  single attempt, because it could wait for the command around it.
+  command without it is waiting. The first command that finds the lock free gets it on a quorum, on
+  MySQL, on Kubernetes, in a bucket, on Redis without the queue's permissions, on PostgreSQL before
+  its table is migrated, and right after an outage of the store.
+
+  Inside a command that has the same lock, fencelock makes a single attempt, because it could wait
+  for the command around it.
 
 Scheduled jobs:
   With --once-per, a start belongs to the period that this machine's clock shows. A week begins on
@@ -144,8 +146,8 @@ Scheduled jobs:
   exit code alone decides. A job that has succeeded runs again only if its machine or the store
   failed before that was recorded. To repeat a job by hand, leave out --once-per.
 
-Several servers:
-  With three or five times --url, a command has the lock while most of these servers say so. So one
+Quorum (Redlock):
+  With three or five URLs, a command has the lock while a majority of the servers grants it. So one
   of three may be down. The servers must not replicate each other, and all commands must name them
   in the same order. There is no FENCELOCK_TOKEN, and --shared and --at-most are not supported. A
   fencelock inside the command does not notice that it waits for the command itself.
@@ -246,8 +248,8 @@ On PostgreSQL, a transaction that has checked the lock keeps it from the next ho
 The exit code is 75 then. --end-transaction ends its session. That needs the same database user, or
 a member of pg_signal_backend.
 
-For a lock over several servers, name all of them, because the holder sets a single missing entry
-again. Most of them must answer. There is no fencing token, so use --label.
+For a quorum, name all of its servers, because the holder sets a single missing entry again. A
+majority must answer. There is no fencing token, so use --label.
 
 Warning: The old holder notices the loss at its next renewal. Until then it continues to work, even
 if another client takes the lock. Use this only if the holder is known to be dead or stuck.";

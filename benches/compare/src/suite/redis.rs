@@ -24,7 +24,7 @@ const RAW: &str = "raw redis-rs";
 const RAW_FRED: &str = "raw fred";
 const OURS_ON_FRED: &str = "fencelock (fred)";
 const RSLOCK: &str = "rslock";
-const CHANGES: &str = "owner changes a second";
+const CHANGES: &str = "owner changes/s";
 const COMMANDS: &str = "commands an acquisition";
 
 pub(super) const ENTRIES: &[Entry] = &[
@@ -183,7 +183,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         },
         goals: &[
             Goal::of(OURS, "client CPU, % of a core", AtMost(1.5)),
-            Goal::of(OURS, "commands a second", AtMost(100.0)),
+            Goal::of(OURS, "commands/s", AtMost(100.0)),
             Goal::of(OURS, "lost", AtMost(0.0)),
         ],
     },

@@ -10,7 +10,7 @@ use crate::waiters::{Crowd, Grants, Habit, longest_wait};
 /// The share of the time in which a waiter works under the lock.
 pub(crate) const HELD: &str = "utilization, %";
 
-/// The time within which 99 of 100 waiters get the lock.
+/// The p99 acquire latency.
 pub(crate) const SLOW_WAIT: &str = "p99 latency, ms";
 
 /// The median time from the start of a release to the grant in another process that was waiting.
@@ -84,7 +84,7 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
     if let Some(gaps) = Spread::of(gaps.collect()) {
         sample.set(GAP, gaps.median);
     }
-    sample.set("owner changes a second", changes as f64 / seconds);
+    sample.set("owner changes/s", changes as f64 / seconds);
     sample.set("throughput, ops/s", owners.len() as f64 / seconds);
     sample.set("Jain index", jain(&by_waiter));
     sample.set("never served", unserved as f64);

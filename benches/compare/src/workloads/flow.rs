@@ -40,8 +40,8 @@ pub(crate) fn readers(environment: &Environment, arguments: &Arguments) -> Outco
         readers.stop().await;
         let mut sample = Sample::new();
         sample.set(RECOVERY, after / before);
-        sample.set("reads a second before", before);
-        sample.set("reads a second after", after);
+        sample.set("reads/s before", before);
+        sample.set("reads/s after", after);
         sample
     })
 }
@@ -58,7 +58,7 @@ pub(crate) fn semaphore(environment: &Environment, arguments: &Arguments) -> Out
         users.stop().await;
         let mut sample = Sample::new();
         sample.set(IN_USE, seen.holders);
-        sample.set("grants a second", seen.grants_a_second);
+        sample.set("grants/s", seen.grants_a_second);
         sample
     })
 }

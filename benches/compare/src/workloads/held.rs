@@ -62,7 +62,7 @@ impl Workload for Held<'_> {
                 "client CPU, % of a core",
                 measured.cpu.as_secs_f64() / seconds * 100.0,
             );
-            sample.set("commands a second", sent as f64 / seconds);
+            sample.set("commands/s", sent as f64 / seconds);
             sample.set("lost", keys.len() as f64 - left as f64);
             sample
         };

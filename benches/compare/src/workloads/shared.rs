@@ -7,7 +7,7 @@ use crate::rotation::{Environment, Run, Sample};
 use crate::waiters::{Crowd, Grant, Habit, WRITER, longest_wait};
 
 /// The longest wait of the writer.
-pub(crate) const WRITER_WAITS: &str = "longest wait of the writer, ms";
+pub(crate) const WRITER_WAITS: &str = "maximum latency of the writer, ms";
 
 /// The readers take the lock again and again. Each of them, and the writer, has its own process.
 pub(crate) struct Shared<'a> {
@@ -38,9 +38,9 @@ impl Workload for Shared<'_> {
             let seconds = duration.as_secs_f64();
             let mut sample = Sample::new();
             sample.set(WRITER_WAITS, longest_wait(&writer));
-            sample.set("longest wait of a reader, ms", longest_wait(&readers));
-            sample.set("writes a second", writer.len() as f64 / seconds);
-            sample.set("reads a second", readers.len() as f64 / seconds);
+            sample.set("maximum latency of a reader, ms", longest_wait(&readers));
+            sample.set("writes/s", writer.len() as f64 / seconds);
+            sample.set("reads/s", readers.len() as f64 / seconds);
             sample
         };
         self.runs.push(Run::new(C::name(), repetition));
