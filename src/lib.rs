@@ -16,6 +16,7 @@
 //! match locks.lock("invoice:7").try_with(async |_guard| Ok("charged")).await {
 //!     Ok(receipt) => println!("{receipt}"),
 //!     Err(LockError::Busy { holder, .. }) => println!("{holder}"),
+//!     // `Lost` can also follow finished work. The recipe for payments keeps its result then.
 //!     Err(error) => return Err(error.into()),
 //! }
 //! locks.shutdown().await; // releases every lock that is still held

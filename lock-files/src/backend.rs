@@ -32,8 +32,7 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 ///
 /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = Locks::new(FileBackend::open("/var/lib/shop/locks").await?);
-/// let guard = locks.lock("invoice:7").acquire().await?;
-/// guard.release().await?;
+/// locks.run("invoice:7", async |_guard| println!("working")).await?;
 /// # Ok(()) }
 /// ```
 ///

@@ -38,8 +38,7 @@ pub use store::Store;
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// // Or "redis://127.0.0.1:6379", or "postgres://app@127.0.0.1/shop".
 /// let locks = fencelock::connect("memory://").await?;
-/// let guard = locks.lock("invoice:7").acquire().await?;
-/// guard.release().await?;
+/// locks.run("invoice:7", async |_guard| println!("working")).await?;
 /// # Ok(()) }
 /// ```
 ///

@@ -1,4 +1,5 @@
-//! Small programs for common tasks. They are in the folder `examples/` too, and tested.
+//! Small programs for common tasks. They are in the folder `examples/` too, and tested. The
+//! services need tokio's feature `signal`, and the web services also need axum.
 //!
 //! The example `shop` is a web service with nine routes, which show different ways to handle a busy
 //! lock.

@@ -43,7 +43,7 @@ const JOB_POLL_LIMIT: Duration = Duration::from_millis(500);
 /// # async fn doc(backend: impl LockBackend) -> Result<(), LockError> {
 /// let locks = Locks::new(backend).with_prefix("shop:").with_label("web-1");
 /// let guard = locks.lock("order:7").with_ttl(Duration::from_secs(10)).acquire().await?;
-/// guard.release().await?;
+/// let _ = guard.release().await; // a failed release does not undo the work
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
@@ -109,7 +109,7 @@ impl Locks {
     /// # use lock_core::{LockError, Locks};
     /// # async fn doc(locks: Locks) -> Result<(), LockError> {
     /// let guard = locks.all(["sku:3", "sku:9"]).acquire().await?;
-    /// guard.release().await?;
+    /// let _ = guard.release().await; // a failed release does not undo the work
     /// # Ok(()) }
     /// ```
     #[must_use]

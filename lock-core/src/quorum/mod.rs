@@ -82,8 +82,7 @@ use wakeups::QuorumWakeups;
 ///
 /// # async fn doc(stores: [Arc<dyn LockBackend>; 3]) -> Result<(), LockError> {
 /// let locks = Locks::new(Quorum::new(stores)?);
-/// let guard = locks.lock("order:7").acquire().await?;
-/// guard.release().await?;
+/// locks.run("order:7", async |_guard| println!("working")).await?;
 /// # Ok(()) }
 /// ```
 ///

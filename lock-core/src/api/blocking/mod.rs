@@ -12,7 +12,7 @@
 //!         guard.check()?; // A lost lock cannot stop a thread, so check periodically.
 //!         rows += part;
 //!     }
-//!     guard.release()?;
+//!     let _ = guard.release(); // A failed release does not undo the work.
 //!     Ok(rows)
 //! }
 //! ```

@@ -47,8 +47,8 @@ pub trait Lock: Debug + Send + Sync {
     async fn status(&self) -> Result<Option<Holder>, LockError>;
 }
 
-/// One lock: a key on a backend, with options. Created by [`Locks::lock`](crate::Locks::lock), and
-/// cheap to clone.
+/// A distributed mutex, read-write lock or semaphore: a key on a backend, with options. Created by
+/// [`Locks::lock`](crate::Locks::lock), and cheap to clone.
 ///
 /// **Warning:** locks are not reentrant. A task that holds the lock and acquires it again waits for
 /// itself.
@@ -199,7 +199,7 @@ impl DistributedLock {
     /// let lock = locks.lock(("order", 7)).with_wait(std::time::Duration::from_secs(5));
     /// let guard = lock.acquire().await?;
     /// println!("fencing token {:?}", guard.fencing_token());
-    /// guard.release().await?;
+    /// let _ = guard.release().await; // a failed release does not undo the work
     /// # Ok(()) }
     /// ```
     pub async fn acquire(&self) -> Result<LockGuard, LockError> {
