@@ -9,9 +9,9 @@ use tokio::time::timeout;
 
 use super::cut_off::{Cuts, connected, cut_off};
 use super::{
-    ANSWER, BOUND, EARLY, HOLD, LEASE, OP, Stopwatch, assert_lasts, assert_outlives, brief,
-    comes_free, cut_connections, eventually, for_a_term, hold, is_free, is_late, is_paused, key,
-    locks, owner, refused, release, renewed, stall, take, unrenewed, watched_locks,
+    ANSWER, BOUND, EARLY, HOLD, LEASE, OP, Stopwatch, TERM, assert_lasts, assert_outlives, brief,
+    comes_free, cut_connections, eventually, hold, is_free, is_late, is_paused, key, locks, owner,
+    refused, release, renewed, stall, take, unrenewed, watched_locks,
 };
 use crate::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
@@ -312,7 +312,7 @@ pub async fn a_lock_that_cannot_be_renewed_is_lost_before_its_entry_ends<F: Fixt
 async fn assert_lost_in_time<F: Fixture>(fixture: &F, effect: Effect) {
     let ((client, locks), oracle) = (watched_locks(fixture).await, fixture.client().await);
     let key = key(fixture, "k");
-    let lock = for_a_term(fixture, &locks, &key);
+    let lock = locks.lock(key.name()).with_ttl(TERM);
     client.on(Op::Renew).always(effect);
     let guard = hold(&lock).await;
     let loss = guard.loss();

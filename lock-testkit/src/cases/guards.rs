@@ -15,9 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     ANSWER, BOUND, BRIEF, HOLD, LEASE, MILLISECOND, OP, SECOND, TERM, affordable, assert_outlives,
-    brief, comes_free, distant_locks, eventually_within, evict, for_a_term, hold, is_free,
-    is_paused, key, locks, loss, owner, refused, release, renewed, take, unrenewed, watched_locks,
-    with_all,
+    brief, comes_free, distant_locks, eventually_within, evict, hold, is_free, is_paused, key,
+    locks, loss, owner, refused, release, renewed, take, unrenewed, watched_locks, with_all,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -89,7 +88,7 @@ pub async fn a_leaked_guard_ends_at_its_hold_limit<F: Fixture>(fixture: F) {
     let key = key(&fixture, "k");
     let longest = 3 * TERM / 2;
     let renewal = RenewalPolicy::default().hold_at_most(longest);
-    let lock = for_a_term(&fixture, &locks, &key).with_renewal(renewal);
+    let lock = locks.lock(key.name()).with_ttl(TERM).with_renewal(renewal);
     let guard = hold(&lock).await;
     std::mem::forget(guard);
     sleep(longest).await;
@@ -104,7 +103,7 @@ pub async fn a_guard_outlives_the_locks_it_came_from<F: Fixture>(fixture: F) {
     let oracle = fixture.client().await;
     let ttl = if is_paused(&fixture) { LEASE } else { TERM };
     let key = key(&fixture, "k");
-    let lock = for_a_term(&fixture, &ours, &key).with_ttl(ttl);
+    let lock = ours.lock(key.name()).with_ttl(ttl);
     let other = others.lock(key.name()).with_op_timeout(ANSWER);
     let guard = hold(&lock).await;
     // This client has made a call. Nothing keeps it alive when its `Locks` are dropped.

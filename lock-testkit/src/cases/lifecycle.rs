@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     ANSWER, BOUND, HOLD, MILLISECOND, SECOND, SHORT, Stopwatch, TERM, affordable, assert_lasts,
-    attempt, comes_free, eventually, evict, for_a_term, hold, hook, is_enough, is_free, is_paused,
-    key, labelled, locks, loss, owner, refused, release, remaining, renew, renewed, resolution,
+    attempt, comes_free, eventually, evict, hold, hook, is_enough, is_free, is_paused, key,
+    labelled, locks, loss, owner, refused, release, remaining, renew, renewed, resolution,
     skip_if_incomplete, sweep, take, take_and_let_end, unrenewed, with_all,
 };
 use crate::fixture::Fixture;
@@ -369,7 +369,7 @@ pub async fn a_runtime_that_is_shut_down_leaves_no_lock_behind<F: Fixture>(fixtu
     let life = async move {
         let locks = locks(&*at).await.with_ttl(ttl);
         let guards = with_all(&of, |key| {
-            let lock = for_a_term(&*at, &locks, key);
+            let lock = locks.lock(key.name());
             async move { hold(&lock).await }
         })
         .await;

@@ -40,7 +40,8 @@ pub(crate) const LEASE: Duration = Duration::from_secs(10);
 /// The ttl of a guard that expires during a case.
 pub(crate) const BRIEF: Duration = Duration::from_secs(1);
 
-/// The ttl of a guard that is renewed first, and may expire later in the case.
+/// The ttl of a guard that is renewed first, and may expire later in the case. A request may take a
+/// fifth of it.
 pub(crate) const TERM: Duration = Duration::from_secs(3);
 
 /// How much too short a wait may seem. Time is the larger of two clocks, and one of them may stand
@@ -196,17 +197,6 @@ pub(crate) fn unrenewed(locks: &Locks, key: &LockKey) -> DistributedLock {
     let renewal = RenewalPolicy::never();
     let lock = locks.lock(key.name()).with_ttl(HOLD);
     lock.with_renewal(renewal).with_op_timeout(ANSWER)
-}
-
-/// The lock of `key`, with the ttl [`TERM`]. In real time, a request may take half of it: a server
-/// that other cases saturate can miss the default of 600 ms for a whole wait.
-pub(crate) fn for_a_term(fixture: &impl Fixture, locks: &Locks, key: &LockKey) -> DistributedLock {
-    let lock = locks.lock(key.name()).with_ttl(TERM);
-    if is_paused(fixture) {
-        lock
-    } else {
-        lock.with_op_timeout(TERM / 2)
-    }
 }
 
 /// The lock of `key`, with the ttl [`BRIEF`] and without renewals. Its grants may come late,
