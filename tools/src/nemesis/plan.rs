@@ -214,17 +214,18 @@ impl Repertoire {
             _ => RenewalPolicy::default(),
         };
         let is_brief = key == HOT || matches!(kind, Kind::Set | Kind::KeepFor);
+        // Long work must outlast its entry also on a store with a minimum ttl. Otherwise only a
+        // lucky pause causes a stale write.
+        let long_pace = Duration::from_millis(20).max(self.least_ttl.div_f32(32.0));
         let (steps, pace) = match rng.u32(..100) {
             _ if is_brief => (rng.u32(1..3), milliseconds(rng, 1, 1)),
             0..97 if kind == Kind::Election => (rng.u32(1..6), milliseconds(rng, 1, 4)),
             // Often up to the deadline, where an overlap is most likely.
-            0..50 if renewal == RenewalPolicy::never() => {
-                (rng.u32(60..80), milliseconds(rng, 20, 20))
-            }
+            0..50 if renewal == RenewalPolicy::never() => (rng.u32(60..80), long_pace),
             0..85 => (rng.u32(1..6), milliseconds(rng, 1, 4)),
             85..97 => (rng.u32(10..40), milliseconds(rng, 12, 12)),
             // Longer than any ttl.
-            _ => (rng.u32(50..80), milliseconds(rng, 20, 20)),
+            _ => (rng.u32(50..80), long_pace),
         };
         let change = match rng.u32(..10) {
             _ if kind == Kind::Shortening => Some(Change::Shorten(milliseconds(rng, 50, 350))),
@@ -319,6 +320,19 @@ mod tests {
         let texts = |seed| plans(Capabilities::new(), seed).map(|plan| format!("{plan:?}"));
         assert!(texts(1).eq(texts(1)));
         assert!(texts(1).ne(texts(2)));
+    }
+
+    #[test]
+    fn some_careless_holders_outlast_their_entries() {
+        for (url, entry) in [("redis://a", LONGEST_ENTRY), ("etcd://a", LONGEST_ON_ETCD)] {
+            let repertoire = Repertoire::new(Capabilities::new(), "p:").for_urls(&[url.to_owned()]);
+            let mut rng = Rng::with_seed(1);
+            let writes_late = (0..5000).map(|_| repertoire.draw(&mut rng)).any(|plan| {
+                let work = plan.pace.saturating_mul(plan.steps);
+                plan.careless && plan.renewal == RenewalPolicy::never() && work > entry
+            });
+            assert!(writes_late, "{url}");
+        }
     }
 
     #[test]
