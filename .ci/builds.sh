@@ -49,6 +49,25 @@ each_feature() {
     clippy --package fencelock --features redis --examples
 }
 
+# rustdoc does not check the links in pages that it inlines from other crates.
+links() {
+    local stores features page link dead=0 pages=$CARGO_TARGET_DIR/doc
+    stores=$(query 'stores | "--features=\(.feature)"')
+    for features in --all-features $stores; do
+        rm -rf "$pages"
+        RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --no-deps --package fencelock "$features"
+        # Blanket implementations have the documentation of foreign crates.
+        find "$pages/fencelock" -name '*.html' -exec sed -zi 's/id="blanket-implementations".*//' {} +
+        # An unresolved link stays in its brackets.
+        grep -roP '<a [^>]*href="\K(?!https?:)[^"#]+|\[<code>[^<]*</code>\]' "$pages/fencelock" | sort -u >"$work/links"
+        while IFS=: read -r page link; do
+            [ -e "${page%/*}/$link" ] || { echo "with $features, $page has the dead link $link" && dead=1; }
+        done <"$work/links"
+    done
+    rm -r "$pages"
+    return "$dead"
+}
+
 platforms() {
     command -v micromamba >/dev/null || [ -n "${CI:-}" ] || skip 'scripts/platforms needs micromamba'
     scripts/platforms

@@ -141,12 +141,10 @@ pub use lock_core::blocking;
 #[doc(inline)]
 pub use lock_core::{JobRun, JobState, OncePer, Per, Period, PeriodGuard};
 
-#[cfg(feature = "mock")]
-#[doc(inline)]
-pub use lock_core::mock;
+// Inlining the module would bring back the hidden pages of mockall, which have dead links.
 #[cfg(feature = "mock")]
 #[doc(no_inline)]
-pub use lock_core::{MockLock, MockLockBackend};
+pub use lock_core::{MockLock, MockLockBackend, mock};
 
 #[cfg(feature = "test-util")]
 #[doc(inline)]

@@ -70,7 +70,7 @@ pub mod threaded;
 ///    that is coarser than a millisecond, the test fixture names it. An entry belongs to its owner,
 ///    and outlives the client that created it. `expiry::an_entry_lasts_at_least_its_ttl`,
 ///    `expiry::an_entry_outlives_its_guard`, `expiry::an_entry_outlives_the_client_that_took_it`
-/// 4. Only [`try_acquire`](Self::try_acquire) creates an entry.
+/// 4. Only [`try_acquire`](LockBackend::try_acquire) creates an entry.
 ///    `renewal::renewing_after_the_end_does_not_resurrect`,
 ///    `renewal::renewing_after_a_release_does_not_resurrect`
 /// 5. A request changes an entry only if it belongs to the owner in the request. The whole owner is
