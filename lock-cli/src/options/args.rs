@@ -339,7 +339,7 @@ pub(crate) struct Hold {
 
     /// How long an attempt, a renewal or a release may take, for a high-latency store
     ///
-    /// At most a quarter of the ttl minus the grace. Default: 2s, or that limit if it is shorter.
+    /// At most (ttl - grace) / 4. Default: 2s, or that limit if it is shorter.
     /// While the store is slow, the default of 2s rises to a fifth of the ttl, at most 10s.
     #[arg(long, value_name = "TIME", value_parser = times::duration, hide_short_help = true)]
     pub(crate) op_timeout: Option<Duration>,

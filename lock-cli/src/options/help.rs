@@ -173,7 +173,7 @@ Environment of the command, in addition to that of fencelock, which includes LOC
   FENCELOCK_TOKENS    the tokens of this lock and of the locks around it, each with a hash. With
                       them, a fencelock inside the command notices that it would wait for the
                       command itself
-  FENCELOCK_JOB_PID   on Linux: marks the processes of the command with this PID
+  FENCELOCK_JOB_<pid> on Linux: marks the processes of the command with this PID
   With several --key, FENCELOCK_KEY and FENCELOCK_TOKEN have a line for each, in the same order.
 
 Exit codes:
