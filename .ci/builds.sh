@@ -51,17 +51,23 @@ each_feature() {
 
 # rustdoc does not check the links in pages that it inlines from other crates.
 links() {
-    local stores features page link dead=0 pages=$CARGO_TARGET_DIR/doc
+    local stores features page link file anchor dead=0 pages=$CARGO_TARGET_DIR/doc
     stores=$(query 'stores | "--features=\(.feature)"')
     for features in --all-features $stores; do
         rm -rf "$pages"
         RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --no-deps --package fencelock "$features"
         # Blanket implementations have the documentation of foreign crates.
-        find "$pages/fencelock" -name '*.html' -exec sed -zi 's/id="blanket-implementations".*//' {} +
+        find "$pages/fencelock" -name '*.html' -exec sed -zi 's/id="blanket-implementations-list".*//' {} +
         # An unresolved link stays in its brackets.
-        grep -roP '<a [^>]*href="\K(?!https?:)[^"#]+|\[<code>[^<]*</code>\]' "$pages/fencelock" | sort -u >"$work/links"
+        grep -roP '<a [^>]*href="\K(?!https?:)[^"]+|\[<code>[^<]*</code>\]|\]\[[a-zA-Z][\w:-]+\]' "$pages/fencelock" |
+            sort -u >"$work/links"
         while IFS=: read -r page link; do
-            [ -e "${page%/*}/$link" ] || { echo "with $features, $page has the dead link $link" && dead=1; }
+            IFS='#' read -r file anchor <<<"$link"
+            file=${page%/*}/${file:-${page##*/}}
+            # Only the anchors of headings are written by hand.
+            [[ -e $file ]] && { [[ $anchor != [a-z]*([a-z0-9_-]) ]] || grep -q "id=\"$anchor\"" "$file"; } && continue
+            echo "with $features, $page has the dead link $link"
+            dead=1
         done <"$work/links"
     done
     rm -r "$pages"
