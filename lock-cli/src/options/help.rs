@@ -126,7 +126,7 @@ Waiting for the lock:
   Commands get the lock in FIFO order. So a command with --shared also waits while an earlier
   command without it is waiting. The first command that finds the lock free gets it on a quorum, on
   MySQL, on Kubernetes, in a bucket, on Redis without the queue's permissions, on PostgreSQL before
-  its table is migrated, and right after an outage of the store.
+  its table is migrated or behind a pooler without --wakeup-url, and right after an outage.
 
   Inside a command that has the same lock, fencelock makes a single attempt, because it could wait
   for the command around it.

@@ -25,7 +25,7 @@ const RAW_FRED: &str = "raw fred";
 const OURS_ON_FRED: &str = "fencelock (fred)";
 const RSLOCK: &str = "rslock";
 const CHANGES: &str = "owner changes/s";
-const COMMANDS: &str = "commands an acquisition";
+const COMMANDS: &str = "commands per acquisition";
 
 pub(super) const ENTRIES: &[Entry] = &[
     Entry {
@@ -41,7 +41,7 @@ pub(super) const ENTRIES: &[Entry] = &[
             Goal::of("raw redis-rs, again", TIME, AtMost(1.02)).over(RAW),
             Goal::of(OURS, TIME, AtMost(1.3)).over(RAW),
             Goal::of(OURS, CPU, AtMost(1.25)).over(RAW),
-            Goal::of(OURS, "commands a pair", AtMost(2.0)),
+            Goal::of(OURS, "commands per pair", AtMost(2.0)),
             Goal::of(OURS_ON_FRED, TIME, AtMost(1.3)).over(RAW_FRED),
             Goal::of(OURS_ON_FRED, CPU, AtMost(1.25)).over(RAW_FRED),
         ],

@@ -90,7 +90,7 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
     sample.set("never served", unserved as f64);
     sample.set("maximum latency, ms", longest_wait(&grants.all));
     if let Some(each) = grants.commands {
-        sample.set("commands an acquisition", each);
+        sample.set("commands per acquisition", each);
     }
     sample
 }

@@ -66,7 +66,7 @@ impl Workload for Turns<'_> {
             let (before, grants) = (requests(), crowd.compete::<C>(environment, &server.url()));
             let mut sample = figures(&grants, crowd);
             sample.set(
-                "requests a grant",
+                "requests per grant",
                 (requests() - before) / grants.all.len() as f64,
             );
             sample

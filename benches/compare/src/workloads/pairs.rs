@@ -59,7 +59,7 @@ impl Workload for Pairs<'_> {
                 let server_cpu = environment.server_cpu() - server_cpu;
                 sample.set("server CPU a pair, us", server_cpu / done);
                 let sent = environment.commands(C::SENDS) - commands;
-                sample.set("commands a pair", sent as f64 / done);
+                sample.set("commands per pair", sent as f64 / done);
             }
             sample
         };
