@@ -51,6 +51,13 @@ pub struct Capabilities {
     /// money or are limited. It grows to a sixth of the ttl in long waits. It replaces the delays
     /// of the default retry policy and the default recheck, and no other values.
     pub pause: Option<Duration>,
+    /// One call of [`renew`](super::LockBackend::renew) for thousands of entries is no slower than
+    /// concurrent calls for the same entries, as if it were one transaction. lock-core then sends
+    /// one call at a time, and renewals that fall due meanwhile share the next one.
+    ///
+    /// Do not declare it if a call is a request for each entry, or goes to several servers: one
+    /// slow request would delay the renewals of all other locks.
+    pub merged_renewals: bool,
 }
 
 impl Capabilities {
@@ -72,6 +79,7 @@ impl Capabilities {
             background: false,
             one_machine: false,
             pause: None,
+            merged_renewals: false,
         }
     }
 
@@ -170,6 +178,13 @@ impl Capabilities {
     #[must_use]
     pub const fn with_pause(mut self, pause: Option<Duration>) -> Self {
         self.pause = pause;
+        self
+    }
+
+    /// Declares whether renewals wait for the call in flight, and share the next one.
+    #[must_use]
+    pub const fn with_merged_renewals(mut self, merged_renewals: bool) -> Self {
+        self.merged_renewals = merged_renewals;
         self
     }
 }
