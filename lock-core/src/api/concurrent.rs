@@ -2,8 +2,10 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
+
+use crate::runtime::mutex::lock;
 
 /// The most requests that a set has in flight. A store must answer all of them within one
 /// operation timeout.
@@ -76,7 +78,7 @@ impl<F: Future + Unpin> FutureSet<F> {
 
 impl Woken {
     fn lock(&self) -> MutexGuard<'_, WokenState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

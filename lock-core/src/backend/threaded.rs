@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use async_trait::async_trait;
@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use crate::backend::{
     AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, RenewRequest, Wakeups,
 };
+use crate::runtime::mutex::lock;
 use crate::types::error::BackendError;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
@@ -104,7 +105,7 @@ impl<B: BlockingBackend> Threaded<B> {
 fn make_calls<B>(backend: &B, calls: &Mutex<Receiver<Call<B>>>) {
     loop {
         // The mutex is unlocked before the call is made.
-        let call = calls.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let call = lock(calls).recv();
         let Ok(call) = call else {
             return;
         };

@@ -1,7 +1,7 @@
 //! Everything that the clones of one [`Locks`](crate::Locks) share.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use tokio::runtime::{Handle, Id};
 
@@ -10,6 +10,7 @@ use crate::engine::queue::{Holding, WaitQueues};
 use crate::engine::schedule::{Schedule, Scheduled};
 use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock;
+use crate::runtime::mutex::unpoisoned;
 use crate::runtime::threads;
 use crate::runtime::timer;
 use crate::telemetry::misuse::{Misuse, MisuseLog};
@@ -51,7 +52,7 @@ impl<L: Holding + Scheduled> Context<L> {
             found.map(|(_, schedule)| Arc::clone(schedule))
         };
         let schedules = self.schedules.read();
-        if let Some(schedule) = find(&schedules.unwrap_or_else(PoisonError::into_inner)) {
+        if let Some(schedule) = find(&unpoisoned(schedules)) {
             return Ok(schedule);
         }
         if !has_timers(&runtime) {
@@ -61,8 +62,7 @@ impl<L: Holding + Scheduled> Context<L> {
         if self.process != std::process::id() {
             self.misuse.warn(Misuse::Forked);
         }
-        let schedules = self.schedules.write();
-        let mut schedules = schedules.unwrap_or_else(PoisonError::into_inner);
+        let mut schedules = unpoisoned(self.schedules.write());
         if let Some(schedule) = find(&schedules) {
             return Ok(schedule);
         }
@@ -77,8 +77,7 @@ impl<L: Holding + Scheduled> Context<L> {
 
     /// All leases that are held, and some that have just ended.
     fn leases(&self) -> Vec<Arc<L>> {
-        let schedules = self.schedules.read();
-        let schedules = schedules.unwrap_or_else(PoisonError::into_inner);
+        let schedules = unpoisoned(self.schedules.read());
         let leases = schedules.iter().flat_map(|(_, schedule)| schedule.items());
         leases.collect()
     }

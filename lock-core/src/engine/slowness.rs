@@ -4,12 +4,13 @@
 //! find a silent connection, and some send one request at a time. It also means that no answer
 //! arrives after a later request for the same lock has begun.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::policy::Timeouts;
 use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::mutex::lock;
 use crate::telemetry;
 
 /// A request that takes this long is slow. It is half of the default operation timeout, so a store
@@ -35,7 +36,7 @@ impl Slowness {
             return;
         }
         let now = Moment::now();
-        let mut until = self.until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut until = lock(&self.until);
         let before = until.replace(now.after(SLOW_PERIOD));
         self.is_set.store(true, Ordering::Relaxed);
         drop(until);
@@ -47,7 +48,7 @@ impl Slowness {
             return false;
         }
         let now = Moment::now();
-        let mut until = self.until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut until = lock(&self.until);
         until.take_if(|until| until.left(&now).is_zero());
         self.is_set.store(until.is_some(), Ordering::Relaxed);
         until.is_some()

@@ -1,9 +1,10 @@
 //! Counts the retries of several waits that share one limit.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::mutex::lock;
 
 /// The retries of waits that follow each other. A retry is used up when its delay has passed.
 #[derive(Default)]
@@ -49,6 +50,6 @@ impl RetryCounter {
     }
 
     fn count(&self) -> MutexGuard<'_, Count> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }

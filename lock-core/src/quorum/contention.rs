@@ -3,8 +3,9 @@
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use crate::runtime::mutex::lock;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
@@ -59,8 +60,7 @@ impl Contention {
         let Some((slot, id)) = self.slot(key).zip(holder.id) else {
             return false;
         };
-        let last = slot.last_holder.lock();
-        let mut last = last.unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&slot.last_holder);
         let before = last.replace((key.clone(), id));
         before.is_some_and(|(other_key, other_id)| other_key == *key && other_id != id)
     }

@@ -2,10 +2,11 @@
 //!
 //! Every answer counts, also one that comes after the caller has gone.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::runtime::clock::Moment;
+use crate::runtime::mutex::lock;
 use crate::telemetry;
 use crate::types::error::{BackendError, BackendErrorKind};
 
@@ -119,7 +120,7 @@ impl Health {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -1,11 +1,12 @@
 //! Whether a member has a vote of its own. A replica, or a second name of another member's server,
 //! would give one server several votes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::backend::Role;
 use crate::runtime::clock::Moment;
+use crate::runtime::mutex::lock;
 use crate::types::error::BackendError;
 
 /// The time after which a member without a vote is asked for its role again.
@@ -99,6 +100,6 @@ impl Independence {
     }
 
     fn states(&self) -> MutexGuard<'_, Vec<State>> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.states)
     }
 }

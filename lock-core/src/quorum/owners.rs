@@ -3,10 +3,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use tokio::sync::oneshot;
 
+use crate::runtime::mutex::lock;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
@@ -62,7 +63,7 @@ impl ActiveOwners {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Id, Weak<ActiveOwner>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -6,11 +6,12 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::backend::{Ownership, Renew, RenewRequest};
 use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::mutex::lock;
 use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
@@ -93,7 +94,7 @@ impl Shortenings {
     }
 
     fn lock(&self) -> MutexGuard<'_, ByOwner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

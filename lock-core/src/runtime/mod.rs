@@ -2,8 +2,10 @@
 
 pub(crate) mod clock;
 pub(crate) mod duration;
+pub(crate) mod mutex;
 pub(crate) mod shield;
 pub(crate) mod spawner;
+pub(crate) mod task;
 pub(crate) mod threads;
 pub(crate) mod timer;
 pub(crate) mod yielding;

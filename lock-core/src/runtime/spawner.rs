@@ -6,11 +6,12 @@
 
 use std::cell::RefCell;
 use std::panic::resume_unwind;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::runtime::mutex::{lock, unpoisoned};
 use crate::runtime::threads::{RENEWALS, caught};
 
 /// How long the end of a runtime waits for its jobs. They may have to connect first, which takes
@@ -126,7 +127,7 @@ impl Spawner {
     }
 
     fn delays(&self) -> MutexGuard<'_, Delays> {
-        self.delays.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.delays)
     }
 }
 
@@ -172,7 +173,7 @@ impl Drop for WaitOnDrop {
     fn drop(&mut self) {
         let (ended, delays) = (&self.0.delay_ended, self.0.delays());
         let waited = ended.wait_timeout_while(delays, END_LIMIT, |delays| delays.count > 0);
-        let (mut delays, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (mut delays, _) = unpoisoned(waited);
         delays.is_awaited = delays.count > 0;
     }
 }

@@ -6,13 +6,14 @@ use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use crate::runtime::mutex::lock;
 use crate::runtime::timer;
 
 /// The thread on which locks are renewed while the application's own threads may be blocked. It
@@ -164,7 +165,7 @@ impl SharedThread {
     }
 
     fn running(&self) -> MutexGuard<'_, Option<RunningThread>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.running)
     }
 
     /// Waits until the thread has had no user for an idle interval. After that, `get` starts

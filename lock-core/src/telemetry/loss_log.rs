@@ -1,10 +1,11 @@
 //! Warnings about lost locks: one for all locks that are lost in an outage.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::runtime::clock::Moment;
+use crate::runtime::mutex::lock;
 use crate::telemetry::{self, catch_panic};
 use crate::types::error::LossReason;
 use crate::types::key::LockKey;
@@ -73,8 +74,7 @@ impl LossLog {
     /// The entry of `key` is left to expire, because too many releases fail.
     pub(crate) fn left_to_expire(&self, key: &LockKey) {
         let now = Moment::now();
-        let last = self.left_to_expire.lock();
-        let last = last.unwrap_or_else(PoisonError::into_inner).replace(now);
+        let last = lock(&self.left_to_expire).replace(now);
         let is_first = last.is_none_or(|last| last.until(&now) >= QUIET);
         telemetry::left_to_expire(key, is_first);
     }
@@ -116,6 +116,6 @@ impl LossLog {
     }
 
     fn losses(&self) -> MutexGuard<'_, Vec<Losses>> {
-        self.losses.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.losses)
     }
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::hash::BuildHasher;
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use crate::runtime::mutex::lock;
 use crate::types::error::LockError;
 use crate::types::key::SEED;
 use crate::types::quoted::Quoted;
@@ -161,7 +162,7 @@ pub(crate) struct OwnerSource(Mutex<Vec<RandomBytes>>);
 impl OwnerSource {
     /// Like [`Owner::fresh`], for a label that was checked.
     pub(crate) fn fresh(&self, label: Option<&str>) -> Result<Owner, LockError> {
-        let mut unused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unused = lock(&self.0);
         #[cfg(test)]
         if HAS_NO_RANDOMNESS.get() {
             unused.clear();

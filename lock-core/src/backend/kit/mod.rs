@@ -16,6 +16,8 @@
 //! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
 //! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
 //! | [`Silence`] | decides when a connection that the application owns counts as lost |
+//! | [`AbortOnDrop`] | ends a task with its owner |
+//! | [`lock`] | locks a mutex, and ignores poisoning |
 //! | [`Quoted`] | prints a key or a label in a message |
 //! | [`warn`] | tells the operator of a dangerous setting |
 //!
@@ -37,8 +39,6 @@ mod subscribers;
 mod url;
 mod warnings;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
 pub use self::batches::{Batches, PendingRequest};
@@ -54,9 +54,6 @@ pub use self::silence::Silence;
 pub use self::subscribers::{Subscribers, Subscription};
 pub use self::url::{HostPort, UrlParts, invalid_url};
 pub use self::warnings::warn;
+pub use crate::runtime::mutex::lock;
+pub use crate::runtime::task::AbortOnDrop;
 pub use crate::types::quoted::Quoted;
-
-/// No code that can panic runs under the mutexes of the kit.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

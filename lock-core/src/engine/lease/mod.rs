@@ -13,7 +13,7 @@
 //! | `keep.rs` | the end of work that runs once per period |
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -25,6 +25,7 @@ use crate::engine::shutdown::InFlight;
 use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::policy::{ResolvedOptions, validity};
 use crate::runtime::clock::Moment;
+use crate::runtime::mutex::{lock, unpoisoned};
 use crate::runtime::timer;
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::fencing::FencingRange;
@@ -170,7 +171,7 @@ impl Lease {
     }
 
     fn state(&self) -> StateGuard<'_> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = lock(&self.state);
         StateGuard::new(state, &self.changed)
     }
 
@@ -310,7 +311,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let state = unpoisoned(self.state.get_mut());
         let generation = std::mem::take(&mut state.queue_generation);
         drop(HeadSlot::restore(
             &self.context.queues,

@@ -70,12 +70,13 @@
 //! - while a waiter of another process has claimed the next turn: see `fairness/claim_check.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
 
 use crate::policy::{GuardPolicy, LocalHandoff, ResolvedOptions};
 use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::mutex::lock;
 use crate::telemetry::catch_panic;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
@@ -152,7 +153,7 @@ impl<H: Holding> WaitQueues<H> {
     fn shard(&self, key: &LockKey) -> MutexGuard<'_, Shard<H>> {
         let index = key.shard(SHARDS);
         let shard = self.shards.get(index).unwrap_or(&self.shards[0]);
-        shard.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(shard)
     }
 
     /// Sets whether the store serves the waiters of all processes in order. A store with a queue
@@ -321,7 +322,7 @@ impl<H: Holding> WaitQueues<H> {
     pub(crate) fn close(&self) {
         for shard in &self.shards {
             let wakers: Vec<Waker> = {
-                let mut shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut shard = lock(shard);
                 shard.is_closed = true;
                 let queues = shard.queues.values_mut();
                 queues.flat_map(|queue| queue.waiters.wakers()).collect()

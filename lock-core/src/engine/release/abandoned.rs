@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use crate::runtime::mutex::lock;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
@@ -42,6 +43,6 @@ impl AbandonedAttempts {
     }
 
     fn attempts(&self) -> MutexGuard<'_, VecDeque<Attempt>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }

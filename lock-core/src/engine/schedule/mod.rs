@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use crate::engine::release::limiter::ReleaseLimiter;
 use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::runtime::clock::{self, Moment, Reading};
+use crate::runtime::mutex::lock;
 use crate::runtime::spawner::Spawner;
 use crate::runtime::threads::ThreadUser;
 use crate::types::owner::OwnerSource;
@@ -207,7 +208,7 @@ impl<T: Scheduled> Schedule<T> {
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries<T>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.entries)
     }
 
     /// All items, except for those that are being handled.
