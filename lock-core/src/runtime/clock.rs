@@ -1,6 +1,7 @@
 //! The only module that reads the clock. Elapsed time is never underestimated, and the wall clock
 //! decides no deadline.
 
+use std::panic::catch_unwind;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -59,12 +60,11 @@ pub struct Deadline {
 pub(crate) struct Reading(i64);
 
 impl Moment {
-    /// Reads both clocks.
+    /// Reads both clocks. It never panics, so a destructor may call it.
     #[must_use]
-    #[allow(clippy::disallowed_methods, reason = "this is the clock module")]
     pub fn now() -> Self {
         #[cfg(not(feature = "test-util"))]
-        let (running, boot) = (Instant::now(), since_boot());
+        let (running, boot) = (tokio_now(), since_boot());
         #[cfg(feature = "test-util")]
         let (running, boot) = in_a_test();
         Self {
@@ -192,6 +192,13 @@ impl Reading {
     }
 }
 
+/// Reads tokio's clock. Once a test has paused that clock, tokio looks it up in a thread-local, and
+/// panics while the thread is being destroyed. Guards are dropped then, and get the real time.
+#[allow(clippy::disallowed_methods, reason = "this is the clock module")]
+fn tokio_now() -> Instant {
+    catch_unwind(Instant::now).unwrap_or_else(|_| std::time::Instant::now().into())
+}
+
 /// Whether [`since_boot`] has a clock, which also counts time that the system is suspended.
 const HAS_BOOT_CLOCK: bool = cfg!(any(target_os = "linux", target_vendor = "apple"));
 
@@ -240,7 +247,7 @@ pub fn suspend(time: Duration) {
 #[allow(clippy::disallowed_methods, reason = "this is the clock module")]
 pub(crate) fn is_virtual() -> bool {
     let before = std::time::Instant::now();
-    let now = Instant::now().into_std();
+    let now = tokio_now().into_std();
     !(before..=std::time::Instant::now()).contains(&now)
 }
 
@@ -248,7 +255,7 @@ pub(crate) fn is_virtual() -> bool {
 #[cfg(feature = "calendar")]
 #[allow(clippy::disallowed_methods, reason = "this is the clock module")]
 pub(crate) fn in_virtual_time(time: std::time::SystemTime) -> std::time::SystemTime {
-    let (real, paused) = (std::time::Instant::now(), Instant::now().into_std());
+    let (real, paused) = (std::time::Instant::now(), tokio_now().into_std());
     let moved = match paused.checked_duration_since(real) {
         Some(ahead) => time.checked_add(ahead),
         None => time.checked_sub(real.saturating_duration_since(paused)),
@@ -267,7 +274,7 @@ fn in_a_test() -> (Instant, u64) {
     let suspended = SUSPENDED.get();
     for _ in 0..100 {
         let before = std::time::Instant::now();
-        let running = Instant::now();
+        let running = tokio_now();
         let real = running.into_std();
         if !(before..=std::time::Instant::now()).contains(&real) {
             let boot = boot_then
@@ -281,7 +288,7 @@ fn in_a_test() -> (Instant, u64) {
             return (running, boot.saturating_add(suspended));
         }
     }
-    (Instant::now(), since_boot().saturating_add(suspended))
+    (tokio_now(), since_boot().saturating_add(suspended))
 }
 
 /// The time in nanoseconds, limited to 30 years.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::lock;
-use crate::telemetry::{self, catch_panic};
+use crate::telemetry;
 use crate::types::error::LossReason;
 use crate::types::key::LockKey;
 
@@ -54,16 +54,13 @@ impl LossLog {
     ) {
         let is_lost = !matches!(reason, LossReason::Released | LossReason::ShutDown);
         if is_lost || cfg!(feature = "metrics") {
-            // The clock panics where the runtime is gone.
-            catch_panic(|| {
-                let now = Moment::now();
-                let held = granted.until(&now);
-                telemetry::ended(held);
-                if is_lost {
-                    telemetry::lost_lock(key, names_key, held, reason);
-                    self.add(reason, held, now);
-                }
-            });
+            let now = Moment::now();
+            let held = granted.until(&now);
+            telemetry::ended(held);
+            if is_lost {
+                telemetry::lost_lock(key, names_key, held, reason);
+                self.add(reason, held, now);
+            }
         }
         // After the loss was added, so that the last of several threads reports all losses.
         if self.held.fetch_sub(1, Ordering::AcqRel) == 1 {

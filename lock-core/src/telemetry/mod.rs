@@ -38,8 +38,6 @@ use crate::types::released::Released;
 
 /// Runs code of the application (a subscriber, a recorder, a waker) and catches its panic, because
 /// locks are renewed and guards are dropped around it.
-///
-/// Also guards reads of tokio's clock, which panics in destructors of thread-locals.
 pub(crate) fn catch_panic(code: impl FnOnce()) {
     let _ = catch_unwind(AssertUnwindSafe(code));
 }

@@ -169,11 +169,10 @@ impl Drop for Succeeded {
             return;
         };
         let lease = guard.lease();
-        // The clock panics while a runtime or thread is being destroyed.
-        telemetry::catch_panic(|| match guard.into_success() {
+        match guard.into_success() {
             Ok(success) => lease.spawner().spawn(success),
             Err(error) => telemetry::not_kept(&error),
-        });
+        }
     }
 }
 

@@ -94,7 +94,6 @@ impl Lease {
         if self.next_fencing().is_none() || self.context.store.is_closed() {
             return false;
         }
-        // Read before any change, because the clock panics while a runtime is being destroyed.
         let now = Moment::now();
         self.reschedule(&self.context.store.call(), || self.hand_off(now))
     }

@@ -162,12 +162,7 @@ impl KeepCall {
 impl Drop for KeepCall {
     fn drop(&mut self) {
         if !self.has_begun {
-            telemetry::catch_panic(|| self.run_in_background());
-        }
-        // `run_in_background` has panicked, because the clock does so while a runtime or thread is
-        // being destroyed. Stop the renewals at least.
-        if !self.has_begun {
-            self.lease.leave_to_expire();
+            self.run_in_background();
         }
     }
 }

@@ -24,9 +24,8 @@ pub(super) enum ReleasePlan {
     /// The caller must release the entry, which may last until `latest_expiry`. It must drop
     /// `successor` after the store has answered.
     Send {
-        /// The time of the closing. `None` if the clock cannot be read, because a runtime or thread
-        /// is being destroyed.
-        now: Option<Moment>,
+        /// The time of the closing.
+        now: Moment,
         latest_expiry: Deadline,
         successor: Successor,
         /// Makes a shutdown wait, because the lease has left its schedule.
@@ -52,9 +51,7 @@ impl Lease {
     /// Ends the lease and decides whether its entry must be released. Only the first call for a
     /// lease returns [`ReleasePlan::Send`].
     pub(super) fn close(self: &Arc<Self>, reason: LossReason) -> ReleasePlan {
-        // The clock panics while a runtime or thread is being destroyed.
-        let mut now = None;
-        telemetry::catch_panic(|| now = Some(Moment::now()));
+        let now = Moment::now();
         let (call, (mut state, ended, was_closed)) =
             InFlightCall::unschedule(Arc::clone(self), || {
                 let mut state = self.state();
@@ -65,7 +62,7 @@ impl Lease {
                 }
                 (state, ended, was_closed)
             });
-        if let Some(now) = now.filter(|_| !was_closed) {
+        if !was_closed {
             // Waiters take the head position if the release is not answered by then.
             let timeout = self.options.op_timeout().saturating_add(OFFER_TIMEOUT);
             state.deadline = state.deadline.earlier(now.after(timeout));
@@ -98,16 +95,16 @@ impl Lease {
             let end = state.confirmed_at.after(state.ttl);
             (end, state.latest_expiry, drift)
         };
-        let plan = self.close(LossReason::Released);
-        // The clock panics while a runtime or thread is being destroyed. The entry is then not
-        // shortened.
-        telemetry::catch_panic(|| {
-            let now = Moment::now();
-            let is_ours = matches!(plan, ReleasePlan::Send { .. });
-            if is_ours && latest_expiry.left(&now).saturating_sub(end.left(&now)) > drift {
-                self.shorten_in_background(end);
-            }
-        });
+        if let ReleasePlan::Send {
+            now,
+            call: _call,
+            successor: _successor,
+            ..
+        } = self.close(LossReason::Released)
+            && latest_expiry.left(&now).saturating_sub(end.left(&now)) > drift
+        {
+            self.shorten_in_background(end);
+        }
     }
 
     /// Hands the lease off to the next waiter, or releases the entry. Waits for the answer, at most
@@ -139,7 +136,7 @@ impl Lease {
         let call = async move {
             let lease = call.get();
             let cleanup = lease.cleanup(&lease.schedule, latest_expiry, None);
-            let answer = lease.send_release(now).await;
+            let answer = lease.send_release(Some(now)).await;
             telemetry::released(&lease.key, &answer);
             if answer.is_ok() {
                 cleanup.cancel();
@@ -166,9 +163,7 @@ impl Lease {
 
     /// Like [`release`](Self::release), but does not wait.
     pub(crate) fn release_in_background(self: &Arc<Self>) {
-        let mut handed_off = false;
-        telemetry::catch_panic(|| handed_off = self.try_hand_off());
-        if !handed_off {
+        if !self.try_hand_off() {
             self.release_on(&self.schedule, LossReason::Released);
         }
     }

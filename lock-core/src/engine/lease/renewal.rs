@@ -11,7 +11,6 @@ use crate::engine::schedule::ScheduleSlot;
 use crate::engine::store_handle::InFlightCall;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
-use crate::telemetry;
 
 /// The renewal interval is divided into this many parts. A lease waits for a random number of
 /// them between two renewals, so that leases that were renewed together drift apart.
@@ -203,11 +202,10 @@ impl Lease {
     }
 
     /// Schedules a retry of a renewal that was dropped without an answer, because the backend
-    /// panicked or the runtime has ended. `since` is used if the clock cannot be read.
-    pub(super) fn abandon_renewal(self: &Arc<Self>, since: Moment) {
+    /// panicked or the runtime has ended.
+    pub(super) fn abandon_renewal(self: &Arc<Self>) {
         RenewalAnswer::record(&self.key, None);
-        let mut now = since;
-        telemetry::catch_panic(|| now = Moment::now());
+        let now = Moment::now();
         let mut state = self.state();
         state.finish_update();
         (state.renew_alone, state.outcome_unknown) = (true, true);

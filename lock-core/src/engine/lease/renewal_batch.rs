@@ -54,24 +54,23 @@ impl Scheduled for Lease {
             let batch = batches.entry((timeout, alone)).or_default();
             batch.push(Renewal { lease, ttl });
             if alone || batch.len() >= MAX_BATCH {
-                start(std::mem::take(batch), timeout, due.now);
+                start(std::mem::take(batch), timeout);
             }
         }
         for ((timeout, _), renewals) in batches {
-            start(renewals, timeout, due.now);
+            start(renewals, timeout);
         }
     }
 }
 
 /// Starts a task that sends these renewals together, if there are any.
-fn start(renewals: Vec<Renewal>, timeout: Duration, since: Moment) {
+fn start(renewals: Vec<Renewal>, timeout: Duration) {
     let Some(first) = renewals.first() else {
         return;
     };
     let batch = RenewalBatch {
         store: Arc::clone(first.lease.store()),
         renewals,
-        since,
     };
     // The current runtime is that of the schedule's task, which may be on the thread of the
     // library.
@@ -83,7 +82,6 @@ fn start(renewals: Vec<Renewal>, timeout: Duration, since: Moment) {
 struct RenewalBatch {
     store: Arc<StoreHandle>,
     renewals: Vec<Renewal>,
-    since: Moment,
 }
 
 /// The renewal of one lease.
@@ -226,7 +224,7 @@ fn may_lack_connection(answer: &Result<Ownership, BackendError>) -> bool {
 impl Drop for RenewalBatch {
     fn drop(&mut self) {
         for renewal in self.renewals.drain(..) {
-            catch_panic(|| renewal.lease.abandon_renewal(self.since));
+            catch_panic(|| renewal.lease.abandon_renewal());
         }
     }
 }

@@ -14,7 +14,6 @@ use super::{AfterUnlock, Holding, OFFER_TIMEOUT};
 use crate::engine::fairness::claim_check::StoppedTimers;
 use crate::engine::subscription::StoreSession;
 use crate::runtime::clock::Moment;
-use crate::telemetry::catch_panic;
 use crate::types::key::{KeyHash, LockKey};
 
 pub(super) struct Shard<H> {
@@ -106,12 +105,10 @@ impl<H: Holding> Shard<H> {
         }
         if queue.waiters.is_empty() {
             if let Some(timer) = queue.claim_timer {
-                // The clock panics while a runtime or thread is being destroyed.
-                catch_panic(|| self.stopped_timers.stop(key, timer, Moment::now()));
+                self.stopped_timers.stop(key, timer, Moment::now());
             }
             return AfterUnlock::drop_queue(self.queues.remove(key)).with_session(session);
         }
-        // Read before the waiters change, because the clock panics while a runtime is destroyed.
         let now = Moment::now();
         let replaced = queue.waiters.keep_session(session);
         if may_pause && was_held {
