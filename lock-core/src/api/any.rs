@@ -1,12 +1,12 @@
 //! Any one of several locks.
 
 use std::collections::HashSet;
-use std::future::poll_fn;
 use std::ops::Deref;
-use std::task::Poll;
 use std::time::Duration;
 
-use crate::api::concurrent::FutureSet;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::engine::acquire::Acquirer;
@@ -141,29 +141,21 @@ impl AnyLock {
 }
 
 async fn wait_for_first(choices: &[Choice<'_>]) -> Result<AnyLockGuard, LockError> {
-    let mut waits = FutureSet::new();
+    let mut waits = FuturesUnordered::new();
     for (index, acquirer) in choices {
-        waits.push(Box::pin(async move { (*index, acquirer.acquire().await) }));
+        waits.push(async move { (*index, acquirer.acquire().await) });
     }
     let mut errors = Vec::new();
-    let granted = poll_fn(|context| {
-        let mut granted = None;
-        waits.poll_woken(context, |_, polled| match polled {
-            // A lease that is dropped before it has a guard is released, whatever the policy is.
-            Poll::Ready((index, Ok(lease))) => granted = Some((index, lease)),
-            Poll::Ready((_, Err(error))) => errors.push(error),
-            Poll::Pending => {}
-        });
-        let goes_on = errors.len() < choices.len() && errors.iter().all(LockError::is_retryable);
-        if granted.is_none() && goes_on {
-            Poll::Pending
-        } else {
-            Poll::Ready(granted)
+    while let Some((index, result)) = waits.next().await {
+        let error = match result.map(LockGuard::new) {
+            Ok(guard) => return Ok(AnyLockGuard { guard, index }),
+            Err(error) => error,
+        };
+        let goes_on = error.is_retryable();
+        errors.push(error);
+        if !goes_on {
+            break;
         }
-    });
-    if let Some((index, lease)) = granted.await {
-        let guard = LockGuard::new(lease);
-        return Ok(AnyLockGuard { guard, index });
     }
     let worst = errors
         .into_iter()

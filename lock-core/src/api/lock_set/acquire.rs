@@ -6,9 +6,11 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::watch::LossWatch;
 use super::{LockSet, LockSetGuard};
-use crate::api::concurrent::{BATCH_SIZE, join_all};
+use crate::api::concurrent::BATCH_SIZE;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::{LockOptions, MIN_DELAY, RetryCounter, RetryPolicy};
@@ -95,7 +97,7 @@ impl<'a> SetAcquirer<'a> {
             let is_last_try = !self.waits || batch.len() == 1 || options.retry().is_single();
             let attempts = batch.iter();
             let attempts = attempts.map(|lock| self.take(lock, &options, is_last_try));
-            let answers = taken.hold_during(join_all(attempts.collect())).await;
+            let answers = taken.hold_during(join_all(attempts)).await;
             let answers = answers.map_err(SetFailure::Lost)?;
             self.retries.end_wait();
             // The guards after the first error are dropped, which releases their locks.

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use tokio::task::coop::unconstrained;
 
-use crate::api::concurrent::FutureSet;
 use crate::api::guard::LockGuard;
 use crate::engine::lease::Lease;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::types::error::{LockError, LossReason};
 use crate::types::key::LockKey;
 
-/// Resolves when a lease ends. It is also woken when the deadline of the lease falls.
-type End = Pin<Box<dyn Future<Output = LossReason> + Send + Sync>>;
+/// Resolves to a lease when that may have ended, or its deadline may have moved earlier.
+type Change = Pin<Box<dyn Future<Output = Arc<Lease>> + Send + Sync>>;
 
 /// A lock that has ended.
 pub(super) struct Loss {
@@ -26,7 +27,7 @@ pub(super) struct Loss {
 
 pub(super) struct LossWatch {
     leases: Vec<Arc<Lease>>,
-    ends: FutureSet<End>,
+    changes: FuturesUnordered<Change>,
     /// No deadline is earlier. It ends the work even if no timer has fired, as after a suspension.
     held_until: Deadline,
 }
@@ -35,7 +36,7 @@ impl LossWatch {
     pub(super) fn new(guards: &[LockGuard]) -> Self {
         let mut watch = Self {
             leases: Vec::new(),
-            ends: FutureSet::new(),
+            changes: FuturesUnordered::new(),
             held_until: Moment::now().after(Duration::MAX),
         };
         guards.iter().for_each(|guard| watch.add(guard));
@@ -45,9 +46,20 @@ impl LossWatch {
     pub(super) fn add(&mut self, guard: &LockGuard) {
         let lease = guard.lease();
         self.leases.push(Arc::clone(&lease));
+        self.watch(lease);
+    }
+
+    /// Waits for the next change of `lease`, and includes its deadline in `held_until`.
+    fn watch(&mut self, lease: Arc<Lease>) {
+        let change = lease.next_change();
+        // After `next_change`, which reports a deadline that falls from now on.
+        let deadline = Moment::now().after(lease.remaining());
+        self.held_until = self.held_until.earlier(deadline);
         // With a budget, a large set would use up that of the task, and be polled again and again.
-        let end = unconstrained(async move { lease.ended().await });
-        self.ends.push(Box::pin(end));
+        self.changes.push(Box::pin(unconstrained(async move {
+            change.await;
+            lease
+        })));
     }
 
     /// Runs `future` until a lock is lost, which is checked before each poll.
@@ -61,23 +73,29 @@ impl LossWatch {
     }
 
     /// Fails if a lock has ended. Otherwise a later end wakes the task of `context`.
-    fn check(&mut self, context: &Context<'_>) -> Result<(), Loss> {
-        let mut woken = Vec::new();
-        self.ends.poll_woken(context, |index, _| woken.push(index));
+    fn check(&mut self, context: &mut Context<'_>) -> Result<(), Loss> {
+        while let Poll::Ready(Some(lease)) = self.changes.poll_next_unpin(context) {
+            let remaining = remaining(&lease);
+            self.watch(lease);
+            remaining?;
+        }
         let now = Moment::now();
         if self.held_until.left(&now).is_zero() {
-            self.held_until = now.after(Duration::MAX);
-            woken = (0..self.leases.len()).collect();
-        }
-        for lease in woken.into_iter().filter_map(|index| self.leases.get(index)) {
-            let remaining = lease.check().map_err(|reason| Loss {
-                key: lease.key().clone(),
-                reason,
-            })?;
-            self.held_until = self.held_until.earlier(now.after(remaining));
+            let mut shortest = Duration::MAX;
+            for lease in &self.leases {
+                shortest = shortest.min(remaining(lease)?);
+            }
+            self.held_until = now.after(shortest);
         }
         Ok(())
     }
+}
+
+fn remaining(lease: &Lease) -> Result<Duration, Loss> {
+    lease.check().map_err(|reason| Loss {
+        key: lease.key().clone(),
+        reason,
+    })
 }
 
 impl From<Loss> for LockError {

@@ -7,8 +7,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::period::Period;
-use crate::api::concurrent::join_all;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::{LockOptions, ResolvedOptions, Timeouts};
@@ -205,7 +206,7 @@ impl DistributedLock {
         let reads = keys
             .iter()
             .map(|key| async { self.note(key)?.inspect(waits).await });
-        let mut notes = join_all(reads.collect()).await.into_iter().collect();
+        let mut notes = join_all(reads).await.into_iter().collect();
         // The caller knows only the key of the job.
         if let Err(
             LockError::Backend { key, .. }

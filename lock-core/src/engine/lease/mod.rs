@@ -80,7 +80,7 @@ pub(crate) struct Lease {
     chain: HandoffChain,
     /// Wakes waiting tasks when the lease ends, when its deadline moves earlier, and when an update
     /// ends that another task waits for. The first task that waits creates it.
-    changed: OnceLock<Box<Notify>>,
+    changed: OnceLock<Arc<Notify>>,
 }
 
 impl AsRef<InFlight> for Arc<Lease> {
@@ -228,17 +228,25 @@ impl Lease {
 
     /// Waits until the lease has ended, and returns the reason.
     pub(crate) async fn ended(&self) -> LossReason {
-        // The `Notify` must exist before the first check, or an end after that check would not wake
-        // this task.
-        let changed = self.changed.get_or_init(Box::default);
         loop {
-            let changed = pin!(changed.notified());
-            match self.check() {
-                Err(reason) => return reason,
-                Ok(remaining) => {
-                    timer::timeout(remaining.saturating_sub(SIGNAL_LEAD), changed).await;
-                }
+            if let Err(reason) = self.check() {
+                return reason;
             }
+            self.next_change().await;
+        }
+    }
+
+    /// Resolves when the lease may have ended, or its deadline may have moved earlier. A change
+    /// counts from this call on, also before the first poll.
+    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
+        // Registered before the deadline is read, or a change in between would wake no task.
+        let changed = Arc::clone(self.changed.get_or_init(Arc::default)).notified_owned();
+        let (now, left) = (Moment::now(), self.check().unwrap_or_default());
+        async move {
+            let left = left
+                .saturating_sub(SIGNAL_LEAD)
+                .saturating_sub(now.elapsed());
+            timer::timeout(left, pin!(changed)).await;
         }
     }
 

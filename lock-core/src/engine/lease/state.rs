@@ -1,7 +1,7 @@
 //! The state of a lease behind its mutex.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::{MutexGuard, OnceLock};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -72,7 +72,7 @@ pub(super) struct StateGuard<'a> {
 
 /// The work that a [`StateGuard`] does after it has unlocked the state.
 struct DeferredNotify<'a> {
-    changed: &'a OnceLock<Box<Notify>>,
+    changed: &'a OnceLock<Arc<Notify>>,
     is_due: bool,
     /// A lease that has ended, with the start of its hold and the reason, for the log.
     ended: Option<(&'a Lease, Moment, LossReason)>,
@@ -82,7 +82,7 @@ struct DeferredNotify<'a> {
 }
 
 impl<'a> StateGuard<'a> {
-    pub(super) fn new(state: MutexGuard<'a, State>, changed: &'a OnceLock<Box<Notify>>) -> Self {
+    pub(super) fn new(state: MutexGuard<'a, State>, changed: &'a OnceLock<Arc<Notify>>) -> Self {
         let notify = DeferredNotify {
             changed,
             is_due: false,

@@ -155,7 +155,7 @@ impl Lease {
         if let Some(permit) = first {
             return Ok(permit);
         }
-        let changed = self.changed.get_or_init(Box::default);
+        let changed = self.changed.get_or_init(Arc::default);
         let permit = pin!(async {
             loop {
                 // Register for the notification before the check, or an update that ends right
