@@ -75,7 +75,7 @@
 //! queue  schedule     wait queues; timers
 //! subscription        wake-ups, and the place in the store's queue
 //! release             releases in the background
-//! store_handle        the backend and its capabilities
+//! client              the one path to the backend
 //! shutdown            the requests in flight, and the order of steps at a shutdown
 //! ```
 //!

@@ -9,7 +9,7 @@ use crate::api::candidate::Candidate;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::api::loss_handle::LossHandle;
-use crate::engine::refusal::Refusal;
+use crate::engine::client::Refusal;
 use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
 use crate::runtime::threads::caught;
 use crate::runtime::timer;

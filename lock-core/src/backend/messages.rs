@@ -44,6 +44,8 @@ pub struct AcquireRequest<'a> {
     /// its answer back for this long, and apply the attempt when the lock comes free. It may ignore
     /// this. The time is at most 50 ms, and zero on a slow store.
     pub park_for: Option<Duration>,
+    /// How long the caller waits for the answer, if that is known. It drops the call then.
+    pub patience: Option<Duration>,
 }
 
 /// The default of [`AcquireRequest::max_silence`].
@@ -71,6 +73,7 @@ impl<'a> AcquireRequest<'a> {
             waits: true,
             max_silence: USUAL_SILENCE,
             park_for: None,
+            patience: None,
         }
     }
 
@@ -113,6 +116,13 @@ impl<'a> AcquireRequest<'a> {
     #[must_use]
     pub const fn without_waiting(mut self) -> Self {
         self.waits = false;
+        self
+    }
+
+    /// Sets how long the caller waits for the answer.
+    #[must_use]
+    pub const fn with_patience(mut self, patience: Option<Duration>) -> Self {
+        self.patience = patience;
         self
     }
 }

@@ -130,7 +130,8 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
         let (place, from) = (request.place.cloned(), request.from.cloned());
         let (ttl, tokens, at_most, waits) =
             (request.ttl, request.tokens, request.at_most, request.waits);
-        let (max_silence, park_for) = (request.max_silence, request.park_for);
+        let (max_silence, park_for, patience) =
+            (request.max_silence, request.park_for, request.patience);
         self.call(move |backend| {
             backend.try_acquire(AcquireRequest {
                 key: &key,
@@ -143,6 +144,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
                 waits,
                 max_silence,
                 park_for,
+                patience,
             })
         })
         .await?

@@ -6,9 +6,9 @@ use std::sync::{Arc, RwLock};
 use tokio::runtime::{Handle, Id};
 
 use crate::backend::LockBackend;
+use crate::engine::client::StoreClient;
 use crate::engine::queue::{Holding, WaitQueues};
 use crate::engine::schedule::{Schedule, Scheduled};
-use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock;
 use crate::runtime::mutex::unpoisoned;
 use crate::runtime::threads;
@@ -20,7 +20,7 @@ use crate::types::key::LockKey;
 /// A backend with its wait queues and schedules. The clones of a [`Locks`](crate::Locks) and their
 /// leases keep it alive.
 pub(crate) struct Context<L: Holding + Scheduled> {
-    pub(crate) store: Arc<StoreHandle>,
+    pub(crate) store: Arc<StoreClient>,
     pub(crate) queues: Arc<WaitQueues<L>>,
     pub(crate) misuse: MisuseLog,
     /// The process that created these locks.
@@ -32,9 +32,9 @@ pub(crate) struct Context<L: Holding + Scheduled> {
 
 impl<L: Holding + Scheduled> Context<L> {
     pub(crate) fn new(backend: Arc<dyn LockBackend>) -> Arc<Self> {
-        let store = StoreHandle::new(backend);
+        let store = StoreClient::new(backend);
         Arc::new(Self {
-            queues: WaitQueues::new(store.wakeups.is_some(), store.capabilities.order),
+            queues: WaitQueues::new(store.has_wakeups(), store.capabilities.order),
             store: Arc::new(store),
             misuse: MisuseLog::default(),
             process: std::process::id(),

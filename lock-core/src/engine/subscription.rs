@@ -7,10 +7,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use crate::backend::{MAX_SILENCE, Place, USUAL_SILENCE, Wakeup};
+use crate::engine::client::{Budget, StoreClient};
 use crate::engine::shutdown::{Call, InFlight};
-use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock::Moment;
-use crate::runtime::timer;
 use crate::types::key::LockKey;
 
 /// What the head of a wait queue has at the store. The next head inherits it, so that there is one
@@ -39,7 +38,7 @@ pub(crate) enum Subscription {
 /// A place in the store's queue. Dropping it gives the place up.
 pub(crate) struct PlaceGuard {
     place: Place,
-    store: Arc<StoreHandle>,
+    store: Arc<StoreClient>,
     runtime: Handle,
     key: LockKey,
     op_timeout: Duration,
@@ -61,7 +60,7 @@ impl StoreSession {
     pub(crate) fn update_place(
         &mut self,
         returned: Option<Place>,
-        store: &Arc<StoreHandle>,
+        store: &Arc<StoreClient>,
         runtime: &Handle,
         key: &LockKey,
         op_timeout: Duration,
@@ -111,15 +110,14 @@ impl PlaceGuard {
 
 impl Drop for PlaceGuard {
     fn drop(&mut self) {
-        let Some(wakeups) = self.store.wakeups.as_ref().filter(|_| self.is_owned) else {
+        if !self.is_owned {
             return;
-        };
-        let wakeups = Arc::clone(wakeups);
+        }
         let (key, place, op_timeout) = (self.key.clone(), self.place.clone(), self.op_timeout);
         let call = self.store.owned_call();
         let pending = self.store.pending_releases.add(&self.key);
         self.runtime.spawn(async move {
-            timer::timeout(op_timeout, wakeups.leave(&key, &place)).await;
+            call.get().leave(&key, &place, Budget::of(op_timeout)).await;
             drop((pending, call));
         });
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{GuardPolicy, LocalHandoff, LockOptions, MAX_TTL, MIN_TTL};
-use crate::runtime::duration::divide;
+use crate::runtime::duration::{divide, nanos};
 use crate::types::error::LockError;
 use crate::types::owner::check_label;
 
@@ -160,10 +160,6 @@ pub(crate) fn check_ttl(what: &str, ttl: Duration) -> Result<(), LockError> {
 pub(crate) fn validity(ttl: Duration) -> Duration {
     ttl.saturating_sub(divide(ttl, 100))
         .saturating_sub(Duration::from_millis(2))
-}
-
-fn nanos(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 fn limit(nanos: u64) -> Option<Duration> {

@@ -13,3 +13,8 @@ pub(crate) fn scale(duration: Duration, factor: f64) -> Duration {
     let seconds = duration.as_secs_f64() * factor.clamp(0.0, 1.0);
     Duration::try_from_secs_f64(seconds).unwrap_or(duration)
 }
+
+/// `duration` in nanoseconds, for types that must stay small. It saturates at over 500 years.
+pub(crate) fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}

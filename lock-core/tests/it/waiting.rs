@@ -357,11 +357,18 @@ async fn without_a_subscription_a_waiter_polls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backend_without_wakeups_gets_no_subscription() {
+async fn a_waiter_without_wakeups_polls_at_the_pace_of_its_retry_policy() {
     let backend = Scripted::honest().with_capabilities(Capabilities::new());
-    backend.steal("k", SECOND);
-    drop(lock(&backend).acquire().await.unwrap());
-    assert!(backend.calls_of(Op::Subscribe).is_empty());
+    backend.steal("k", HOUR);
+    let waiting = spawn(acquiring(&lock(&backend).with_retry(every(100 * MS))));
+    sleep(950 * MS).await;
+    backend.evict("k");
+    let (guard, took) = timed(waiting).await;
+    assert!(
+        guard.unwrap().unwrap().is_held() && took <= 100 * MS,
+        "{took:?}"
+    );
+    assert_eq!(backend.calls_of(Op::Acquire).len(), 11);
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,16 +13,14 @@ use tokio::task::coop::consume_budget;
 use crate::api::guard::LockGuard;
 use crate::backend::UNLIMITED;
 use crate::engine::acquire::Acquirer;
+use crate::engine::client::{Budget, StoreClient};
 use crate::engine::lease::Context;
-use crate::engine::store_handle::StoreHandle;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, ResolvedOptions, RetryPolicy,
     option_setters,
 };
-use crate::runtime::clock::Moment;
 use crate::runtime::shield::Shield;
-use crate::runtime::timer;
-use crate::types::error::{BackendError, LockError};
+use crate::types::error::LockError;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::name::LockName;
@@ -237,21 +235,19 @@ impl DistributedLock {
         self.check()?;
         let timeouts = ResolvedOptions::new(&self.options)?.timeouts();
         let timeout = if waits {
-            self.store().slowness.timeout(timeouts)
+            self.store().adaptive_timeout(timeouts)
         } else {
             timeouts.usual
         };
         self.context.store.check_open(&self.key)?;
         let schedule = self.context.schedule(&self.key)?;
         consume_budget().await;
-        let (context, key) = (Arc::clone(&self.context), self.key.clone());
+        let (store, key) = (Arc::clone(&self.context.store), self.key.clone());
         let call = async move {
-            let _call = context.store.call();
-            let (sent, request) = (Moment::now(), context.store.backend.inspect(&key));
-            let answer = timer::request_timeout(Some(sent), timeout, request).await;
-            context.store.slowness.record(sent.elapsed());
-            let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("inspect", timeout)));
-            answer.map_err(|error| LockError::from_backend(&key, error))
+            store
+                .inspect(&key, Budget::of(timeout))
+                .await
+                .into_result(&key)
         };
         Shield::new(schedule.runtime(), call).await
     }
@@ -283,7 +279,7 @@ impl DistributedLock {
         Acquirer::new(&self.context, &self.key, options, self.at_most)
     }
 
-    pub(crate) fn store(&self) -> &StoreHandle {
+    pub(crate) fn store(&self) -> &StoreClient {
         &self.context.store
     }
 }

@@ -11,7 +11,7 @@ use super::period::Period;
 use crate::api::lock::DistributedLock;
 use crate::backend::kit::Backoff;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
-use crate::engine::refusal::Refusal;
+use crate::engine::client::{Budget, Outcome, Refusal};
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
 use crate::runtime::clock::{Deadline, Moment};
@@ -123,26 +123,19 @@ impl NoteWriter {
             .owner
             .insert(Owner::fresh(self.note.options().label())?)
             .clone();
-        let (store, request) = (
-            self.note.store(),
-            AcquireRequest::new(&self.note.key, &owner, ttl),
-        );
-        let error = match self
-            .in_time("acquire", store.backend.try_acquire(request))
-            .await
-        {
-            Ok(Ok(Attempt::Granted(_))) => {
+        let request = AcquireRequest::new(&self.note.key, &owner, ttl);
+        let error = match self.note.store().acquire(request, self.budget()).await {
+            Outcome::Answered(Attempt::Granted(_)) => {
                 self.is_granted = true;
                 return Ok(());
             }
-            Ok(Ok(Attempt::Busy(_))) => {
+            Outcome::Answered(Attempt::Busy(_)) => {
                 BackendError::transient("another note of the job is in the way")
             }
-            Ok(Err(error)) | Err(error) => error,
+            Outcome::NotApplied(error) => error,
+            Outcome::Unknown(error) => return Err(self.failed(error)),
         };
-        if !error.may_have_been_applied() && !store.capabilities.resends {
-            self.owner = None;
-        }
+        self.owner = None;
         Err(self.failed(error))
     }
 
@@ -151,16 +144,9 @@ impl NoteWriter {
         let Some(owner) = &self.owner else {
             return Ok(false);
         };
-        let request = [
-            RenewRequest::new(&self.note.key, owner, time, Renew::Exactly)
-                .with_patience(Some(self.timeouts.extended)),
-        ];
-        let answers = self
-            .in_time("renew", self.note.store().backend.renew(&request))
-            .await;
-        let missing = || Err(BackendError::unknown("the store has left out its answer"));
-        let answer = answers.and_then(|mut answers| answers.pop().unwrap_or_else(missing));
-        self.is_granted = answer.map_err(|error| self.failed(error))? == Ownership::Held;
+        let request = RenewRequest::new(&self.note.key, owner, time, Renew::Exactly);
+        let outcome = self.note.store().renew_one(request, self.budget()).await;
+        self.is_granted = outcome.into_result(&self.job)? == Ownership::Held;
         if !self.is_granted {
             self.take_back();
         }
@@ -168,15 +154,8 @@ impl NoteWriter {
     }
 
     /// Even the first request gets the timeout for a slow store: a shutdown leaves time for one.
-    async fn in_time<F: Future + Unpin>(
-        &self,
-        name: &str,
-        request: F,
-    ) -> Result<F::Output, BackendError> {
-        let (sent, timeout) = (Moment::now(), self.timeouts.extended);
-        let answer = timer::request_timeout(Some(sent), timeout, request).await;
-        self.note.store().slowness.record(sent.elapsed());
-        answer.ok_or_else(|| BackendError::no_answer(name, timeout))
+    fn budget(&self) -> Budget {
+        Budget::of(self.timeouts.extended)
     }
 
     fn failed(&self, error: BackendError) -> LockError {

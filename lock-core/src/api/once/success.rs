@@ -6,15 +6,15 @@ use std::sync::atomic::Ordering;
 
 use super::meter::Meter;
 use super::note_writer::NoteWriter;
+use crate::engine::client::StoreClient;
 use crate::engine::lease::closed::ClosedLease;
-use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock::Deadline;
 use crate::runtime::spawner::{EndDelay, Job};
 use crate::telemetry;
 use crate::types::error::LockError;
 
 pub(super) struct Success {
-    pub(super) store: Arc<StoreHandle>,
+    pub(super) store: Arc<StoreClient>,
     /// `None` once the period is used up.
     pub(super) note: Option<NoteWriter>,
     /// The lock's deadline. After it, another machine may run the job and write its own note.

@@ -7,16 +7,15 @@ use tokio::sync::oneshot;
 
 use super::Acquirer;
 use crate::backend::{AcquireRequest, Attempt, Grant, Place};
+use crate::engine::client::{Budget, InFlightCall, Outcome};
 use crate::engine::lease::{Context, Lease, NewLease, QueueHead, Schedule};
 use crate::engine::queue::AttemptFailure;
 use crate::engine::release::cleanup::CleanupGuard;
-use crate::engine::store_handle::InFlightCall;
 use crate::engine::subscription::{PlaceGuard, StoreSession};
 use crate::policy::{ResolvedOptions, Timeouts, validity};
 use crate::runtime::clock::Moment;
 use crate::runtime::shield::Shield;
-use crate::runtime::timer;
-use crate::types::error::{BackendError, LockError};
+use crate::types::error::LockError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
@@ -87,7 +86,7 @@ impl Acquirer<'_> {
         now: Moment,
         waits_since: Option<Moment>,
     ) -> Duration {
-        let Some(start) = waits_since.filter(|_| self.context.store.slowness.is_slow()) else {
+        let Some(start) = waits_since.filter(|_| self.context.store.is_slow()) else {
             return self.resolved.op_timeout();
         };
         let Timeouts { usual, extended } = self.resolved.timeouts();
@@ -118,12 +117,8 @@ fn run_attempt(
         let answer = attempt.send(&mut head).await;
         let now = Moment::now();
         let age = attempt.sent.until(&now);
-        attempt.context.store.slowness.record(age);
-        if answer.is_ok() {
-            attempt.context.store.record_acceptance();
-        }
         match answer {
-            Ok(Attempt::Granted(grant)) => {
+            Outcome::Answered(Attempt::Granted(grant)) => {
                 if grant.is_unordered {
                     attempt.context.queues.set_order(false);
                 }
@@ -151,7 +146,7 @@ fn run_attempt(
                 };
                 Err(FailedAttempt::error(error, Some(released), head))
             }
-            Ok(Attempt::Busy(busy)) => {
+            Outcome::Answered(Attempt::Busy(busy)) => {
                 cleanup.cancel();
                 if attempt.waits && attempt.context.store.capabilities.order {
                     attempt.context.queues.set_order(busy.place.is_some());
@@ -175,17 +170,14 @@ fn run_attempt(
                     head,
                 }))
             }
-            Err(error) => {
-                // If the client may send requests twice, the error is about the last copy only.
-                let resends = attempt.context.store.capabilities.resends;
-                let released = if error.may_have_been_applied() || resends {
-                    Some(cleanup.start())
-                } else {
-                    cleanup.cancel();
-                    None
-                };
+            Outcome::NotApplied(error) => {
+                cleanup.cancel();
                 let error = LockError::from_backend(&attempt.key, error);
-                Err(FailedAttempt::error(error, released, head))
+                Err(FailedAttempt::error(error, None, head))
+            }
+            Outcome::Unknown(error) => {
+                let error = LockError::from_backend(&attempt.key, error);
+                Err(FailedAttempt::error(error, Some(cleanup.start()), head))
             }
         }
     }
@@ -220,7 +212,7 @@ impl PendingAttempt {
     }
 
     /// Sends the request, and waits for the answer until the timeout.
-    async fn send(&self, head: &mut Option<QueueHead>) -> Result<Attempt, BackendError> {
+    async fn send(&self, head: &mut Option<QueueHead>) -> Outcome<Attempt> {
         let options = &self.options;
         // Fencing tokens for later hand-offs are needed only if there is a waiter for them.
         let expects_handoff = head.as_mut().is_some_and(|head| {
@@ -243,10 +235,8 @@ impl PendingAttempt {
             .with_at_most(self.at_most);
         (request.waits, request.park_for) = (self.waits, park_for.filter(|_| self.waits));
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
-        let answer = self.context.store.backend.try_acquire(request);
-        let timeout = self.timeout;
-        let answer = timer::request_timeout(Some(self.sent), timeout, answer).await;
-        answer.unwrap_or_else(|| Err(BackendError::no_answer("acquire", timeout)))
+        let budget = Budget::since(self.sent, self.timeout);
+        self.context.store.acquire(request, budget).await
     }
 
     fn into_lease(self, grant: Grant, now: Moment) -> Arc<Lease> {

@@ -20,9 +20,9 @@ use tokio::sync::watch;
 
 use super::Acquirer;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
+use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient};
 use crate::engine::lease::{QueueHead, Schedule};
 use crate::engine::release::cleanup::CleanupGuard;
-use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::policy::{MIN_DELAY, Timeouts};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::scale;
@@ -120,7 +120,7 @@ impl ClaimTask {
         Some(sender)
     }
 
-    fn store(&self) -> &Arc<StoreHandle> {
+    fn store(&self) -> &Arc<StoreClient> {
         self.call.get()
     }
 
@@ -140,16 +140,17 @@ impl ClaimTask {
         let cleanup =
             CleanupGuard::for_attempt(store, releases, key, &owner, self.timeouts, expiry);
         let request = AcquireRequest::new(key, &owner, TTL);
-        let _release = match timer::timeout(timeout, store.backend.try_acquire(request)).await {
-            Some(Ok(Attempt::Granted(_))) => cleanup.granted(),
-            Some(Ok(Attempt::Busy(_))) => return cleanup.cancel(),
-            Some(Err(_)) | None => return,
+        let _release = match store.acquire(request, Budget::of(timeout)).await {
+            Outcome::Answered(Attempt::Granted(_)) => cleanup.granted(),
+            Outcome::Answered(Attempt::Busy(_)) | Outcome::NotApplied(_) => {
+                return cleanup.cancel();
+            }
+            Outcome::Unknown(_) => return,
         };
         let renewal = RenewRequest::new(key, &owner, TTL, Renew::AtLeast);
-        let renewals = [renewal.with_patience(Some(timeout))];
         while self.next_message(waiter).await {
-            let answers = timer::timeout(timeout, store.backend.renew(&renewals)).await;
-            if !matches!(answers.as_deref(), Some([Ok(Ownership::Held)])) {
+            let outcome = store.renew_one(renewal, Budget::of(timeout)).await;
+            if !matches!(outcome, Outcome::Answered(Ownership::Held)) {
                 return;
             }
         }
@@ -197,12 +198,9 @@ impl Acquirer<'_> {
     /// Reads the claim under `key`. A failed request counts as no claim: the attempt that follows
     /// reports the store's error.
     async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
-        let (call, key) = (self.context.store.owned_call(), key.clone());
-        let timeout = self.resolved.op_timeout();
-        let inspect = async move {
-            let answer = timer::timeout(timeout, call.get().backend.inspect(&key)).await;
-            answer?.ok()?
-        };
+        let (store, key) = (Arc::clone(&self.context.store), key.clone());
+        let budget = Budget::of(self.resolved.op_timeout());
+        let inspect = async move { store.inspect(&key, budget).await.into_result(&key).ok()? };
         Shield::new(self.schedule.runtime(), inspect).await
     }
 }

@@ -9,10 +9,9 @@ use super::Acquirer;
 use super::attempt::FailedAttempt;
 use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
 use super::pause::{Situation, WakeReason, parking_time};
+use crate::engine::client::{Budget, Outcome, Refusal, StoreClient};
 use crate::engine::lease::{QueueHead, QueuedWaiter};
 use crate::engine::queue::{AttemptFailure, Turn};
-use crate::engine::refusal::Refusal;
-use crate::engine::store_handle::StoreHandle;
 use crate::engine::subscription::{StoreSession, Subscription};
 use crate::policy::{Delays, MIN_DELAY};
 use crate::runtime::clock::Moment;
@@ -142,7 +141,7 @@ impl<'a> RetryLoop<'a> {
         head.ok_or_else(|| match waiter.last_failure() {
             // The lock may be free: no holder was seen.
             AttemptFailure::Busy { holder, .. }
-                if holder == Holder::new() && self.store().slowness.is_slow() =>
+                if holder == Holder::new() && self.store().is_slow() =>
             {
                 let why =
                     "the store is slow, and has not answered an earlier caller of this process";
@@ -176,8 +175,7 @@ impl<'a> RetryLoop<'a> {
         self.report(&failure);
         let op_timeout = self
             .store()
-            .slowness
-            .timeout(self.acquirer.resolved.timeouts());
+            .adaptive_timeout(self.acquirer.resolved.timeouts());
         // Enough for the release of the last attempt and for a subscription.
         let timeout = op_timeout.saturating_mul(2).saturating_add(MIN_DELAY);
         head.heartbeat(self.last_attempt, timeout, false);
@@ -295,7 +293,7 @@ impl<'a> RetryLoop<'a> {
         self.acquirer.key
     }
 
-    fn store(&self) -> &'a StoreHandle {
+    fn store(&self) -> &'a StoreClient {
         &self.acquirer.context.store
     }
 
@@ -346,9 +344,9 @@ impl<'a> RetryLoop<'a> {
     /// Subscribes to wake-ups, unless that was tried already for this place in the store's queue.
     /// Returns whether a new subscription is active.
     async fn subscribe(&self, session: &mut StoreSession) -> bool {
-        let Some(wakeups) = &self.store().wakeups else {
+        if !self.store().has_wakeups() {
             return false;
-        };
+        }
         let place = session.place.as_ref().map(|place| place.place().clone());
         let delay = match &session.subscription {
             Subscription::NotTried => Duration::ZERO,
@@ -360,36 +358,34 @@ impl<'a> RetryLoop<'a> {
             }
             Subscription::Failed(..) | Subscription::Active(..) => return false,
         };
-        let limit = self
-            .time_left()
-            .unwrap_or(Duration::MAX)
-            .min(self.acquirer.resolved.op_timeout());
-        let answer = {
-            let subscribe = pin!(async {
-                if !delay.is_zero() {
-                    timer::sleep(delay).await;
-                }
-                wakeups.subscribe(self.key(), place.as_ref()).await
-            });
-            let subscribe = pin!(self.store().unless_closed(subscribe));
-            timer::timeout(limit, subscribe).await
-        };
-        let is_active = matches!(answer, Some(Some(Ok(_))));
+        if !delay.is_zero() {
+            timer::sleep(delay).await;
+        }
+        let timeout = self.acquirer.resolved.op_timeout();
+        let budget = Budget::of(self.time_left().unwrap_or(timeout).min(timeout));
         let has_failed = matches!(session.subscription, Subscription::Failed(_));
-        match &answer {
-            Some(Some(Ok(_))) if has_failed => telemetry::wakeups_work_again(),
-            Some(Some(Err(error))) if !has_failed => telemetry::wakeups_fail(error),
-            None if !has_failed && !self.is_time_over() => {
-                telemetry::wakeups_fail(&BackendError::no_answer("subscribe", limit));
+        match self
+            .store()
+            .subscribe(self.key(), place.as_ref(), budget)
+            .await
+        {
+            Some(Outcome::Answered(wakeup)) => {
+                if has_failed {
+                    telemetry::wakeups_work_again();
+                }
+                session.subscription = Subscription::Active(wakeup, place);
+                return true;
+            }
+            Some(Outcome::NotApplied(error) | Outcome::Unknown(error))
+                if !has_failed && !self.is_time_over() =>
+            {
+                telemetry::wakeups_fail(&error);
             }
             _ => {}
         }
-        session.subscription = match answer.flatten() {
-            Some(Ok(wakeup)) => Subscription::Active(wakeup, place),
-            // The delays of the retry policy are used instead.
-            Some(Err(_)) | None => Subscription::Failed(Moment::now()),
-        };
-        is_active
+        // The delays of the retry policy are used instead.
+        session.subscription = Subscription::Failed(Moment::now());
+        false
     }
 
     /// Waits for `pause`, or for a wake-up. Returns whether there was one.

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use super::Lease;
 use super::release::{ReleasePlan, Successor};
-use crate::engine::store_handle::InFlightCall;
-use crate::runtime::clock::Deadline;
+use crate::engine::client::InFlightCall;
+use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::Spawner;
-use crate::telemetry;
 use crate::types::error::LossReason;
 use crate::types::released::Released;
 
@@ -47,8 +46,7 @@ impl ClosedLease {
     /// Returns the store's answer. Without one, the release is repeated in the background.
     pub(crate) async fn release(&self) -> Option<Released> {
         let lease = self.call.get();
-        let answer = lease.send_release(None).await;
-        telemetry::released(&lease.key, &answer);
+        let answer = lease.send_release(Moment::now()).await;
         if answer.is_err() {
             drop(lease.cleanup(&lease.schedule, self.latest_expiry, None));
         }

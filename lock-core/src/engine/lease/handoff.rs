@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use super::state::{EntryState, State, StateGuard};
 use super::{HeadSlot, Lease, SIGNAL_LEAD, Schedule};
+use crate::engine::client::InFlightCall;
 use crate::engine::queue::{AfterUnlock, HandoffRequirements, Holding, OFFER_TIMEOUT};
-use crate::engine::store_handle::InFlightCall;
 use crate::policy::{GuardPolicy, ResolvedOptions, validity};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
@@ -53,19 +53,20 @@ impl HandoffChain {
 
 impl Holding for Lease {
     fn deadline(&self) -> Deadline {
-        self.state().deadline
+        self.state().validity.deadline()
     }
 
     fn describe(&self) -> Option<Holder> {
         let state = self.state();
         let now = Moment::now();
-        let is_offered = state.entry == EntryState::Offered && !state.deadline.left(&now).is_zero();
+        let is_offered =
+            state.entry == EntryState::Offered && !state.validity.remaining(now).is_zero();
         if state.remaining(&self.options, now).is_zero() && !is_offered {
             return None;
         }
         let holder = Holder::new()
             .with_label(self.owner.label().map(str::to_owned))
-            .with_remaining(Some(state.entry_time_left(now)))
+            .with_remaining(Some(state.validity.entry_time_left(now)))
             .with_fencing(self.fencing.map(|range| range.last()));
         Some(holder)
     }
@@ -108,12 +109,11 @@ impl Lease {
                 return true;
             }
             self.check_deadline(&mut state, now);
-            let may_last_longer = state.latest_expiry.left(&now) > self.options.ttl();
+            let may_last_longer = state.validity.latest_expiry().left(&now) > self.options.ttl();
             if state.ended.is_some()
                 || state.entry != EntryState::Open
                 || state.is_updating
-                || state.outcome_unknown
-                || state.deadline_capped
+                || !state.validity.is_settled()
                 || may_last_longer
             {
                 return false;
@@ -172,7 +172,7 @@ impl Lease {
 
     /// Schedules the withdrawal of the offer, in case the waiter does not accept it in time.
     fn schedule_offer_check(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
-        let after = OFFER_TIMEOUT.min(state.deadline.left(&now));
+        let after = OFFER_TIMEOUT.min(state.validity.remaining(now));
         let old = state.schedule_slot;
         let slot = self.schedule.insert(self, old, now, after, Duration::ZERO);
         state.schedule_slot = Some(slot);
@@ -186,7 +186,7 @@ impl Lease {
         // A waiter has taken the offer, but has not accepted the lease yet. Until it does, the
         // lease stays in the schedule, where a shutdown finds it.
         let mut state = self.state();
-        if state.entry == EntryState::Offered && !state.deadline.left(&now).is_zero() {
+        if state.entry == EntryState::Offered && !state.validity.remaining(now).is_zero() {
             self.schedule_offer_check(&mut state, now);
         }
     }
@@ -206,16 +206,14 @@ impl Lease {
         let fencing = self.next_fencing()?;
         let (call, state) = InFlightCall::unschedule(Arc::clone(self.store()), || {
             let mut old = self.state();
-            if old.entry != EntryState::Offered || old.deadline.left(&now) <= SIGNAL_LEAD {
+            if old.entry != EntryState::Offered || old.validity.remaining(now) <= SIGNAL_LEAD {
                 return None;
             }
             old.entry = EntryState::Closed;
             if let Some(slot) = old.schedule_slot.take() {
                 self.schedule.remove(slot);
             }
-            let mut state = State::new(old.confirmed_at, old.ttl, now);
-            (state.deadline, state.latest_expiry) = (old.deadline, old.latest_expiry);
-            Some(state)
+            Some(State::new(old.validity.handed_off(), now))
         });
         let state = state?;
         telemetry::handed_off(&self.key);
@@ -270,7 +268,7 @@ impl Lease {
                 self.schedule.remove(slot);
             }
             state.queue_generation = slot.into_generation();
-            let is_valid = state.deadline.left(&now) > SIGNAL_LEAD;
+            let is_valid = state.validity.remaining(now) > SIGNAL_LEAD;
             let after = if is_valid && !self.context.store.is_closed() {
                 self.offer(&mut state, now)
             } else {

@@ -4,18 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Lease;
-use super::answer::RenewalAnswer;
 use super::release::{ReleasePlan, Successor};
+use super::update::Update;
 use crate::backend::Renew;
-use crate::engine::store_handle::InFlightCall;
-use crate::policy::MIN_TTL;
+use crate::engine::client::InFlightCall;
 use crate::runtime::clock::{Deadline, Moment};
-use crate::runtime::duration::divide;
 use crate::runtime::shield::Shield;
 use crate::runtime::spawner::{EndDelay, Job};
-use crate::runtime::timer;
 use crate::telemetry;
-use crate::types::error::{BackendError, LockError, LossReason};
+use crate::types::error::{LockError, LossReason};
 
 /// The future of `keep_for`, before its first poll. The lease is renewed until then. If the future
 /// is dropped before that poll, its work is done in the background.
@@ -82,43 +79,23 @@ impl Lease {
     ) -> Result<(), LockError> {
         // Wait for a renewal in flight, because it could extend the entry after this request. After
         // its timeout, go on without its answer.
-        let _permit = self.begin_update_within(self.adaptive_timeout()).await;
-        let pause = divide(self.options.op_timeout(), 4);
-        let mut unknown = None;
-        loop {
-            let ttl = end.left(&Moment::now()).max(MIN_TTL);
-            let left = last_try.left(&Moment::now());
-            let timeout = self.renewal_timeout(left);
-            let answer = self.send_renewal(ttl, Renew::Exactly, timeout).await;
-            // The period is over, and an earlier unanswered request may have ended the entry as
-            // intended. So a missing entry does not prove that the lock was lost.
-            if matches!(answer, RenewalAnswer::Lost(_))
-                && end.left(&Moment::now()).is_zero()
-                && let Some(unknown) = unknown
-            {
-                break Err(unknown);
-            }
-            let error = match answer {
-                // A late copy of an earlier shortening may still end the entry too soon.
-                RenewalAnswer::Held if self.state().deadline_capped => {
-                    break Err(self.unknown_outcome());
-                }
-                RenewalAnswer::Held => break Ok(()),
-                RenewalAnswer::Lost(reason) => break Err(self.lost(reason)),
-                RenewalAnswer::Failed(error) | RenewalAnswer::Unknown(error) => error,
-                RenewalAnswer::Missing => BackendError::no_answer("renew", timeout),
-            };
-            let error = LockError::from_backend(&self.key, error);
-            let is_last = !error.is_retryable() || last_try.left(&Moment::now()) <= pause;
-            if matches!(error, LockError::Unknown { .. }) {
-                unknown = Some(error.clone());
-            }
-            if is_last {
-                // An earlier request may have been applied, whatever happened to the last one.
-                break Err(unknown.unwrap_or(error));
-            }
-            timer::sleep(pause).await;
+        let timeout = self.options.timeouts().extended;
+        let _permit = self.begin_update(timeout).await;
+        // A late copy of an earlier shortening may still end the entry too soon.
+        let is_capped = self.state().validity.is_capped();
+        let update = Update {
+            end,
+            how: Renew::Exactly,
+            timeout,
+            // The wait for the permit may have used up the time.
+            give_up: last_try.later(Moment::now().after(self.options.op_timeout())),
+            for_holder: false,
+        };
+        self.send_update(update).await?;
+        if is_capped {
+            return Err(self.unknown_outcome());
         }
+        Ok(())
     }
 }
 

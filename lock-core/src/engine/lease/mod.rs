@@ -18,33 +18,37 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use crate::backend::Ownership;
+use crate::engine::client::{InFlightCall, Outcome, StoreClient};
 use crate::engine::context;
 use crate::engine::queue;
 use crate::engine::schedule;
 use crate::engine::shutdown::InFlight;
-use crate::engine::store_handle::{InFlightCall, StoreHandle};
-use crate::policy::{ResolvedOptions, validity};
+use crate::policy::ResolvedOptions;
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::{lock, unpoisoned};
 use crate::runtime::timer;
+use crate::telemetry;
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::fencing::FencingRange;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-mod answer;
 #[cfg(feature = "calendar")]
 pub(crate) mod closed;
 mod handoff;
 mod keep;
+mod permit;
 mod release;
 mod renewal;
 mod renewal_batch;
 mod state;
 mod update;
+mod validity;
 
 use handoff::HandoffChain;
 use state::{State, StateGuard};
+use validity::{Sent, Validity};
 
 // The generic types of the lower modules, for leases.
 pub(crate) type Context = context::Context<Lease>;
@@ -141,7 +145,7 @@ impl Lease {
             chain: HandoffChain::new(now),
             options,
             changed: OnceLock::new(),
-            state: Mutex::new(State::new(sent, options.ttl(), sent)),
+            state: Mutex::new(State::new(Validity::new(sent, options.ttl()), sent)),
         })
     }
 
@@ -161,13 +165,13 @@ impl Lease {
         &self.options
     }
 
-    pub(crate) fn store(&self) -> &Arc<StoreHandle> {
+    pub(crate) fn store(&self) -> &Arc<StoreClient> {
         &self.context.store
     }
 
     /// The timeout of a request that is repeated if it fails.
     fn adaptive_timeout(&self) -> Duration {
-        self.store().slowness.timeout(self.options.timeouts())
+        self.store().adaptive_timeout(self.options.timeouts())
     }
 
     fn state(&self) -> StateGuard<'_> {
@@ -292,20 +296,32 @@ impl Lease {
         }
     }
 
-    /// Moves the deadline after the store has confirmed that the entry lasts for `ttl`, counted
-    /// from `sent`.
+    /// Applies the outcome of a renewal or an update: the deadline rises, or the lease is lost.
     ///
     /// `now` may be slightly in the past. That cannot revive a lease: a caller that has seen the
     /// deadline pass since then has also ended the lease.
-    fn confirm<'a>(&'a self, state: &mut StateGuard<'a>, now: Moment, sent: Moment, ttl: Duration) {
-        // Check the old deadline first: an answer that comes after it must not revive the lease.
-        self.check_deadline(state, now);
-        state.outcome_unknown = false;
-        if state.ended.is_some() || state.deadline_capped {
-            return;
+    fn apply<'a>(
+        &'a self,
+        sent: Sent,
+        outcome: &Outcome<Ownership>,
+        now: Moment,
+    ) -> StateGuard<'a> {
+        let label = match outcome {
+            Outcome::Answered(Ownership::Held) => "held",
+            Outcome::Answered(Ownership::Absent) => "absent",
+            Outcome::Answered(Ownership::Taken) => "taken",
+            Outcome::NotApplied(_) => "failed",
+            Outcome::Unknown(_) => "unknown",
+        };
+        telemetry::renewed(&self.key, label);
+        let mut state = self.state();
+        match outcome.loss() {
+            Some(reason) => self.end(&mut state, reason),
+            None => self.check_deadline(&mut state, now),
         }
-        (state.confirmed_at, state.ttl) = (sent, ttl);
-        state.deadline = state.deadline.later(sent.after(validity(ttl)));
+        let resends = self.store().capabilities.resends;
+        state.validity.answered(sent, outcome, now, resends);
+        state
     }
 
     fn unknown_outcome(&self) -> LockError {
@@ -352,10 +368,12 @@ mod tests {
         let before = Moment::now();
         let lease = Lease::new(context, schedule, key, owner, None, options, before, before);
         lease.store().losses.granted();
-        tokio::time::advance(options.ttl()).await;
+        tokio::time::advance(options.ttl() / 2).await;
+        let (now, how) = (Moment::now(), crate::Renew::AtLeast);
+        let sent = lease.state().validity.sending(now, options.ttl(), how);
+        tokio::time::advance(options.ttl() / 2).await;
         assert!(lease.remaining().is_zero());
-        let sent = Moment::now();
-        lease.confirm(&mut lease.state(), before, sent, options.ttl());
+        drop(lease.apply(sent, &Outcome::Answered(Ownership::Held), now));
         assert!(lease.remaining().is_zero());
     }
 }

@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use super::state::EntryState;
 use super::{HeadSlot, Lease, Schedule};
+use crate::engine::client::{Budget, InFlightCall};
 use crate::engine::queue::OFFER_TIMEOUT;
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::engine::release::pending::PendingRelease;
-use crate::engine::store_handle::InFlightCall;
 use crate::policy::validity;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::shield::Shield;
-use crate::runtime::timer;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::telemetry;
-use crate::types::error::{BackendError, LockError, LossReason};
+use crate::types::error::{LockError, LossReason};
 use crate::types::released::Released;
 
 /// What to do with the store's entry when a lease is closed.
@@ -65,7 +64,7 @@ impl Lease {
         if !was_closed {
             // Waiters take the head position if the release is not answered by then.
             let timeout = self.options.op_timeout().saturating_add(OFFER_TIMEOUT);
-            state.deadline = state.deadline.earlier(now.after(timeout));
+            state.validity.lower_deadline(now.after(timeout));
         }
         match ended {
             Some(LossReason::Absent) => ReleasePlan::Gone(Released::Expired),
@@ -73,7 +72,7 @@ impl Lease {
             Some(reason) if was_closed => ReleasePlan::AlreadyClosed(reason),
             _ => ReleasePlan::Send {
                 now,
-                latest_expiry: state.latest_expiry,
+                latest_expiry: state.validity.latest_expiry(),
                 successor: match self.take_head_slot(&mut state) {
                     Some(_slot) => Successor::Queue { _slot },
                     None => Successor::Anyone {
@@ -89,21 +88,18 @@ impl Lease {
     /// unanswered request may have extended the entry beyond that time, a background task shortens
     /// the entry.
     pub(crate) fn leave_to_expire(self: &Arc<Self>) {
-        let (end, latest_expiry, drift) = {
-            let state = self.state();
-            let drift = state.ttl.saturating_sub(validity(state.ttl));
-            let end = state.confirmed_at.after(state.ttl);
-            (end, state.latest_expiry, drift)
+        let plan = self.close(LossReason::Released);
+        let ReleasePlan::Send {
+            now, latest_expiry, ..
+        } = plan
+        else {
+            return;
         };
-        if let ReleasePlan::Send {
-            now,
-            call: _call,
-            successor: _successor,
-            ..
-        } = self.close(LossReason::Released)
-            && latest_expiry.left(&now).saturating_sub(end.left(&now)) > drift
-        {
-            self.shorten_in_background(end);
+        let entry = self.state().validity.clone();
+        let drift = entry.ttl().saturating_sub(validity(entry.ttl()));
+        let left = entry.entry_time_left(now);
+        if latest_expiry.left(&now).saturating_sub(left) > drift {
+            self.shorten_in_background(now.after(left));
         }
     }
 
@@ -136,8 +132,7 @@ impl Lease {
         let call = async move {
             let lease = call.get();
             let cleanup = lease.cleanup(&lease.schedule, latest_expiry, None);
-            let answer = lease.send_release(Some(now)).await;
-            telemetry::released(&lease.key, &answer);
+            let answer = lease.send_release(now).await;
             if answer.is_ok() {
                 cleanup.cancel();
             }
@@ -149,16 +144,12 @@ impl Lease {
 
     /// Sends the release, and waits for one operation timeout, counted from `now`. The caller must
     /// have read `now` in the current poll.
-    pub(super) async fn send_release(&self, now: Option<Moment>) -> Result<Released, LockError> {
-        let store = &self.context.store;
-        let timeout = self.options.op_timeout();
-        let release = store.backend.release(&self.key, &self.owner);
-        let answer = timer::request_timeout(now, timeout, release).await;
-        let answer = answer.unwrap_or_else(|| {
-            store.slowness.record(timeout);
-            Err(BackendError::no_answer("release", timeout))
-        });
-        store.released(&self.key, answer)
+    pub(super) async fn send_release(&self, now: Moment) -> Result<Released, LockError> {
+        let (store, budget) = (self.store(), Budget::since(now, self.options.op_timeout()));
+        let outcome = store.release(&self.key, &self.owner, budget).await;
+        let result = store.released(&self.key, outcome);
+        telemetry::released(&self.key, &result);
+        result
     }
 
     /// Like [`release`](Self::release), but does not wait.
@@ -218,14 +209,14 @@ impl Lease {
     /// Ends the lease for its holder, and leaves the entry to the process that resumes it. Fails
     /// without a change while the outcome of a request is unknown.
     pub(crate) async fn detach(self: &Arc<Self>) -> Result<Duration, LockError> {
-        let _permit = self.begin_update().await?;
+        let _permit = self.begin_update(self.options.op_timeout()).await?;
         let mut state = self.state();
         let now = Moment::now();
         self.check_deadline(&mut state, now);
         if let Some(reason) = state.ended {
             return Err(self.lost(reason));
         }
-        if state.outcome_unknown || state.deadline_capped {
+        if !state.validity.is_settled() {
             return Err(self.unknown_outcome());
         }
         let remaining = state.remaining(&self.options, now);

@@ -4,13 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::answer::RenewalAnswer;
 use super::state::{EntryState, StateGuard};
+use super::validity::Sent;
 use super::{Lease, QueueHead, RETRY_PAUSE, SIGNAL_LEAD};
+use crate::backend::{Ownership, Renew};
+use crate::engine::client::{InFlightCall, Outcome};
 use crate::engine::schedule::ScheduleSlot;
-use crate::engine::store_handle::InFlightCall;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
+use crate::telemetry;
 
 /// The renewal interval is divided into this many parts. A lease waits for a random number of
 /// them between two renewals, so that leases that were renewed together drift apart.
@@ -42,19 +44,17 @@ impl Lease {
         self.reschedule(call, || {
             let mut state = self.state();
             state.queue_generation = generation;
-            let age = state.confirmed_at.until(&now);
+            let age = state.validity.age(now);
             // The first renewal comes after 50 to 100 % of the interval, so that locks that were
             // acquired together are not renewed together.
-            let (due, slack) = self.renewal_delay(state.ttl, PARTS / 2, age);
+            let (due, slack) = self.renewal_delay(state.validity.ttl(), PARTS / 2, age);
             self.schedule_at(&mut state, now, due, slack);
         });
     }
 
     /// Schedules the next renewal after the store has confirmed the entry.
-    pub(super) fn schedule_renewal(self: &Arc<Self>) {
-        let mut state = self.state();
-        let ttl = state.ttl;
-        self.schedule_next(&mut state, ttl, Moment::now());
+    pub(super) fn schedule_renewal(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
+        self.schedule_next(state, state.validity.ttl(), now);
     }
 
     /// Schedules the next renewal of an entry that lasts `ttl` from about now on.
@@ -104,7 +104,7 @@ impl Lease {
     /// is the place that the lease had in its schedule. `now` may be slightly in the past.
     ///
     /// After `Some`, no other renewal or update can start until [`Lease::finish_renewal`] is
-    /// called, or [`Lease::start_renewal`] returns `false`.
+    /// called, or [`Lease::start_renewal`] returns `None`.
     pub(super) fn plan_renewal(
         self: &Arc<Self>,
         slot: ScheduleSlot,
@@ -123,9 +123,10 @@ impl Lease {
         if state.ended.is_some() {
             return None;
         }
-        let ttl = state.ttl.min(options.ttl());
+        let ttl = state.validity.ttl().min(options.ttl());
         let interval = options.renewal_interval(ttl);
-        let Some(interval) = interval.filter(|_| !state.deadline_capped) else {
+        let Some(interval) = interval.filter(|_| state.is_updating || !state.validity.is_capped())
+        else {
             self.schedule_at(&mut state, now, Duration::MAX, Duration::ZERO);
             return None;
         };
@@ -140,7 +141,7 @@ impl Lease {
         // deadline.
         let spare = divide(ttl.saturating_sub(interval), 2);
         Some(RenewalPlan {
-            ttl: options.ttl().max(state.entry_time_left(now)),
+            ttl: options.ttl().max(state.validity.entry_time_left(now)),
             timeout: self
                 .renewal_timeout(state.remaining(options, now))
                 .min(spare),
@@ -158,57 +159,46 @@ impl Lease {
 
     // The automatic renewal that `plan_renewal` began
 
-    /// Records that a renewal for `ttl` is sent at `sent`. Returns `false` if the lease has ended,
+    /// Records that a renewal for `ttl` is sent at `sent`. Returns `None` if the lease has ended,
     /// so that nothing must be sent.
-    pub(super) fn start_renewal(&self, sent: Moment, ttl: Duration) -> bool {
+    pub(super) fn start_renewal(&self, sent: Moment, ttl: Duration) -> Option<Sent> {
         let mut state = self.state();
         self.check_deadline(&mut state, sent);
         if state.ended.is_some() {
             state.finish_update();
-            return false;
+            return None;
         }
-        state.record_request(sent, ttl);
-        true
+        Some(state.validity.sending(sent, ttl, Renew::AtLeast))
     }
 
     /// Applies the answer to a renewal for `ttl` that was sent at `sent`. `now` may be slightly in
     /// the past.
     pub(super) fn finish_renewal(
         self: &Arc<Self>,
+        sent: Sent,
+        outcome: &Outcome<Ownership>,
         now: Moment,
-        sent: Moment,
-        ttl: Duration,
-        answer: RenewalAnswer,
     ) {
-        let mut state = self.state();
+        let ttl = sent.ttl();
+        let mut state = self.apply(sent, outcome, now);
         state.finish_update();
-        match answer {
-            RenewalAnswer::Held => {
-                self.confirm(&mut state, now, sent, ttl);
-                // Usually `plan_renewal` has scheduled the next renewal already. If the old
-                // deadline came before that, it has scheduled a check at exactly that deadline
-                // instead. The deadline is later now, so a renewal replaces that check.
-                if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
-                    self.schedule_next(&mut state, ttl, now);
-                }
-            }
-            RenewalAnswer::Lost(reason) => self.end(&mut state, reason),
-            RenewalAnswer::Failed(_) => self.schedule_retry(&mut state, now),
-            RenewalAnswer::Unknown(_) | RenewalAnswer::Missing => {
-                state.outcome_unknown = true;
-                self.schedule_retry(&mut state, now);
-            }
+        if !matches!(outcome, Outcome::Answered(_)) {
+            self.schedule_retry(&mut state, now);
+        } else if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
+            // Usually `plan_renewal` has scheduled the next renewal already. If the old deadline
+            // came before that, it has scheduled a check at exactly that deadline instead.
+            self.schedule_next(&mut state, ttl, now);
         }
     }
 
     /// Schedules a retry of a renewal that was dropped without an answer, because the backend
     /// panicked or the runtime has ended.
     pub(super) fn abandon_renewal(self: &Arc<Self>) {
-        RenewalAnswer::record(&self.key, None);
+        telemetry::renewed(&self.key, "unknown");
         let now = Moment::now();
         let mut state = self.state();
         state.finish_update();
-        (state.renew_alone, state.outcome_unknown) = (true, true);
+        state.renew_alone = true;
         self.schedule_retry(&mut state, now);
     }
 

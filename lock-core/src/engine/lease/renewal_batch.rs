@@ -12,11 +12,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::Lease;
-use super::answer::RenewalAnswer;
 use super::renewal::RenewalPlan;
-use crate::backend::{Ownership, Renew};
+use crate::backend::{Ownership, Renew, RenewRequest};
+use crate::engine::client::{Budget, Outcome, StoreClient};
 use crate::engine::schedule::{DueBatch, MAX_BATCH, Scheduled};
-use crate::engine::store_handle::StoreHandle;
 use crate::runtime::clock::Moment;
 use crate::runtime::{threads, timer};
 use crate::telemetry::catch_panic;
@@ -28,10 +27,10 @@ const SLOW_CONNECTION: Duration = Duration::from_millis(500);
 /// A runtime that does not start a task within this time counts as blocked.
 const BLOCKED_AFTER: Duration = Duration::from_millis(100);
 
-type Answers = Vec<Result<Ownership, BackendError>>;
+type Answers = Vec<Outcome<Ownership>>;
 
 impl Scheduled for Lease {
-    fn store(&self) -> &Arc<StoreHandle> {
+    fn store(&self) -> &Arc<StoreClient> {
         &self.context.store
     }
 
@@ -80,7 +79,7 @@ fn start(renewals: Vec<Renewal>, timeout: Duration) {
 /// Renewals that share a request. If the batch is dropped without an answer, because the backend
 /// panicked or the runtime has ended, their outcome is unknown.
 struct RenewalBatch {
-    store: Arc<StoreHandle>,
+    store: Arc<StoreClient>,
     renewals: Vec<Renewal>,
 }
 
@@ -97,38 +96,38 @@ impl RenewalBatch {
         let _call = store.call();
         let sent = Moment::now();
         // A lease that was released or lost meanwhile must not be renewed.
-        self.renewals
-            .retain(|renewal| renewal.lease.start_renewal(sent, renewal.ttl));
-        if self.renewals.is_empty() {
+        let mut records = Vec::new();
+        self.renewals.retain(|renewal| {
+            let record = renewal.lease.start_renewal(sent, renewal.ttl);
+            record.map(|record| records.push(record)).is_some()
+        });
+        let Some(first_sent) = records.first().map(|record| record.at()) else {
             return;
-        }
+        };
         let mut answers = request(store, &self.renewals, timeout).await;
-        let mut sent_at = vec![sent; self.renewals.len()];
         // Twice, because the first renewal on a server may have to load its script.
         for _ in 0..2 {
             let is_connecting =
-                sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(may_lack_connection);
+                first_sent.elapsed() >= SLOW_CONNECTION && answers.iter().any(may_lack_connection);
             if !is_connecting || !threads::is_here() {
                 break;
             }
-            let resent = Moment::now();
             let others = self.request_on_both_runtimes().await;
-            let earlier = answers.iter_mut().zip(&mut sent_at);
-            for ((answer, sent), other) in earlier.zip(others.unwrap_or_default()) {
+            for (answer, other) in answers.iter_mut().zip(others.unwrap_or_default()) {
                 if may_lack_connection(answer) {
-                    *sent = resent;
-                    // The request on the other runtime may have been applied.
-                    *answer = other.map_err(|error| BackendError::unknown(error.to_string()));
+                    *answer = match other {
+                        // The request on the other runtime may have been applied.
+                        Outcome::NotApplied(error) => Outcome::Unknown(error),
+                        other => other,
+                    };
                 }
             }
         }
-        let mut answers = answers.into_iter();
         let now = Moment::now();
-        for (Renewal { lease, ttl }, sent) in self.renewals.drain(..).zip(sent_at) {
-            let answer = RenewalAnswer::record(&lease.key, answers.next());
+        for ((renewal, sent), outcome) in self.renewals.drain(..).zip(records).zip(answers) {
             // Applying an answer can wake a task. If that waker panics, the other leases must still
             // get their answers.
-            catch_panic(|| lease.finish_renewal(now, sent, ttl, answer));
+            catch_panic(|| renewal.lease.finish_renewal(sent, &outcome, now));
         }
         store.losses.check();
     }
@@ -177,29 +176,23 @@ impl RenewalBatch {
         let mut answers = answers.and_then(|it| it?.ok()?).unwrap_or_default();
         answers.resize(
             self.renewals.len(),
-            Err(BackendError::no_answer("renew", timeout)),
+            Outcome::Unknown(BackendError::no_answer("renew", timeout)),
         );
         Some(answers)
     }
 }
 
-/// Sends one request. After a timeout there are no answers.
-async fn request(store: &StoreHandle, renewals: &[Renewal], timeout: Duration) -> Answers {
-    let requests = renewals
-        .iter()
-        .map(|Renewal { lease, ttl }| lease.renew_request(*ttl, Renew::AtLeast, timeout));
-    let (requests, sent): (Vec<_>, _) = (requests.collect(), Moment::now());
-    let answers = timer::timeout_from(Some(sent), timeout, store.backend.renew(&requests)).await;
-    store.slowness.record(sent.elapsed());
-    answers.unwrap_or_default()
+async fn request(store: &StoreClient, renewals: &[Renewal], timeout: Duration) -> Answers {
+    let requests = renewals.iter().map(|Renewal { lease, ttl }| {
+        RenewRequest::new(&lease.key, &lease.owner, *ttl, Renew::AtLeast)
+    });
+    store.renew(requests.collect(), Budget::of(timeout)).await
 }
 
 /// Leaves out the leases that have ended since the first request.
-async fn request_again(store: &StoreHandle, renewals: &[Renewal], timeout: Duration) -> Answers {
+async fn request_again(store: &StoreClient, renewals: &[Renewal], timeout: Duration) -> Answers {
     let live = renewals.iter().map(|renewal| {
-        let Renewal { lease, ttl } = renewal;
-        lease.check().ok()?;
-        lease.state().record_request(Moment::now(), *ttl);
+        renewal.lease.check().ok()?;
         Some(renewal.clone())
     });
     let live: Vec<_> = live.collect();
@@ -210,15 +203,17 @@ async fn request_again(store: &StoreHandle, renewals: &[Renewal], timeout: Durat
     }
     let answers = live.iter().map_while(|renewal| match renewal {
         Some(_) => answers.next(),
-        None => Some(Err(BackendError::permanent("the lease has ended"))),
+        None => Some(Outcome::NotApplied(BackendError::permanent(
+            "the lease has ended",
+        ))),
     });
     answers.collect()
 }
 
 /// The outcome is unknown if only some members of a quorum have a connection.
-fn may_lack_connection(answer: &Result<Ownership, BackendError>) -> bool {
+fn may_lack_connection(answer: &Outcome<Ownership>) -> bool {
     use BackendErrorKind::{Transient, Unknown};
-    matches!(answer, Err(error) if matches!(error.kind(), Transient | Unknown))
+    matches!(answer, Outcome::NotApplied(error) | Outcome::Unknown(error) if matches!(error.kind(), Transient | Unknown))
 }
 
 impl Drop for RenewalBatch {

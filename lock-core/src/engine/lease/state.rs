@@ -6,33 +6,21 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::validity::Validity;
 use super::{HeadSlot, Lease};
 use crate::engine::schedule::ScheduleSlot;
-use crate::policy::{ResolvedOptions, validity};
-use crate::runtime::clock::{Deadline, Moment};
+use crate::policy::ResolvedOptions;
+use crate::runtime::clock::Moment;
 use crate::telemetry;
 use crate::types::error::LossReason;
 
 pub(super) struct State {
     /// The start of the hold, for the limits on its length and on the time without progress.
     pub(super) granted: Moment,
-    /// When the last request that the store confirmed was sent. The entry lasts for `ttl` from then
-    /// on.
-    pub(super) confirmed_at: Moment,
-    pub(super) ttl: Duration,
-    /// While the lease is held, the holder may rely on it until this time. After a release, waiters
-    /// wait for the store's answer until this time.
-    pub(super) deadline: Deadline,
-    /// The latest time at which the entry may end, if requests without an answer were applied.
-    pub(super) latest_expiry: Deadline,
-    /// The deadline must not rise any more, because an old request to shorten the entry may still
-    /// arrive.
-    pub(super) deadline_capped: bool,
-    /// Whether the store may have applied a request after the last one that it confirmed.
-    pub(super) outcome_unknown: bool,
+    pub(super) validity: Validity,
     /// Whether a renewal, an update or a hand-over is in progress. Only one may be at a time.
     ///
-    /// The drop of an [`UpdatePermit`](super::update::UpdatePermit) or the end of a renewal clears
+    /// The drop of an [`UpdatePermit`](super::permit::UpdatePermit) or the end of a renewal clears
     /// this flag.
     pub(super) is_updating: bool,
     /// Whether a task waits for `is_updating` to become false.
@@ -110,6 +98,7 @@ impl<'a> StateGuard<'a> {
     /// answered.
     pub(super) fn end(&mut self, lease: &'a Lease, reason: LossReason) {
         self.ended = Some(reason);
+        self.validity.end();
         if !matches!(reason, LossReason::Released | LossReason::ShutDown) {
             self.notify.head_slot = lease.take_head_slot(&mut self.state);
         }
@@ -147,16 +136,11 @@ impl Drop for DeferredNotify<'_> {
 }
 
 impl State {
-    /// The state of an entry for `ttl` that was requested at `sent`. The hold starts at `granted`.
-    pub(super) fn new(sent: Moment, ttl: Duration, granted: Moment) -> Self {
+    /// The state of a hold that starts at `granted`.
+    pub(super) fn new(validity: Validity, granted: Moment) -> Self {
         Self {
             granted,
-            confirmed_at: sent,
-            ttl,
-            deadline: sent.after(validity(ttl)),
-            latest_expiry: sent.after(ttl),
-            deadline_capped: false,
-            outcome_unknown: false,
+            validity,
             is_updating: false,
             update_awaited: false,
             last_progress: None,
@@ -168,18 +152,12 @@ impl State {
         }
     }
 
-    /// Records that a request for `ttl` is sent at `sent`, so that the entry may last that long
-    /// even without an answer.
-    pub(super) fn record_request(&mut self, sent: Moment, ttl: Duration) {
-        self.latest_expiry = self.latest_expiry.later(sent.after(ttl));
-    }
-
     pub(super) fn remaining(&self, options: &ResolvedOptions, now: Moment) -> Duration {
         if self.ended.is_some() {
             return Duration::ZERO;
         }
         let hold_time = self.hold_time_left(options, now);
-        self.deadline.left(&now).min(hold_time)
+        self.validity.remaining(now).min(hold_time)
     }
 
     /// The time left until the hold reaches the limit of `RenewalPolicy::hold_at_most`.
@@ -188,11 +166,6 @@ impl State {
             Some(limit) => limit.saturating_sub(self.granted.until(&now)),
             None => Duration::MAX,
         }
-    }
-
-    /// The time left of the store's entry, as last confirmed.
-    pub(super) fn entry_time_left(&self, now: Moment) -> Duration {
-        self.ttl.saturating_sub(self.confirmed_at.until(&now))
     }
 
     /// Whether the holder has reported no progress for too long.

@@ -8,16 +8,16 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::backend::Ownership;
+use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient};
 use crate::engine::release::limiter::ReleaseLimiter;
-use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::policy::Timeouts;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
 use crate::telemetry;
-use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
+use crate::types::released::Released;
 
 /// With more requests in flight than this, a release is not retried after two failures. The entry
 /// then ends with its ttl.
@@ -30,7 +30,7 @@ const SLOW_FAILURE: Duration = Duration::from_millis(100);
 /// Releases an owner's entry in the background when it is dropped, unless it was cancelled. The
 /// runtime is that of the limiter.
 pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
-    store: &'a Arc<StoreHandle>,
+    store: &'a Arc<StoreClient>,
     releases: &'a Arc<ReleaseLimiter>,
     key: &'a LockKey,
     owner: &'a Owner,
@@ -44,7 +44,7 @@ pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
 
 /// The task of a [`CleanupGuard`].
 struct BackgroundRelease<T> {
-    store: Arc<StoreHandle>,
+    store: Arc<StoreClient>,
     releases: Arc<ReleaseLimiter>,
     key: LockKey,
     owner: Owner,
@@ -63,16 +63,16 @@ struct BackgroundRelease<T> {
 
 /// How one background release has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum Ending {
     /// The entry is removed, or has ended on its own.
     Gone,
     /// The store has no such entry.
     NotFound,
-    Failed,
-    TimedOut,
+    NotApplied,
+    Unknown,
 }
 
-impl Outcome {
+impl Ending {
     const fn is_answered(self) -> bool {
         matches!(self, Self::Gone | Self::NotFound)
     }
@@ -81,7 +81,7 @@ impl Outcome {
 impl<'a> CleanupGuard<'a> {
     /// For an attempt that is about to be sent.
     pub(crate) fn for_attempt(
-        store: &'a Arc<StoreHandle>,
+        store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
         key: &'a LockKey,
         owner: &'a Owner,
@@ -98,7 +98,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// For an entry that exists and may last until `latest_expiry`. `keep` is dropped after the
     /// first answer. It is `None` if another release is sent first.
     pub(crate) fn for_entry(
-        store: &'a Arc<StoreHandle>,
+        store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
         key: &'a LockKey,
         owner: &'a Owner,
@@ -181,7 +181,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
         if last.is_answered() && !self.may_appear_later {
             return;
         }
-        let mut is_missing = self.may_appear_later && last != Outcome::Gone;
+        let mut is_missing = self.may_appear_later && last != Ending::Gone;
         if is_missing {
             self.store.abandoned.add(&self.key, &self.owner);
         }
@@ -189,9 +189,9 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
         loop {
             timer::sleep(pause).await;
             let before = std::mem::replace(&mut last, self.release().await);
-            is_missing &= last != Outcome::Gone;
+            is_missing &= last != Ending::Gone;
             // A store that wakes from a stall can handle the release before the waiting attempt.
-            if self.may_appear_later && (before, last) == (Outcome::TimedOut, Outcome::NotFound) {
+            if self.may_appear_later && (before, last) == (Ending::Unknown, Ending::NotFound) {
                 pause = self.timeouts.usual;
                 continue;
             }
@@ -206,7 +206,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             pause = pause.saturating_mul(2).min(left);
         }
         self.call = None;
-        if is_missing && self.store.slowness.is_slow() {
+        if is_missing && self.store.is_slow() {
             self.store
                 .unless_closed(pin!(self.watch_for_entry(pause)))
                 .await;
@@ -223,8 +223,7 @@ impl<T> BackgroundRelease<T> {
                 return;
             }
             timer::sleep(pause).await;
-            if !self.store.abandoned.contains(&self.owner) || self.release().await == Outcome::Gone
-            {
+            if !self.store.abandoned.contains(&self.owner) || self.release().await == Ending::Gone {
                 return;
             }
         }
@@ -241,7 +240,7 @@ impl<T> BackgroundRelease<T> {
 
     /// As [`release`](Self::release), while the end of a runtime waits. The process may exit
     /// afterwards, so a release that fails slowly is sent again at once.
-    async fn release_before_exit(&self) -> Outcome {
+    async fn release_before_exit(&self) -> Ending {
         let start = Moment::now();
         loop {
             let sent = Moment::now();
@@ -253,34 +252,31 @@ impl<T> BackgroundRelease<T> {
         }
     }
 
-    async fn release(&self) -> Outcome {
+    async fn release(&self) -> Ending {
         let permit = self.releases.permit().await;
         if permit.was_delayed && self.time_left().is_zero() {
-            return Outcome::Gone;
+            return Ending::Gone;
         }
-        let release = self.store.backend.release(&self.key, &self.owner);
-        let (sent, timeout) = (Moment::now(), self.store.slowness.timeout(self.timeouts));
-        let answer = permit.run(timeout, release).await;
-        self.store.slowness.record(sent.elapsed());
-        let outcome = match answer {
-            Some(Ok(Ownership::Held)) => Outcome::Gone,
-            Some(Ok(_)) => Outcome::NotFound,
-            Some(Err(_)) => Outcome::Failed,
-            None => Outcome::TimedOut,
+        let timeout = self.store.adaptive_timeout(self.timeouts);
+        let release = pin!(
+            self.store
+                .release(&self.key, &self.owner, Budget::of(timeout))
+        );
+        let outcome = permit.run(timeout, release).await;
+        let ending = match outcome {
+            Outcome::Answered(Ownership::Held) => Ending::Gone,
+            Outcome::Answered(_) => Ending::NotFound,
+            Outcome::NotApplied(_) => Ending::NotApplied,
+            Outcome::Unknown(_) => Ending::Unknown,
         };
-        let answer = answer.unwrap_or_else(|| Err(BackendError::no_answer("release", timeout)));
-        // A repeated release that finds no entry of its own proves no loss.
-        let answer = answer.map(|found| {
-            if self.is_repeated {
-                Ownership::Held
-            } else {
-                found
-            }
-        });
-        let answer = self.store.released(&self.key, answer);
         if !self.may_appear_later {
-            telemetry::released(&self.key, &answer);
+            let result = match outcome {
+                // A repeated release that finds no entry of its own proves no loss.
+                Outcome::Answered(_) if self.is_repeated => Ok(Released::Released),
+                outcome => self.store.released(&self.key, outcome),
+            };
+            telemetry::released(&self.key, &result);
         }
-        outcome
+        ending
     }
 }

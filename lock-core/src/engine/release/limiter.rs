@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::runtime::clock::Moment;
+use crate::engine::client::Outcome;
 use crate::runtime::duration::divide;
 use crate::runtime::spawner::Spawner;
 use crate::runtime::timer;
@@ -35,7 +35,6 @@ pub(crate) struct ReleaseLimiter {
 /// Permission to send one release.
 pub(crate) struct ReleasePermit<'a> {
     limiter: &'a ReleaseLimiter,
-    /// `None` once it was returned early.
     permit: Option<SemaphorePermit<'a>>,
     /// Whether the release had to wait for its permit.
     pub(crate) was_delayed: bool,
@@ -69,35 +68,32 @@ impl ReleaseLimiter {
 }
 
 impl ReleasePermit<'_> {
-    /// The answer to `release`, or `None` if there is none within `limit`.
-    pub(crate) async fn run<T, E>(
-        mut self,
+    /// Runs `release`, which takes at most `limit`, and returns the permit early if it blocks others.
+    pub(crate) async fn run<T>(
+        self,
         limit: Duration,
-        mut release: impl Future<Output = Result<T, E>> + Unpin,
-    ) -> Option<Result<T, E>> {
+        mut release: impl Future<Output = Outcome<T>> + Unpin,
+    ) -> Outcome<T> {
         let ReleaseLimiter {
             started,
             last_answered,
             ..
         } = self.limiter;
         let number = started.fetch_add(1, Ordering::Relaxed).saturating_add(1);
-        let start = Moment::now();
-        loop {
-            let left = limit.saturating_sub(start.elapsed());
-            let check = self.permit.as_ref().map(|_| divide(limit, CHECKS));
-            let pause = check.unwrap_or(left).min(left);
+        let outcome = loop {
             let before = last_answered.load(Ordering::Relaxed);
-            let answer = timer::timeout(pause, &mut release).await;
-            if matches!(answer, Some(Ok(_))) {
-                last_answered.fetch_max(number, Ordering::Relaxed);
-            }
-            if answer.is_some() || pause == left {
-                return answer;
+            if let Some(outcome) = timer::timeout(divide(limit, CHECKS), &mut release).await {
+                break outcome;
             }
             let now = last_answered.load(Ordering::Relaxed);
             if now == before || now > number {
-                self.permit = None;
+                drop(self.permit);
+                break release.await;
             }
+        };
+        if matches!(outcome, Outcome::Answered(_)) {
+            last_answered.fetch_max(number, Ordering::Relaxed);
         }
+        outcome
     }
 }

@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::engine::client::{InFlightCall, StoreClient};
 use crate::engine::release::limiter::ReleaseLimiter;
-use crate::engine::store_handle::{InFlightCall, StoreHandle};
 use crate::runtime::clock::{self, Moment, Reading};
 use crate::runtime::mutex::lock;
 use crate::runtime::spawner::Spawner;
@@ -41,7 +41,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// An item of a [`Schedule`].
 pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
     /// The store of the item. A shutdown must wait while the item is handled.
-    fn store(&self) -> &Arc<StoreHandle>;
+    fn store(&self) -> &Arc<StoreClient>;
 
     /// Handles the items that are due. Called by the schedule's task.
     fn handle_due(due: DueBatch<Self>);

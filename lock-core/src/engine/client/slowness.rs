@@ -1,14 +1,13 @@
 //! Adaptive timeouts: after a slow request, the next ones get more time, as in TCP.
 //!
-//! A request that times out is dropped, and only then sent again. Backends rely on that drop to
-//! find a silent connection, and some send one request at a time. It also means that no answer
-//! arrives after a later request for the same lock has begun.
+//! The operation timeout is short, so that a silent connection is found soon. On a store that
+//! needs longer for each answer, every repetition would time out too, and no attempt or release
+//! would ever get through. So requests that are repeated get the extended timeout for a while.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::policy::Timeouts;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::mutex::lock;
 use crate::telemetry;
@@ -23,7 +22,7 @@ const SLOW_PERIOD: Duration = Duration::from_secs(300);
 
 /// Whether one store was slow recently.
 #[derive(Default)]
-pub(crate) struct Slowness {
+pub(super) struct Slowness {
     /// Whether `until` is set. On a quick store, requests read only this.
     is_set: AtomicBool,
     until: Mutex<Option<Deadline>>,
@@ -31,7 +30,7 @@ pub(crate) struct Slowness {
 
 impl Slowness {
     /// Records that a request has ended after `latency`, with or without an answer.
-    pub(crate) fn record(&self, latency: Duration) {
+    pub(super) fn record(&self, latency: Duration) {
         if latency < SLOW_REQUEST {
             return;
         }
@@ -43,7 +42,7 @@ impl Slowness {
         telemetry::slow_request(latency, before.is_none_or(|it| it.left(&now).is_zero()));
     }
 
-    pub(crate) fn is_slow(&self) -> bool {
+    pub(super) fn is_slow(&self) -> bool {
         if !self.is_set.load(Ordering::Relaxed) {
             return false;
         }
@@ -52,14 +51,5 @@ impl Slowness {
         until.take_if(|until| until.left(&now).is_zero());
         self.is_set.store(until.is_some(), Ordering::Relaxed);
         until.is_some()
-    }
-
-    /// The timeout of a request that is repeated if it fails.
-    pub(crate) fn timeout(&self, timeouts: Timeouts) -> Duration {
-        if self.is_slow() {
-            timeouts.extended
-        } else {
-            timeouts.usual
-        }
     }
 }

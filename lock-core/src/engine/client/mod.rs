@@ -1,5 +1,15 @@
-//! The backend handle of one [`Locks`](crate::Locks) and its clones: the store's client, its
-//! capabilities, and the requests in flight.
+//! The store client: the one path from the engine to a backend.
+//!
+//! The clones of one [`Locks`](crate::Locks) share a [`StoreClient`]. Its backend is private, so no
+//! request can leave without a timeout, and everything that the engine knows about the state of the
+//! store is learned in one place.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `requests.rs` | a method for each request, and the steps that all of them take |
+//! | `outcome.rs` | answered, not applied or unknown |
+//! | `slowness.rs` | the longer timeouts after a slow request |
+//! | `refusal.rs` | how long a caller that waits outlasts permanent errors |
 
 use std::fmt;
 use std::future::poll_fn;
@@ -13,32 +23,42 @@ use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
 use crate::engine::release::abandoned::AbandonedAttempts;
 use crate::engine::release::pending::PendingReleases;
 use crate::engine::shutdown::{Call, InFlight};
-use crate::engine::slowness::Slowness;
+use crate::policy::Timeouts;
 use crate::runtime::timer;
 use crate::telemetry::loss_log::LossLog;
 use crate::telemetry::outage_log::OutageLog;
-use crate::types::error::{BackendError, LockError};
+use crate::types::error::LockError;
 use crate::types::key::LockKey;
 use crate::types::released::Released;
+
+mod outcome;
+mod refusal;
+mod requests;
+mod slowness;
+
+pub(crate) use outcome::Outcome;
+pub(crate) use refusal::Refusal;
+pub(crate) use requests::Budget;
+use slowness::Slowness;
 
 /// How long a shutdown waits for the waiters that it has woken. Their futures may not be polled.
 const WAITER_POLL_LIMIT: Duration = Duration::from_millis(500);
 
-/// Work at the store that a shutdown waits for. `C` is a value that leads to the [`StoreHandle`].
-pub(crate) type InFlightCall<C = Arc<StoreHandle>> = Call<C>;
+/// Work at the store that a shutdown waits for. `C` is a value that leads to the [`StoreClient`].
+pub(crate) type InFlightCall<C = Arc<StoreClient>> = Call<C>;
 
 /// A backend, and whether it may still be used.
-pub(crate) struct StoreHandle {
-    pub(crate) backend: Arc<dyn LockBackend>,
+pub(crate) struct StoreClient {
+    backend: Arc<dyn LockBackend>,
     pub(crate) capabilities: Capabilities,
-    pub(crate) wakeups: Option<Arc<dyn Wakeups>>,
+    wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
     /// The unanswered releases of locks without a position in a wait queue, and of places in the
     /// store's queue.
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
-    pub(crate) slowness: Slowness,
+    slowness: Slowness,
     /// The bodies of jobs that are being polled, or have just returned.
     pub(crate) job_polls: Arc<InFlight>,
     /// The places that waiters have in the store's queue.
@@ -49,7 +69,7 @@ pub(crate) struct StoreHandle {
     in_flight: InFlight,
 }
 
-impl StoreHandle {
+impl StoreClient {
     pub(crate) fn new(backend: Arc<dyn LockBackend>) -> Self {
         Self {
             capabilities: backend.capabilities(),
@@ -74,10 +94,21 @@ impl StoreHandle {
         self.has_accepted.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn record_acceptance(&self) {
-        // All threads share the flag, so the common path does not write.
-        if !self.has_accepted() {
-            self.has_accepted.store(true, Ordering::Relaxed);
+    pub(crate) fn has_wakeups(&self) -> bool {
+        self.wakeups.is_some()
+    }
+
+    /// Whether a request was slow recently.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.slowness.is_slow()
+    }
+
+    /// The timeout of a request that is repeated if it fails.
+    pub(crate) fn adaptive_timeout(&self, timeouts: Timeouts) -> Duration {
+        if self.is_slow() {
+            timeouts.extended
+        } else {
+            timeouts.usual
         }
     }
 
@@ -183,34 +214,33 @@ impl StoreHandle {
     pub(crate) fn released(
         &self,
         key: &LockKey,
-        answer: Result<Ownership, BackendError>,
+        outcome: Outcome<Ownership>,
     ) -> Result<Released, LockError> {
-        match answer {
-            Ok(Ownership::Held) => Ok(Released::Released),
+        Ok(match outcome.into_result(key)? {
+            Ownership::Held => Released::Released,
             // This may be the answer to a second copy of the request.
-            Ok(Ownership::Absent) if self.capabilities.resends => Ok(Released::Released),
-            Ok(Ownership::Absent) => Ok(Released::Expired),
-            Ok(Ownership::Taken) => Ok(Released::TakenOver),
-            Err(error) => Err(LockError::from_backend(key, error)),
-        }
+            Ownership::Absent if self.capabilities.resends => Released::Released,
+            Ownership::Absent => Released::Expired,
+            Ownership::Taken => Released::TakenOver,
+        })
     }
 }
 
-impl fmt::Debug for StoreHandle {
+impl fmt::Debug for StoreClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoreHandle")
+        f.debug_struct("StoreClient")
             .field("backend", &self.backend)
             .finish_non_exhaustive()
     }
 }
 
-impl AsRef<InFlight> for StoreHandle {
+impl AsRef<InFlight> for StoreClient {
     fn as_ref(&self) -> &InFlight {
         &self.in_flight
     }
 }
 
-impl AsRef<InFlight> for Arc<StoreHandle> {
+impl AsRef<InFlight> for Arc<StoreClient> {
     fn as_ref(&self) -> &InFlight {
         &self.in_flight
     }

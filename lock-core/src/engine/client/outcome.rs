@@ -1,0 +1,53 @@
+//! The three ways in which a request can end.
+//!
+//! The difference between the two failures decides what the engine must assume. After a request
+//! that was not applied, the store is unchanged. After an unknown outcome, the request may have
+//! been applied, or may still be applied at any later time.
+
+use crate::backend::Ownership;
+use crate::types::error::{BackendError, LockError, LossReason};
+use crate::types::key::LockKey;
+
+/// How one request has ended.
+#[derive(Debug, Clone)]
+pub(crate) enum Outcome<T> {
+    /// The store has answered.
+    Answered(T),
+    /// The request has failed, and the store will never apply it.
+    NotApplied(BackendError),
+    /// The request has failed or timed out, and the store may apply it.
+    Unknown(BackendError),
+}
+
+impl<T> Outcome<T> {
+    /// Classifies the result of a backend. If its client `resends` requests, an error describes
+    /// only the last copy, and an earlier copy may have been applied.
+    pub(super) fn of(result: Result<T, BackendError>, resends: bool) -> Self {
+        match result {
+            Ok(answer) => Self::Answered(answer),
+            Err(error) if error.may_have_been_applied() || resends => Self::Unknown(error),
+            Err(error) => Self::NotApplied(error),
+        }
+    }
+
+    /// The answer, or the error for the caller of a request for `key`.
+    pub(crate) fn into_result(self, key: &LockKey) -> Result<T, LockError> {
+        match self {
+            Self::Answered(answer) => Ok(answer),
+            Self::NotApplied(error) | Self::Unknown(error) => {
+                Err(LockError::from_backend(key, error))
+            }
+        }
+    }
+}
+
+impl Outcome<Ownership> {
+    /// The reason of the loss, if the store has answered that the entry is not the owner's.
+    pub(crate) const fn loss(&self) -> Option<LossReason> {
+        match self {
+            Self::Answered(Ownership::Absent) => Some(LossReason::Absent),
+            Self::Answered(Ownership::Taken) => Some(LossReason::Taken),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The request path: the only code of the engine that calls the backend, or times a request.
+//!
+//! Every request takes the same steps, in [`StoreClient::send`]:
+//!
+//! 1. It counts as in flight, so that a shutdown waits for it.
+//! 2. The backend's future runs until the end of its [`Budget`].
+//! 3. The future is then polled once more, so that a backend that still waits for a connection can
+//!    answer that nothing was sent. After that it is dropped.
+//! 4. The latency is recorded, with or without an answer.
+//!
+//! A request is always dropped before it is repeated. Backends find a silent connection by that
+//! drop, and some can send only one request at a time. Nothing here repeats a request: only its
+//! caller knows whether a repetition is still useful.
+
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+
+use super::{Outcome, StoreClient};
+use crate::backend::{AcquireRequest, Attempt, Ownership, Place, RenewRequest, Wakeup};
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::types::error::{BackendError, BackendErrorKind};
+use crate::types::holder::Holder;
+use crate::types::key::LockKey;
+use crate::types::owner::Owner;
+
+/// The time that one request may take.
+pub(crate) struct Budget {
+    since: Moment,
+    timeout: Duration,
+}
+
+impl Budget {
+    /// `timeout`, counted from now.
+    pub(crate) fn of(timeout: Duration) -> Self {
+        Self::since(Moment::now(), timeout)
+    }
+
+    /// `timeout`, counted from a moment that the caller has just read.
+    pub(crate) const fn since(since: Moment, timeout: Duration) -> Self {
+        Self { since, timeout }
+    }
+}
+
+impl StoreClient {
+    /// Sends one attempt.
+    pub(crate) async fn acquire(
+        &self,
+        request: AcquireRequest<'_>,
+        budget: Budget,
+    ) -> Outcome<Attempt> {
+        let request = request.with_patience(Some(budget.timeout));
+        let call = self.backend.try_acquire(request);
+        let outcome = self.send("acquire", call, budget).await;
+        // All threads share the flag, so the common path does not write.
+        if matches!(outcome, Outcome::Answered(_)) && !self.has_accepted() {
+            self.has_accepted.store(true, Ordering::Relaxed);
+        }
+        outcome
+    }
+
+    /// Sends the renewals in one call, and returns an outcome for each, in their order.
+    pub(crate) async fn renew(
+        &self,
+        mut requests: Vec<RenewRequest<'_>>,
+        budget: Budget,
+    ) -> Vec<Outcome<Ownership>> {
+        let timeout = budget.timeout;
+        for request in &mut requests {
+            request.patience = Some(timeout);
+        }
+        let call = self.backend.renew(&requests).map(Ok);
+        let mut answers = match self.send("renew", call, budget).await {
+            Outcome::Answered(answers) => answers.into_iter(),
+            _ => Vec::new().into_iter(),
+        };
+        let missing = BackendError::no_answer("renew", timeout);
+        let outcomes = requests.iter().map(|_| match answers.next() {
+            // A value that is no lock has replaced the entry.
+            Some(Err(error)) if error.kind() == BackendErrorKind::Conflict => {
+                Outcome::Answered(Ownership::Taken)
+            }
+            Some(answer) => Outcome::of(answer, self.capabilities.resends),
+            None => Outcome::Unknown(missing.clone()),
+        });
+        outcomes.collect()
+    }
+
+    /// Sends one renewal alone.
+    pub(crate) async fn renew_one(
+        &self,
+        request: RenewRequest<'_>,
+        budget: Budget,
+    ) -> Outcome<Ownership> {
+        self.renew(vec![request], budget).await.remove(0)
+    }
+
+    /// Sends one release.
+    pub(crate) async fn release(
+        &self,
+        key: &LockKey,
+        owner: &Owner,
+        budget: Budget,
+    ) -> Outcome<Ownership> {
+        let call = self.backend.release(key, owner);
+        self.send("release", call, budget).await
+    }
+
+    /// Reads the holder of `key`.
+    pub(crate) async fn inspect(&self, key: &LockKey, budget: Budget) -> Outcome<Option<Holder>> {
+        self.send("inspect", self.backend.inspect(key), budget)
+            .await
+    }
+
+    /// Subscribes to the wake-ups of `key` and `place`. Returns `None` if the store has no
+    /// wake-ups, or if a shutdown begins first.
+    ///
+    /// A subscription changes nothing at the store, so a shutdown does not wait for it. It runs in
+    /// the waiter's own future, which the application may have stopped polling.
+    pub(crate) async fn subscribe(
+        &self,
+        key: &LockKey,
+        place: Option<&Place>,
+        budget: Budget,
+    ) -> Option<Outcome<Box<dyn Wakeup>>> {
+        let call = self.wakeups.as_ref()?.subscribe(key, place);
+        let outcome = pin!(self.within("subscribe", call, budget));
+        self.unless_closed(outcome).await
+    }
+
+    /// Gives up `place` in the store's queue. After a failure, the store skips the place later.
+    pub(crate) async fn leave(&self, key: &LockKey, place: &Place, budget: Budget) {
+        if let Some(wakeups) = &self.wakeups {
+            self.send("leave", wakeups.leave(key, place), budget).await;
+        }
+    }
+
+    /// Runs one call of the backend as a request in flight. `name` is for the error of a timeout.
+    async fn send<T>(
+        &self,
+        name: &str,
+        call: impl Future<Output = Result<T, BackendError>> + Unpin,
+        budget: Budget,
+    ) -> Outcome<T> {
+        let _in_flight = self.call();
+        self.within(name, call, budget).await
+    }
+
+    async fn within<T>(
+        &self,
+        name: &str,
+        call: impl Future<Output = Result<T, BackendError>> + Unpin,
+        Budget { since, timeout }: Budget,
+    ) -> Outcome<T> {
+        let result = timer::request_timeout(Some(since), timeout, call).await;
+        self.slowness.record(since.elapsed());
+        let result = result.unwrap_or_else(|| Err(BackendError::no_answer(name, timeout)));
+        Outcome::of(result, self.capabilities.resends)
+    }
+}
