@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::{GuardPolicy, LocalHandoff, LockOptions, MAX_TTL, MIN_TTL};
-use crate::runtime::duration::{divide, nanos};
+use crate::runtime::duration::{divide, nanos, scale};
 use crate::types::error::LockError;
 use crate::types::owner::check_label;
 
 /// The longest default operation timeout.
 const MAX_OP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The longest [`Timeouts::extended`].
+/// The longest [`Timeouts::extended`], and the longest timeout of a renewal.
 const MAX_EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a request for a lock may take.
@@ -18,8 +18,7 @@ const MAX_EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Timeouts {
     /// The operation timeout.
     pub(crate) usual: Duration,
-    /// The timeout on a slow store, for a request that is repeated if it fails. A fifth of the ttl
-    /// leaves time for three renewals.
+    /// The timeout on a slow store, for an attempt, release or read that is repeated if it fails.
     pub(crate) extended: Duration,
 }
 
@@ -111,6 +110,21 @@ impl ResolvedOptions {
             usual
         };
         Timeouts { usual, extended }
+    }
+
+    /// The timeout of a renewal of an entry that lasts `ttl`: 45 % of the time from the renewal's
+    /// due time to the end of the entry. Two such calls fit before the deadline, and a quick third.
+    ///
+    /// It does not depend on earlier requests. The first slow answer may be that of this renewal,
+    /// and a shorter timeout would throw it away.
+    pub(crate) fn renewal_timeout(&self, ttl: Duration) -> Duration {
+        let spare = ttl.saturating_sub(self.renewal_interval(ttl).unwrap_or_default());
+        let longest = if self.has_default_timeout {
+            MAX_EXTENDED_TIMEOUT
+        } else {
+            self.op_timeout()
+        };
+        scale(spare, 0.45).min(longest)
     }
 
     pub(crate) fn min_validity(&self) -> Duration {

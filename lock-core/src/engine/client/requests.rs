@@ -13,14 +13,19 @@
 //! caller knows whether a repetition is still useful.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use super::{Outcome, StoreClient};
 use crate::backend::{AcquireRequest, Attempt, Ownership, Place, RenewRequest, Wakeup};
 use crate::runtime::clock::Moment;
+use crate::runtime::duration::divide;
+use crate::runtime::task::AbortOnDrop;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, BackendErrorKind};
 use crate::types::holder::Holder;
@@ -87,6 +92,42 @@ impl StoreClient {
             None => Outcome::Unknown(missing.clone()),
         });
         outcomes.collect()
+    }
+
+    /// Like [`renew`](Self::renew), over the connections of another `runtime`. If that runtime is
+    /// blocked or has ended, sends the renewals from the current one.
+    pub(crate) async fn renew_on(
+        self: &Arc<Self>,
+        runtime: &Handle,
+        requests: Vec<RenewRequest<'_>>,
+        budget: Budget,
+    ) -> Vec<Outcome<Ownership>> {
+        let (store, since, timeout) = (Arc::clone(self), budget.since, budget.timeout);
+        let owned = requests
+            .iter()
+            .map(|it| (it.key.clone(), it.owner.clone(), it.ttl, it.how));
+        let owned: Vec<_> = owned.collect();
+        let (started, has_started) = oneshot::channel();
+        let task = AbortOnDrop(runtime.spawn(async move {
+            started.send(()).ok()?;
+            let requests = owned.iter();
+            let requests =
+                requests.map(|(key, owner, ttl, how)| RenewRequest::new(key, owner, *ttl, *how));
+            Some(
+                store
+                    .renew(requests.collect(), Budget::since(since, timeout))
+                    .await,
+            )
+        }));
+        if timer::timeout(divide(timeout, 16), has_started).await != Some(Ok(())) {
+            drop(task);
+            return self.renew(requests, budget).await;
+        }
+        // The other runtime may get blocked, so its own timer is not enough.
+        match timer::timeout(timeout.saturating_sub(since.elapsed()), task).await {
+            Some(Ok(Some(outcomes))) => outcomes,
+            _ => vec![Outcome::Unknown(BackendError::no_answer("renew", timeout)); requests.len()],
+        }
     }
 
     /// Sends one renewal alone.

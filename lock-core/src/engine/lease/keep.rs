@@ -79,7 +79,7 @@ impl Lease {
     ) -> Result<(), LockError> {
         // Wait for a renewal in flight, because it could extend the entry after this request. After
         // its timeout, go on without its answer.
-        let timeout = self.options.timeouts().extended;
+        let timeout = self.renewal_timeout();
         let _permit = self.begin_update(timeout).await;
         // A late copy of an earlier shortening may still end the entry too soon.
         let is_capped = self.state().validity.is_capped();

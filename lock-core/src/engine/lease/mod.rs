@@ -1,12 +1,22 @@
 //! A lease: the state of one grant, from the store's answer to the end.
 //!
+//! A guard is only a handle to its lease. The lease answers "is the lock still held?" without I/O,
+//! from its deadline and the clock. So the answer is right even if no task of the library has run,
+//! for example after the process was paused. Read `validity` first: it explains why that deadline
+//! is safe. All other files only decide when to ask the store, and a mistake in them can lose a
+//! lock, but cannot move a deadline.
+//!
+//! A lease ends once, for one reason, and never becomes valid again. Each caller that sees the
+//! deadline pass ends the lease in the same step.
+//!
 //! | File | Contents |
 //! |---|---|
-//! | `state.rs` | the data behind the lease's mutex, and its arithmetic |
-//! | `renewal.rs` | when the lease is renewed, and what happens after the answer |
-//! | `answer.rs` | the meaning of the store's answer to a renewal |
-//! | `renewal_batch.rs` | one request for all leases that are due |
-//! | `update.rs` | extending and shortening on request of the holder |
+//! | `validity/` | the deadline, and how requests and their answers move it |
+//! | `state.rs` | the data behind the lease's mutex |
+//! | `renewal.rs` | when one lease is renewed, and what happens after the answer |
+//! | `renewer.rs` | the task that sends the renewals of many leases in one call |
+//! | `permit.rs` | one request at a time for each lease |
+//! | `update.rs` | extending and shortening the entry |
 //! | `handoff.rs` | the hand-off of the lease to the next waiter of this process |
 //! | `release.rs` | the end: released by the holder or a shutdown, left to expire, or moved to another process |
 //! | `closed.rs` | the end of a job, which records its success before the release |
@@ -41,7 +51,7 @@ mod keep;
 mod permit;
 mod release;
 mod renewal;
-mod renewal_batch;
+mod renewer;
 mod state;
 mod update;
 mod validity;
@@ -169,9 +179,9 @@ impl Lease {
         &self.context.store
     }
 
-    /// The timeout of a request that is repeated if it fails.
-    fn adaptive_timeout(&self) -> Duration {
-        self.store().adaptive_timeout(self.options.timeouts())
+    /// The longest time that a renewal of this lease is in flight.
+    fn renewal_timeout(&self) -> Duration {
+        self.options.renewal_timeout(self.options.ttl())
     }
 
     fn state(&self) -> StateGuard<'_> {

@@ -1,10 +1,16 @@
 //! One request at a time for each lease: an update or a hand-over waits for the request in flight.
+//!
+//! A renewal that is due goes before the next update. An update has only the operation timeout, and
+//! a renewal has much longer. On a slow store, a holder that calls `renew_for` in a loop would
+//! otherwise block the only request that can get an answer.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Lease;
+use super::state::NextRenewal;
+use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, LockError};
 
@@ -38,7 +44,8 @@ impl Lease {
 
     fn try_begin_update(self: &Arc<Self>) -> Option<UpdatePermit> {
         let mut state = self.state();
-        if state.is_updating {
+        let is_renewal_due = state.renewal != NextRenewal::Scheduled && state.ended.is_none();
+        if state.is_updating || is_renewal_due {
             state.update_awaited = true;
             return None;
         }
@@ -55,6 +62,12 @@ impl Lease {
 
 impl Drop for UpdatePermit {
     fn drop(&mut self) {
-        self.0.state().finish_update();
+        let mut state = self.0.state();
+        state.is_updating = false;
+        state.notify_updates();
+        if state.renewal == NextRenewal::Blocked {
+            self.0
+                .schedule_at(&mut state, Moment::now(), Duration::ZERO, Duration::ZERO);
+        }
     }
 }

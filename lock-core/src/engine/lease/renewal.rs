@@ -1,10 +1,24 @@
-//! The automatic renewal of one lease: when it is due, and how the store's answer changes the
-//! lease. `renewal_batch.rs` sends the requests.
+//! The automatic renewal of one lease: when it is due, and what happens after the answer.
+//! `renewer.rs` sends the requests.
+//!
+//! ```text
+//!            plan_renewal             start_renewal               finish_renewal
+//! Scheduled ─────────────▶ Queued ─────────────────▶ in flight ──────────────────▶ Scheduled
+//!     │                    ▲    ▲                                       │
+//!     └─────▶ Blocked ─────┘    └──────────── failed slowly ────────────┘
+//!          behind an update
+//! ```
+//!
+//! A queued lease may wait for seconds, and can be released or get stuck meanwhile. So
+//! `start_renewal` decides again whether to send, and only it reads the time and the ttl.
+//!
+//! A lease stays in its schedule in all these states, at its deadline at the latest. So its loss is
+//! signalled in time and a shutdown finds it, whatever happens to the request.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::state::{EntryState, StateGuard};
+use super::state::{EntryState, NextRenewal, Route, StateGuard};
 use super::validity::Sent;
 use super::{Lease, QueueHead, RETRY_PAUSE, SIGNAL_LEAD};
 use crate::backend::{Ownership, Renew};
@@ -18,12 +32,11 @@ use crate::telemetry;
 /// them between two renewals, so that leases that were renewed together drift apart.
 const PARTS: u32 = 1024;
 
-/// The smallest of these random numbers, which is 95 % of the interval.
+/// Jitter: a renewal comes after 95 to 100 % of the interval.
 const MIN_PARTS: u32 = 973;
 
 /// How to renew a lease that is due.
 pub(super) struct RenewalPlan {
-    pub(super) ttl: Duration,
     /// The time limit for the answer.
     pub(super) timeout: Duration,
     /// Whether the renewal must be sent alone, outside of any batch.
@@ -52,14 +65,12 @@ impl Lease {
         });
     }
 
-    /// Schedules the next renewal after the store has confirmed the entry.
+    /// Schedules the next renewal after the entry has got a new end. The interval counts from the
+    /// request, as the deadline does: counted from a slow answer, the renewal would come too late.
     pub(super) fn schedule_renewal(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
-        self.schedule_next(state, state.validity.ttl(), now);
-    }
-
-    /// Schedules the next renewal of an entry that lasts `ttl` from about now on.
-    fn schedule_next(self: &Arc<Self>, state: &mut StateGuard<'_>, ttl: Duration, now: Moment) {
-        let (due, slack) = self.renewal_delay(ttl, MIN_PARTS, Duration::ZERO);
+        let (ttl, age) = (state.validity.ttl(), state.validity.age(now));
+        let (due, slack) = self.renewal_delay(ttl, MIN_PARTS, age);
+        state.clear_renewal();
         self.schedule_at(state, now, due, slack);
     }
 
@@ -100,17 +111,15 @@ impl Lease {
         state.schedule_slot = Some(slot);
     }
 
-    /// Schedules the next renewal of a lease that is due, and returns how to renew it now. `slot`
-    /// is the place that the lease had in its schedule. `now` may be slightly in the past.
+    /// Handles a lease that its schedule has found due. `slot` is the place that the lease had
+    /// there, and `now` may be slightly in the past.
     ///
-    /// After `Some`, no other renewal or update can start until [`Lease::finish_renewal`] is
-    /// called, or [`Lease::start_renewal`] returns `None`.
+    /// After `Some`, the lease is queued: the caller must pass it to a renewer.
     pub(super) fn plan_renewal(
         self: &Arc<Self>,
         slot: ScheduleSlot,
         now: Moment,
     ) -> Option<RenewalPlan> {
-        let options = &self.options;
         let mut state = self.state();
         // A lease that has left this place in the schedule was rescheduled or has ended.
         state.schedule_slot.take_if(|current| *current == slot)?;
@@ -120,98 +129,127 @@ impl Lease {
             return None;
         }
         self.check_deadline(&mut state, now);
-        if state.ended.is_some() {
-            return None;
+        if state.is_updating {
+            state.renewal = NextRenewal::Blocked;
+        } else if state.renewal == NextRenewal::Queued {
+            // It has waited for its call for a whole interval.
+        } else if self.may_renew(&state, now) {
+            return Some(self.queue_renewal(&mut state, now));
+        } else {
+            state.clear_renewal();
         }
-        let ttl = state.validity.ttl().min(options.ttl());
-        let interval = options.renewal_interval(ttl);
-        let Some(interval) = interval.filter(|_| state.is_updating || !state.validity.is_capped())
-        else {
-            self.schedule_at(&mut state, now, Duration::MAX, Duration::ZERO);
-            return None;
-        };
-        if state.is_stuck(options, now) || std::mem::replace(&mut state.is_updating, true) {
-            self.schedule_at(&mut state, now, divide(interval, 4), Duration::ZERO);
-            return None;
-        }
-        // If the current deadline comes before the next renewal, this schedules a check at the
-        // deadline instead.
-        self.schedule_next(&mut state, options.ttl(), now);
-        // Limit the wait for the answer, so that there is time for a second renewal before the
-        // deadline.
-        let spare = divide(ttl.saturating_sub(interval), 2);
-        Some(RenewalPlan {
-            ttl: options.ttl().max(state.validity.entry_time_left(now)),
-            timeout: self
-                .renewal_timeout(state.remaining(options, now))
-                .min(spare),
-            alone: std::mem::take(&mut state.renew_alone),
-        })
+        self.schedule_at(&mut state, now, Duration::MAX, Duration::ZERO);
+        None
     }
 
-    /// An extended timeout leaves a third of the `remaining` time: the request may be lost in an
-    /// outage that ends before the deadline.
-    pub(super) fn renewal_timeout(&self, remaining: Duration) -> Duration {
-        let affordable = remaining.saturating_sub(divide(remaining, 3));
-        self.adaptive_timeout()
-            .min(affordable.max(self.options.op_timeout()))
+    fn queue_renewal(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) -> RenewalPlan {
+        state.renewal = NextRenewal::Queued;
+        // This expects a success, and so saves a second change of the schedule after the answer.
+        let (due, slack) = self.renewal_delay(self.options.ttl(), MIN_PARTS, Duration::ZERO);
+        self.schedule_at(state, now, due, slack);
+        let ttl = state.validity.ttl().min(self.options.ttl());
+        RenewalPlan {
+            timeout: self.options.renewal_timeout(ttl),
+            alone: state.route == Route::Alone,
+        }
     }
 
-    // The automatic renewal that `plan_renewal` began
+    /// Whether a renewal is allowed and can raise the deadline. A checkpoint of a holder that is
+    /// stuck schedules a renewal again.
+    fn may_renew(&self, state: &StateGuard<'_>, now: Moment) -> bool {
+        state.ended.is_none()
+            && self.options.renewal_interval(self.options.ttl()).is_some()
+            && !state.validity.is_capped()
+            && !state.is_stuck(&self.options, now)
+    }
 
-    /// Records that a renewal for `ttl` is sent at `sent`. Returns `None` if the lease has ended,
-    /// so that nothing must be sent.
-    pub(super) fn start_renewal(&self, sent: Moment, ttl: Duration) -> Option<Sent> {
+    /// Records that the renewal of a queued lease is sent `now`. Returns `None` if nothing must be
+    /// sent, because the lease has changed while it waited.
+    ///
+    /// After `Some`, the caller must call [`finish_renewal`](Self::finish_renewal) or
+    /// [`abandon_renewal`](Self::abandon_renewal).
+    pub(super) fn start_renewal(&self, now: Moment) -> Option<(Sent, Route)> {
         let mut state = self.state();
-        self.check_deadline(&mut state, sent);
-        if state.ended.is_some() {
-            state.finish_update();
+        state.clear_renewal();
+        self.check_deadline(&mut state, now);
+        if !self.may_renew(&state, now) {
             return None;
         }
-        Some(state.validity.sending(sent, ttl, Renew::AtLeast))
+        state.is_updating = true;
+        // A renewal does not undo an extension.
+        let ttl = self.options.ttl().max(state.validity.entry_time_left(now));
+        let sent = state.validity.sending(now, ttl, Renew::AtLeast);
+        Some((sent, state.route))
     }
 
-    /// Applies the answer to a renewal for `ttl` that was sent at `sent`. `now` may be slightly in
-    /// the past.
+    /// Applies the outcome of a renewal, and sets the `route` of the next one. `now` may be
+    /// slightly in the past.
+    ///
+    /// Returns `true` if the renewal has failed, and has taken so long that the retry is due. The
+    /// lease is then queued again, for the caller's next call.
     pub(super) fn finish_renewal(
         self: &Arc<Self>,
         sent: Sent,
         outcome: &Outcome<Ownership>,
+        route: Route,
         now: Moment,
-    ) {
-        let ttl = sent.ttl();
+    ) -> bool {
+        let took = sent.at().until(&now);
         let mut state = self.apply(sent, outcome, now);
-        state.finish_update();
-        if !matches!(outcome, Outcome::Answered(_)) {
-            self.schedule_retry(&mut state, now);
-        } else if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
-            // Usually `plan_renewal` has scheduled the next renewal already. If the old deadline
-            // came before that, it has scheduled a check at exactly that deadline instead.
-            self.schedule_next(&mut state, ttl, now);
+        (state.is_updating, state.route) = (false, route);
+        state.clear_renewal();
+        if matches!(outcome, Outcome::Answered(_)) {
+            // Usually `plan_renewal` has scheduled the next renewal already. A slot without slack
+            // is a check at the old deadline instead.
+            if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
+                self.schedule_renewal(&mut state, now);
+            }
+            return false;
         }
+        let pause = self.retry_pause(&state, now).saturating_sub(took);
+        if pause.is_zero() {
+            state.renewal = NextRenewal::Queued;
+        } else {
+            self.schedule_retry(&mut state, now, pause);
+        }
+        pause.is_zero()
     }
 
-    /// Schedules a retry of a renewal that was dropped without an answer, because the backend
-    /// panicked or the runtime has ended.
+    /// Schedules a retry of a renewal in flight whose renewer has ended, because the backend has
+    /// panicked, the runtime has ended or a shutdown has begun.
     pub(super) fn abandon_renewal(self: &Arc<Self>) {
         telemetry::renewed(&self.key, "unknown");
-        let now = Moment::now();
         let mut state = self.state();
-        state.finish_update();
-        state.renew_alone = true;
-        self.schedule_retry(&mut state, now);
+        (state.is_updating, state.route) = (false, Route::Alone);
+        drop(state);
+        self.unqueue();
     }
 
-    /// Schedules a retry after a failed renewal. The pause is short enough for several retries
-    /// before the deadline.
-    fn schedule_retry(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
+    /// Schedules a retry for a queued lease whose renewer has ended.
+    pub(super) fn unqueue(self: &Arc<Self>) {
+        let (mut state, now) = (self.state(), Moment::now());
+        state.clear_renewal();
+        let pause = self.retry_pause(&state, now);
+        self.schedule_retry(&mut state, now, pause);
+    }
+
+    /// The time from one failed renewal to the next. It is short enough for several retries before
+    /// the deadline.
+    fn retry_pause(&self, state: &StateGuard<'_>, now: Moment) -> Duration {
         let ttl = self.options.ttl();
         let interval = self.options.renewal_interval(ttl).unwrap_or(Duration::MAX);
-        let min_pause = RETRY_PAUSE.max(divide(ttl, 100));
         let remaining = state.remaining(&self.options, now);
-        let pause = divide(remaining, 8).min(divide(interval, 4)).max(min_pause);
+        let pause = divide(remaining, 8).min(divide(interval, 4));
+        pause.max(self.min_retry_pause())
+    }
+
+    fn min_retry_pause(&self) -> Duration {
+        RETRY_PAUSE.max(divide(self.options.ttl(), 100))
+    }
+
+    fn schedule_retry(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment, pause: Duration) {
         // The slack lets renewals that failed in one batch be retried in one batch.
-        let slack = divide(pause, 4).min(pause.saturating_sub(min_pause));
+        let slack = divide(pause, 4).min(pause.saturating_sub(self.min_retry_pause()));
         self.schedule_at(state, now, pause, slack);
     }
 }

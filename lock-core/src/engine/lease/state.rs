@@ -1,4 +1,9 @@
 //! The state of a lease behind its mutex.
+//!
+//! The holder, the schedule's task, the tasks that send requests and the waiters of the same lock
+//! all use one lease, from any thread. Each decision is made while the mutex is locked, so that it
+//! sees the deadline, the end and the request in flight at one instant. Wakers and log subscribers
+//! are code of the application, and run only after the mutex is unlocked: see [`StateGuard`].
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -18,24 +23,42 @@ pub(super) struct State {
     /// The start of the hold, for the limits on its length and on the time without progress.
     pub(super) granted: Moment,
     pub(super) validity: Validity,
-    /// Whether a renewal, an update or a hand-over is in progress. Only one may be at a time.
-    ///
-    /// The drop of an [`UpdatePermit`](super::permit::UpdatePermit) or the end of a renewal clears
-    /// this flag.
+    /// Whether a renewal, an update or a hand-over is in progress: see `permit.rs`.
     pub(super) is_updating: bool,
-    /// Whether a task waits for `is_updating` to become false.
+    /// Whether a task waits for an update permit.
     pub(super) update_awaited: bool,
+    pub(super) renewal: NextRenewal,
+    pub(super) route: Route,
     /// When the holder last reported progress, if it did.
     pub(super) last_progress: Option<Box<Moment>>,
     pub(super) ended: Option<LossReason>,
     pub(super) entry: EntryState,
     pub(super) schedule_slot: Option<ScheduleSlot>,
-    /// The last renewal panicked, perhaps because of another lock in its batch, so the next one is
-    /// sent alone.
-    pub(super) renew_alone: bool,
     /// The generation in which the lease has the head position of its wait queue; zero if it has no
     /// position.
     pub(super) queue_generation: u64,
+}
+
+/// How far the next automatic renewal has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextRenewal {
+    /// The renewal is not due.
+    Scheduled,
+    /// The renewal is due, and waits for the end of this lease's request in flight.
+    Blocked,
+    /// The renewal is due, and a renewer sends it with its next call.
+    Queued,
+}
+
+/// How the next automatic renewal reaches the store, after the last one has failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    /// In a batch, from the runtime of the schedule's task.
+    Usual,
+    /// In a call of its own. The backend has panicked, perhaps because of another lock in the batch.
+    Alone,
+    /// From the runtime of the application, because the renewal thread has no connection yet.
+    Application,
 }
 
 /// What this lease does with the store's entry.
@@ -85,12 +108,17 @@ impl<'a> StateGuard<'a> {
         self.notify.is_due = true;
     }
 
-    /// Marks the renewal or update as finished, and wakes the tasks that wait to start theirs.
-    pub(super) fn finish_update(&mut self) {
-        self.is_updating = false;
+    /// Lets the tasks that wait for an update permit check again.
+    pub(super) fn notify_updates(&mut self) {
         if std::mem::take(&mut self.update_awaited) {
             self.notify();
         }
+    }
+
+    /// Records that no renewal is due, so that updates no longer give way to one.
+    pub(super) fn clear_renewal(&mut self) {
+        self.renewal = NextRenewal::Scheduled;
+        self.notify_updates();
     }
 
     /// Ends `lease`, to which this state belongs. After a loss, the next waiter gets the head
@@ -147,7 +175,8 @@ impl State {
             ended: None,
             entry: EntryState::Open,
             schedule_slot: None,
-            renew_alone: false,
+            renewal: NextRenewal::Scheduled,
+            route: Route::Usual,
             queue_generation: 0,
         }
     }

@@ -140,7 +140,7 @@ impl Lease {
         }
         let (lease, call) = (Arc::clone(self), self.context.store.owned_call());
         self.schedule.runtime().spawn(async move {
-            let timeout = lease.adaptive_timeout();
+            let timeout = lease.renewal_timeout();
             if let Ok(_permit) = lease.begin_update(timeout).await {
                 let update = Update {
                     end,

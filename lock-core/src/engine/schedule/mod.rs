@@ -21,9 +21,12 @@ use crate::runtime::spawner::Spawner;
 use crate::runtime::threads::ThreadUser;
 use crate::types::owner::OwnerSource;
 
+mod backlog;
 mod task;
 
-/// The maximum number of items in one request to the backend, which may send it as one command.
+use backlog::Backlog;
+
+/// The maximum number of items in one call of a backend that does not merge renewals.
 pub(crate) const MAX_BATCH: usize = 200;
 
 /// An item may be handled this much earlier, to go together with one that is due. Waking the task
@@ -55,6 +58,7 @@ pub(crate) struct Schedule<T: Scheduled> {
     releases: Arc<ReleaseLimiter>,
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
+    backlog: Backlog<T>,
     /// Wakes the task, and its stand-by, for an item that is due earlier than all others.
     earlier: watch::Sender<()>,
 }
@@ -173,6 +177,7 @@ impl<T: Scheduled> Schedule<T> {
                 may_use_library_thread,
                 next_check: None,
             }),
+            backlog: Backlog::new(),
             earlier: watch::Sender::new(()),
         })
     }
@@ -205,6 +210,11 @@ impl<T: Scheduled> Schedule<T> {
     /// The owners of attempts on the same runtime.
     pub(crate) fn owners(&self) -> &OwnerSource {
         &self.owners
+    }
+
+    /// The items that wait for a call in flight. They have a place in the schedule too.
+    pub(crate) fn backlog(&self) -> &Backlog<T> {
+        &self.backlog
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries<T>> {

@@ -73,7 +73,7 @@ async fn keeping_is_tried_again_until_the_lock_would_have_ended() {
         renewals.next(effect);
     }
     guard.keep_for(DAY).await.unwrap();
-    assert!(entry_left(&backend, "k") > DAY - 10 * SECOND);
+    assert!(entry_left(&backend, "k") > DAY - 20 * SECOND);
 
     let guard = hold(&backend, "other", options(30 * SECOND)).await;
     backend.on(Op::Renew).always(Effect::FailBefore(refused()));
