@@ -9,8 +9,11 @@ use crate::api::candidate::Candidate;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::api::loss_handle::LossHandle;
-use crate::engine::client::Refusal;
-use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
+use crate::engine::client::{Refusal, needs_slot};
+use crate::policy::{
+    GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, ResolvedOptions, RetryPolicy,
+};
+use crate::runtime::clock::Moment;
 use crate::runtime::threads::caught;
 use crate::runtime::timer;
 use crate::telemetry;
@@ -325,8 +328,15 @@ impl LeaderWatch {
         let lock = &self.election.lock;
         let mut outage = lock.store().outages.retrying();
         let mut refusal = Refusal::default();
+        let (timeouts, mut is_slow) = (ResolvedOptions::new(lock.options())?.timeouts(), false);
         loop {
-            match lock.inspect(true).await {
+            let (start, mut slot) = (Moment::now(), None);
+            if is_slow {
+                slot = lock.store().slot(timeouts).await;
+            }
+            let answer = lock.inspect(true, slot).await;
+            is_slow = needs_slot(start.elapsed(), timeouts);
+            match answer {
                 Ok(holder) => {
                     refusal = Refusal::default();
                     outage.answered();

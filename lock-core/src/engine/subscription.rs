@@ -20,6 +20,8 @@ pub(crate) struct StoreSession {
     pub(crate) subscription: Subscription,
     /// How long the last attempt took.
     pub(crate) round_trip: Duration,
+    /// How long the head has waited for a slot in the window before its latest attempt.
+    pub(crate) queued: Duration,
     /// For the next attempt, if it follows a wake-up.
     pub(crate) park_for: Option<Duration>,
 }
@@ -49,9 +51,12 @@ pub(crate) struct PlaceGuard {
 
 impl StoreSession {
     /// How long the store must keep the place after an attempt: the pause of a second, and twice
-    /// the round trip, because the next one may be slower.
+    /// the round trip and the wait for a slot, because the next ones may be slower.
     pub(crate) fn max_silence(&self) -> Duration {
-        let travel = self.round_trip.saturating_mul(2);
+        let travel = self
+            .round_trip
+            .saturating_add(self.queued)
+            .saturating_mul(2);
         let silence = travel.saturating_add(Duration::from_secs(1));
         silence.clamp(USUAL_SILENCE, MAX_SILENCE)
     }

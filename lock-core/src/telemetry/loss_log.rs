@@ -68,7 +68,7 @@ impl LossLog {
         }
     }
 
-    /// The entry of `key` is left to expire, because too many releases fail.
+    /// The entry of `key` is left to expire, because no release has got an answer.
     pub(crate) fn left_to_expire(&self, key: &LockKey) {
         let now = Moment::now();
         let last = lock(&self.left_to_expire).replace(now);

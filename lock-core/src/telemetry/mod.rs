@@ -177,7 +177,7 @@ pub(crate) fn handed_off(key: &LockKey) {
     });
 }
 
-/// The retry limit is reached, so the entry is left to expire. `is_first`: the first such case in
+/// No release has got an answer, so the entry is left to expire. `is_first`: the first such case in
 /// this outage.
 pub(crate) fn left_to_expire(key: &LockKey, is_first: bool) {
     catch_panic(|| {

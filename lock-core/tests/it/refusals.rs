@@ -93,3 +93,61 @@ async fn a_watch_outlasts_a_refusal_and_sees_the_leader_on_a_slow_store() {
             .is_some()
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_between_two_short_refusals_ends_no_candidate() {
+    let backend = Scripted::honest();
+    backend.steal("k", HOUR);
+    let candidate = locks(&backend).election("k").spawn();
+    sleep(SECOND).await;
+    refuse(&backend, Op::Acquire);
+    sleep(3 * SECOND).await;
+    backend
+        .on(Op::Acquire)
+        .always(Effect::FailBefore(refused()));
+    sleep(125 * SECOND).await;
+    refuse(&backend, Op::Acquire);
+    sleep(3 * SECOND).await;
+    backend.on(Op::Acquire).clear();
+    backend.evict("k");
+    sleep(5 * SECOND).await;
+    assert!(candidate.is_leader());
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_errors_between_refusals_do_not_make_a_candidate_wait_for_ever() {
+    let backend = Scripted::honest();
+    backend.steal("k", HOUR);
+    let candidate = locks(&backend).election("k").spawn();
+    sleep(SECOND).await;
+    refuse(&backend, Op::Acquire);
+    for _ in 0..15 {
+        sleep(10 * SECOND).await;
+        backend.on(Op::Acquire).next(Effect::FailBefore(refused()));
+    }
+    assert!(candidate.has_ended());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_outlasts_a_refusal_that_begins_in_a_batch() {
+    let backend = Scripted::honest();
+    let set = locks(&backend).all(["a", "b", "c"]);
+    backend.on(Op::Acquire).next(Effect::Honest);
+    refuse(&backend, Op::Acquire);
+    let waiting = spawn(async move { set.acquire().await });
+    sleep(3 * SECOND).await;
+    backend.on(Op::Acquire).clear();
+    assert!(waiting.await.unwrap().unwrap().is_held());
+}
+
+#[cfg(feature = "calendar")]
+#[tokio::test(start_paused = true)]
+async fn a_job_outlasts_a_refusal_that_begins_after_its_grant() {
+    let backend = Scripted::honest();
+    let job = lock(&backend).once_per(lock_core::Per::Day);
+    refuse(&backend, Op::Inspect);
+    let waiting = spawn(async move { job.acquire().await });
+    sleep(3 * SECOND).await;
+    backend.on(Op::Inspect).clear();
+    assert!(waiting.await.unwrap().unwrap().is_some());
+}

@@ -295,3 +295,70 @@ async fn a_slow_quorum_waits_for_its_last_member_if_another_one_has_no_entry() {
     sleep(2 * MINUTE).await;
     assert!(held.is_held());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_set_of_free_locks_takes_a_few_round_trips() {
+    let backend = Scripted::honest();
+    slow_down(&backend, 2_200 * MS);
+    let set = locks(&backend).all((0..10).map(|it| format!("k{it}")));
+    let (guard, took) = timed(set.acquire()).await;
+    assert!(guard.is_ok() && took < 10 * SECOND, "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_gets_the_longer_timeout() {
+    let backend = Scripted::honest();
+    backend.steal("k", HOUR);
+    slow_down(&backend, 2_200 * MS);
+    backend
+        .on(Op::Subscribe)
+        .always(Effect::DelayBefore(4_400 * MS));
+    let _waiting = waiter(&lock(&backend));
+    sleep(15 * SECOND).await;
+    assert_eq!(
+        (backend.subscriptions(), count(&backend, Op::Subscribe)),
+        (1, 1)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_that_lands_late_is_released_also_with_a_short_timeout() {
+    for (timeout, delay) in [(500, 1_500), (100, 900), (100, 10_000)] {
+        let backend = Scripted::honest();
+        let lock = lock(&backend).with_op_timeout(timeout * MS);
+        backend
+            .on(Op::Acquire)
+            .next(Effect::DelayBeforeDetached(delay * MS));
+        lock.try_acquire().await.unwrap_err();
+        sleep(3 * delay * MS).await;
+        assert!(is_free(&backend), "{timeout} ms, applied after {delay} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_release_makes_the_store_count_as_slow() {
+    let backend = Scripted::honest();
+    let lock = lock(&backend);
+    backend.on(Op::Release).next(Effect::DelayAfter(1_500 * MS));
+    lock.acquire().await.unwrap().release().await.unwrap();
+    slow_down(&backend, 4 * SECOND);
+    let (guard, took) = timed(lock.acquire()).await;
+    assert!(guard.is_ok() && is_about(took, 4 * SECOND), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_guards_that_are_dropped_in_an_outage_leave_no_entry() {
+    let (backend, mut guards) = (Scripted::honest(), Vec::new());
+    let locks = locks(&backend);
+    for index in 0..3_000 {
+        guards.push(locks.lock(index.to_string()).acquire().await.unwrap());
+    }
+    backend
+        .on(Op::Release)
+        .always(Effect::FailBefore(refused()));
+    drop(guards);
+    sleep(3 * SECOND).await;
+    backend.on(Op::Release).clear();
+    sleep(4 * SECOND).await;
+    assert_eq!(backend.entries().len(), 0);
+}

@@ -13,7 +13,7 @@ use tokio::task::coop::consume_budget;
 use crate::api::guard::LockGuard;
 use crate::backend::UNLIMITED;
 use crate::engine::acquire::Acquirer;
-use crate::engine::client::{Budget, StoreClient};
+use crate::engine::client::{Budget, Slot, StoreClient};
 use crate::engine::lease::Context;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, ResolvedOptions, RetryPolicy,
@@ -227,11 +227,15 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn status(&self) -> Result<Option<Holder>, LockError> {
-        self.inspect(false).await
+        self.inspect(false, None).await
     }
 
     /// [`status`](Self::status). A caller that `waits` gives a slow store more time.
-    pub(crate) async fn inspect(&self, waits: bool) -> Result<Option<Holder>, LockError> {
+    pub(crate) async fn inspect(
+        &self,
+        waits: bool,
+        slot: Option<Slot>,
+    ) -> Result<Option<Holder>, LockError> {
         self.check()?;
         let timeouts = ResolvedOptions::new(&self.options)?.timeouts();
         let timeout = if waits {
@@ -245,7 +249,7 @@ impl DistributedLock {
         let (store, key) = (Arc::clone(&self.context.store), self.key.clone());
         let call = async move {
             store
-                .inspect(&key, Budget::of(timeout))
+                .inspect(&key, Budget::of(timeout).in_slot(slot))
                 .await
                 .into_result(&key)
         };

@@ -104,7 +104,8 @@ impl<'a> SetAcquirer<'a> {
             let mut answers = answers.into_iter();
             size = match answers.try_for_each(|answer| answer.map(|guard| taken.add(guard))) {
                 Ok(()) => size.saturating_mul(GROWTH).min(BATCH_SIZE),
-                Err(error) if !is_last_try && error.is_retryable() => 1,
+                // The wait for this one lock decides whether its error ends the call.
+                Err(_) if !is_last_try => 1,
                 Err(mut error) => {
                     if let LockError::TimedOut { waited, .. } = &mut error {
                         *waited = self.start.elapsed();
@@ -123,10 +124,10 @@ impl<'a> SetAcquirer<'a> {
         is_last_try: bool,
     ) -> Result<LockGuard, LockError> {
         let acquirer = lock.acquirer_with(options)?.counting(&self.retries);
-        let guard = if self.waits && is_last_try {
-            acquirer.acquire().await
-        } else {
-            acquirer.try_acquire().await
+        let guard = match (self.waits, is_last_try) {
+            (true, true) => acquirer.acquire().await,
+            (true, false) => acquirer.try_in_batch().await,
+            (false, _) => acquirer.try_acquire().await,
         };
         guard.map(|lease| LockGuard::new(lease).withheld())
     }

@@ -28,14 +28,11 @@ pub use self::per::Per;
 pub use self::period::Period;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
+use crate::engine::client::Refusal;
 use crate::policy::GuardPolicy;
 use crate::runtime::clock::Moment;
-use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::LockError;
-
-/// The pause before the notes are read again after a failure.
-const READ_AGAIN: Duration = Duration::from_millis(250);
 
 /// A job that succeeds once for each period of the calendar, on all machines together. Created by
 /// [`DistributedLock::once_per`], and cheap to clone.
@@ -276,12 +273,15 @@ impl OncePer {
             guard => guard?,
         };
         // Only this reading counts: only the holder of the lock records a success.
+        let mut refusal = Refusal::default();
         let found = loop {
             match guard.run(lock.find_note(USED_UP, &period, waits)).await? {
-                Err(error) if waits && error.is_retryable() && start.elapsed() < wait => {
-                    timer::sleep(READ_AGAIN).await;
+                Ok(found) => break found,
+                Err(error) => {
+                    let left = wait.saturating_sub(start.elapsed());
+                    let left = if waits { left } else { Duration::ZERO };
+                    refusal.wait_for_retry(error, left).await?;
                 }
-                found => break found?,
             }
         };
         match found {

@@ -9,13 +9,11 @@ use std::time::Duration;
 use super::notes::JobState;
 use super::period::Period;
 use crate::api::lock::DistributedLock;
-use crate::backend::kit::Backoff;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
 use crate::engine::client::{Budget, Outcome, Refusal};
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
 use crate::runtime::clock::{Deadline, Moment};
-use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{BackendError, LockError};
 use crate::types::key::LockKey;
@@ -91,15 +89,11 @@ impl NoteWriter {
     }
 
     async fn repeat_steps(&mut self, last_try: Deadline) -> Result<(), LockError> {
-        let (mut refusal, mut backoff) = (Refusal::default(), Backoff::default());
+        let mut refusal = Refusal::default();
         while let Err(error) = self.steps().await {
-            let pause = refusal
-                .pause_after(&error, true)
-                .map(|_| backoff.next_pause());
-            match pause.filter(|pause| *pause < last_try.left(&Moment::now())) {
-                Some(pause) => timer::sleep(pause).await,
-                None => return Err(error),
-            }
+            refusal
+                .wait_for_retry(error, last_try.left(&Moment::now()))
+                .await?;
         }
         Ok(())
     }

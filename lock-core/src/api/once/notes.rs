@@ -205,7 +205,7 @@ impl DistributedLock {
     ) -> Result<Vec<Option<Holder>>, LockError> {
         let reads = keys
             .iter()
-            .map(|key| async { self.note(key)?.inspect(waits).await });
+            .map(|key| async { self.note(key)?.inspect(waits, None).await });
         let mut notes = join_all(reads).await.into_iter().collect();
         // The caller knows only the key of the job.
         if let Err(

@@ -1,4 +1,8 @@
 //! One attempt: one request to the store with a new owner.
+//!
+//! The owner is new each time, so that an attempt without an answer can be released at any later
+//! time: that release can never hit the entry of a later attempt. The attempt runs to its end even
+//! if the caller's future is dropped, and a grant that no caller receives is released.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::Acquirer;
 use crate::backend::{AcquireRequest, Attempt, Grant, Place};
-use crate::engine::client::{Budget, InFlightCall, Outcome};
+use crate::engine::client::{Budget, InFlightCall, Outcome, Slot};
 use crate::engine::lease::{Context, Lease, NewLease, QueueHead, Schedule};
 use crate::engine::queue::AttemptFailure;
 use crate::engine::release::cleanup::CleanupGuard;
@@ -19,9 +23,24 @@ use crate::types::error::LockError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
+/// Why an attempt is sent.
+pub(super) enum Purpose {
+    /// The caller tries once.
+    Single,
+    /// The caller takes the entry over from this owner.
+    TakeOver(Owner),
+    /// The caller asks for a lock of a set. It takes no place in the store's queue, but tries again
+    /// after a failure.
+    Batch,
+    /// The caller waits for the lock, and has done so `since` this time.
+    Wait { since: Moment, slot: Option<Slot> },
+}
+
 /// An attempt that was not granted. Boxed where it is returned, to keep the result small.
 pub(super) struct FailedAttempt {
     pub(super) failure: AttemptFailure,
+    /// How long the request has taken.
+    pub(super) latency: Duration,
     /// The time after which the store advises to try again.
     pub(super) recheck: Option<Duration>,
     /// The wake-ups of the waiter's place were active before the attempt.
@@ -45,25 +64,32 @@ struct PendingAttempt {
     /// queue may have: the next waiter needs it.
     waits: bool,
     sent: Moment,
-    timeout: Duration,
 }
 
 impl Acquirer<'_> {
     /// Sends one request with a new owner. The validity counts from `now`, which may be in the past
-    /// but not in the future. `waits_since` is the start of the wait, if the caller waits.
+    /// but not in the future.
     ///
     /// A grant that comes too late is released, and so is one that may exist without an answer.
     pub(super) async fn attempt(
         &self,
         head: Option<QueueHead>,
-        from: Option<Owner>,
+        purpose: Purpose,
         now: Moment,
-        waits_since: Option<Moment>,
     ) -> Result<NewLease, Box<FailedAttempt>> {
         let owner = match self.schedule.owners().fresh(self.options.label()) {
             Ok(owner) => owner,
-            Err(error) => return Err(FailedAttempt::error(error, None, head)),
+            Err(error) => return Err(FailedAttempt::error(error, Duration::ZERO, None, head)),
         };
+        let waits = matches!(purpose, Purpose::Wait { .. });
+        let (from, repeats_since, slot) = match purpose {
+            Purpose::Single => (None, None, None),
+            Purpose::TakeOver(from) => (Some(from), None, None),
+            Purpose::Batch => (None, Some(now), None),
+            Purpose::Wait { since, slot } => (None, Some(since), slot),
+        };
+        let timeout = self.begin_attempt(head.as_ref(), now, repeats_since);
+        let budget = Budget::since(now, timeout).in_slot(slot);
         let attempt = PendingAttempt {
             context: Arc::clone(self.context),
             schedule: Arc::clone(&self.schedule),
@@ -72,21 +98,21 @@ impl Acquirer<'_> {
             owner,
             from,
             at_most: self.at_most,
-            waits: waits_since.is_some(),
+            waits,
             sent: now,
-            timeout: self.begin_attempt(head.as_ref(), now, waits_since),
         };
-        Shield::new(self.schedule.runtime(), run_attempt(attempt, head)).await
+        Shield::new(self.schedule.runtime(), run_attempt(attempt, budget, head)).await
     }
 
-    /// Returns the timeout of an attempt. If it is extended, tells the waiters behind `head`.
+    /// Returns the timeout of an attempt. On a slow store it is extended for a caller that repeats
+    /// its attempts, up to the end of its wait. The waiters behind `head` are then told.
     fn begin_attempt(
         &self,
         head: Option<&QueueHead>,
         now: Moment,
-        waits_since: Option<Moment>,
+        repeats_since: Option<Moment>,
     ) -> Duration {
-        let Some(start) = waits_since.filter(|_| self.context.store.is_slow()) else {
+        let Some(start) = repeats_since.filter(|_| self.context.store.is_slow()) else {
             return self.resolved.op_timeout();
         };
         let Timeouts { usual, extended } = self.resolved.timeouts();
@@ -106,15 +132,16 @@ impl Acquirer<'_> {
 )]
 fn run_attempt(
     attempt: PendingAttempt,
+    budget: Budget,
     mut head: Option<QueueHead>,
 ) -> impl Future<Output = Result<NewLease, Box<FailedAttempt>>> + Send + 'static {
     async move {
         let Some(call) = InFlightCall::begin(Arc::clone(&attempt.context.store)) else {
             let error = LockError::Closed { key: attempt.key };
-            return Err(FailedAttempt::error(error, None, head));
+            return Err(FailedAttempt::error(error, Duration::ZERO, None, head));
         };
         let cleanup = attempt.cleanup(&attempt.owner);
-        let answer = attempt.send(&mut head).await;
+        let answer = attempt.send(&mut head, budget).await;
         let now = Moment::now();
         let age = attempt.sent.until(&now);
         match answer {
@@ -137,14 +164,14 @@ fn run_attempt(
                     lease.activate(&call, head, now);
                     return Ok(NewLease::new(lease));
                 }
-                let released = cleanup.granted().start();
+                let released = cleanup.granted().start(Duration::ZERO);
                 let key = attempt.key;
                 let error = if is_closed {
                     LockError::Closed { key }
                 } else {
                     LockError::Late { key, remaining }
                 };
-                Err(FailedAttempt::error(error, Some(released), head))
+                Err(FailedAttempt::error(error, age, Some(released), head))
             }
             Outcome::Answered(Attempt::Busy(busy)) => {
                 cleanup.cancel();
@@ -164,6 +191,7 @@ fn run_attempt(
                         at: now,
                         in_this_process: false,
                     },
+                    latency: age,
                     recheck: busy.recheck,
                     listening: busy.listening,
                     released: None,
@@ -173,11 +201,16 @@ fn run_attempt(
             Outcome::NotApplied(error) => {
                 cleanup.cancel();
                 let error = LockError::from_backend(&attempt.key, error);
-                Err(FailedAttempt::error(error, None, head))
+                Err(FailedAttempt::error(error, age, None, head))
             }
             Outcome::Unknown(error) => {
                 let error = LockError::from_backend(&attempt.key, error);
-                Err(FailedAttempt::error(error, Some(cleanup.start()), head))
+                Err(FailedAttempt::error(
+                    error,
+                    age,
+                    Some(cleanup.start(age)),
+                    head,
+                ))
             }
         }
     }
@@ -186,11 +219,13 @@ fn run_attempt(
 impl FailedAttempt {
     fn error(
         error: LockError,
+        latency: Duration,
         released: Option<oneshot::Receiver<()>>,
         head: Option<QueueHead>,
     ) -> Box<Self> {
         Box::new(Self {
             failure: AttemptFailure::Error(error),
+            latency,
             recheck: None,
             listening: false,
             released,
@@ -212,7 +247,7 @@ impl PendingAttempt {
     }
 
     /// Sends the request, and waits for the answer until the timeout.
-    async fn send(&self, head: &mut Option<QueueHead>) -> Outcome<Attempt> {
+    async fn send(&self, head: &mut Option<QueueHead>, budget: Budget) -> Outcome<Attempt> {
         let options = &self.options;
         // Fencing tokens for later hand-offs are needed only if there is a waiter for them.
         let expects_handoff = head.as_mut().is_some_and(|head| {
@@ -235,7 +270,6 @@ impl PendingAttempt {
             .with_at_most(self.at_most);
         (request.waits, request.park_for) = (self.waits, park_for.filter(|_| self.waits));
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
-        let budget = Budget::since(self.sent, self.timeout);
         self.context.store.acquire(request, budget).await
     }
 

@@ -1,10 +1,16 @@
 //! Acquiring a lock: the retry loop.
 //!
+//! A caller first enters the wait queue of its process, so that a thousand tasks that want one lock
+//! send one request. The queue head alternates between an attempt and a pause, until the store
+//! grants the lock, the previous holder hands it off, or the retry policy gives up. Only the store's
+//! answer to an attempt, or the lease of the previous holder, makes a caller the holder.
+//!
 //! | File | Contents |
 //! |---|---|
 //! | `attempt.rs` | one request to the store |
 //! | `wait.rs` | when to send the next one, and when to give up |
 //! | `pause.rs` | the length of the pause between two attempts, as a pure function |
+//! | `sleep.rs` | what the head waits for: a wake-up, the end of its pause, or a slot in the window |
 //! | `claim.rs` | how a waiter gets its turn on a store without a queue |
 
 use std::pin::pin;
@@ -31,9 +37,10 @@ mod claim;
 #[allow(clippy::unwrap_used, clippy::panic, reason = "tests with helpers")]
 mod entropy_tests;
 mod pause;
+mod sleep;
 mod wait;
 
-use attempt::FailedAttempt;
+use attempt::{FailedAttempt, Purpose};
 use wait::RetryLoop;
 
 /// A caller that wants a lock, after its options were checked.
@@ -95,7 +102,14 @@ impl<'a> Acquirer<'a> {
 
     /// Tries once.
     pub(crate) async fn try_acquire(&self) -> Result<NewLease, LockError> {
-        self.run(|start| self.attempt_once(start)).await
+        self.run(|start| self.attempt_once(Purpose::Single, start))
+            .await
+    }
+
+    /// Tries once, for a caller that waits for a set of locks. So a slow store gets more time.
+    pub(crate) async fn try_in_batch(&self) -> Result<NewLease, LockError> {
+        self.run(|start| self.attempt_once(Purpose::Batch, start))
+            .await
     }
 
     /// Tries once to take the lock over from `from`.
@@ -123,10 +137,10 @@ impl<'a> Acquirer<'a> {
         reporter.finish(result)
     }
 
-    async fn attempt_once(&self, start: Moment) -> Result<NewLease, LockError> {
+    async fn attempt_once(&self, purpose: Purpose, start: Moment) -> Result<NewLease, LockError> {
         let entered = self.enter_once(start).await;
         let (head, now) = entered.map_err(|failure| failure.into_error(self.key))?;
-        let result = self.attempt(Some(head), None, now, None).await;
+        let result = self.attempt(Some(head), purpose, now).await;
         result.map_err(|failed| failed.failure.into_error(self.key))
     }
 
@@ -193,7 +207,9 @@ impl<'a> Acquirer<'a> {
 
     async fn take_over(&self, from: &Owner, start: Moment) -> Result<NewLease, LockError> {
         // Without the wait queue: only the ticket's owner can have the lock.
-        let result = self.attempt(None, Some(from.clone()), start, None).await;
+        let result = self
+            .attempt(None, Purpose::TakeOver(from.clone()), start)
+            .await;
         result.map_err(|failed| match failed.failure {
             AttemptFailure::Error(error) => error,
             AttemptFailure::Busy { holder, .. } => {
@@ -228,10 +244,15 @@ impl<'a> Acquirer<'a> {
         };
         let next = match entered {
             Entered::Head(head) if is_single || !head.is_claim_check_due(now) => {
-                match self
-                    .attempt(Some(head), None, now, (!is_single).then_some(start))
-                    .await
-                {
+                let purpose = if is_single {
+                    Purpose::Single
+                } else {
+                    Purpose::Wait {
+                        since: start,
+                        slot: None,
+                    }
+                };
+                match self.attempt(Some(head), purpose, now).await {
                     Ok(lease) => return Ok(lease),
                     Err(failed) => NextStep::Wait(failed),
                 }
@@ -273,7 +294,11 @@ impl<'a> Acquirer<'a> {
                     let is_new_head = ready_at.is_none();
                     let now = ready_at.take().unwrap_or_else(Moment::now);
                     if !is_new_head || !head.is_claim_check_due(now) {
-                        match self.attempt(Some(head), None, now, Some(start)).await {
+                        let purpose = Purpose::Wait {
+                            since: start,
+                            slot: retries.slot.take(),
+                        };
+                        match self.attempt(Some(head), purpose, now).await {
                             Ok(lease) => {
                                 retries.outage.answered();
                                 return Ok(lease);
@@ -291,6 +316,7 @@ impl<'a> Acquirer<'a> {
             next = NextStep::Attempt(if head.heartbeat(now, timeout, false) {
                 Entered::Head(head)
             } else {
+                retries.slot = None;
                 head.requeue(timeout, self.requirements())
             });
         }

@@ -1,18 +1,21 @@
-//! Waiting between attempts: in the wait queue of this process, and as its head until the store
-//! wakes the caller, the holder's entry should end, or the retry policy says so.
+//! Waiting between attempts: when to send the next one, and when to give up.
+//!
+//! A caller waits in the wait queue of its process until it is the head. After each failed attempt,
+//! the head decides on its pause from the store's answer and its retry policy, and `sleep.rs`
+//! carries the decision out. A wake-up only shortens a pause, so a lost one costs time, and never
+//! the lock.
 
-use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
 use super::Acquirer;
 use super::attempt::FailedAttempt;
 use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
-use super::pause::{Situation, WakeReason, parking_time};
-use crate::engine::client::{Budget, Outcome, Refusal, StoreClient};
+use super::pause::{Situation, WakeReason};
+use super::sleep::Sleeper;
+use crate::engine::client::{Refusal, Slot, StoreClient, needs_slot};
 use crate::engine::lease::{QueueHead, QueuedWaiter};
 use crate::engine::queue::{AttemptFailure, Turn};
-use crate::engine::subscription::{StoreSession, Subscription};
 use crate::policy::{Delays, MIN_DELAY};
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::scale;
@@ -25,9 +28,6 @@ use crate::types::key::LockKey;
 
 /// The random part of the recheck interval.
 const RECHECK_JITTER: f64 = 0.25;
-
-/// The time after which a failed subscription is tried again.
-const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(5);
 
 /// The maximum pause between attempts when the holder's entry should have ended already.
 const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
@@ -50,12 +50,12 @@ pub(super) struct RetryLoop<'a> {
     /// The minimum pause if the remaining time of the holder's entry is too short. It doubles each
     /// time that the entry lasts longer than reported.
     expiry_pause: Duration,
-    /// The end of the last attempt.
-    last_attempt: Moment,
     /// The last attempt followed a wake-up, and found the lock busy.
     woken_in_vain: bool,
     claimant: Claimant,
     refusal: Refusal,
+    /// The slot in the window for the next attempt.
+    pub(super) slot: Option<Slot>,
     pub(super) outage: Retrying<'a>,
 }
 
@@ -69,10 +69,10 @@ impl<'a> RetryLoop<'a> {
             delays: retry.delays(),
             next_retry: None,
             expiry_pause: MIN_DELAY,
-            last_attempt: start,
             woken_in_vain: false,
             claimant: Claimant::default(),
             refusal: Refusal::default(),
+            slot: None,
             outage: acquirer.context.store.outages.retrying(),
         }
     }
@@ -159,6 +159,7 @@ impl<'a> RetryLoop<'a> {
     ) -> Result<QueueHead, LockError> {
         let FailedAttempt {
             failure,
+            latency,
             recheck,
             listening,
             released,
@@ -167,68 +168,62 @@ impl<'a> RetryLoop<'a> {
         let (Some(backoff), Some(mut head)) = (self.backoff_after(&failure), head) else {
             return Err(self.give_up(failure));
         };
-        self.last_attempt = Moment::now();
         head.publish(failure.clone());
-        if self.is_time_over() {
+        if self.is_time_over() || released.is_some() && self.next_retry().is_none() {
             return Err(self.give_up(failure));
         }
         self.report(&failure);
-        let op_timeout = self
-            .store()
-            .adaptive_timeout(self.acquirer.resolved.timeouts());
-        // Enough for the release of the last attempt and for a subscription.
-        let timeout = op_timeout.saturating_mul(2).saturating_add(MIN_DELAY);
-        head.heartbeat(self.last_attempt, timeout, false);
-        let is_counted = self.acquirer.options.retry().is_counted();
+        let queued = std::mem::take(&mut head.session.get_or_insert_default().queued);
+        let is_slow = needs_slot(
+            latency.saturating_add(queued),
+            self.acquirer.resolved.timeouts(),
+        );
+        let mut sleeper = Sleeper::new(self.acquirer, head, self.time_left(), is_slow);
         if let Some(released) = released {
             // The entry of the last attempt would make the next one fail.
-            let limit = self.time_left().unwrap_or(Duration::MAX).min(op_timeout);
-            if self.next_retry().is_none() {
-                return Err(self.give_up(failure));
-            }
-            timer::timeout(limit, released).await;
+            sleeper.wait_for_release(released).await;
         }
-        let session = head.session.get_or_insert_default();
         let is_busy = matches!(failure, AttemptFailure::Busy { .. });
-        let may_retry = !is_counted || !is_busy || self.next_retry().is_some();
-        if is_busy && may_retry && self.subscribe(session).await && !listening {
-            // Try again at once: the lock may have been released before the subscription.
-            return Ok(head);
+        let is_counted = self.acquirer.options.retry().is_counted();
+        let may_listen = is_busy && (!is_counted || self.next_retry().is_some());
+        // After a new subscription, the head tries again at once: the lock may have been released
+        // just before it.
+        let is_ready = may_listen && sleeper.subscribe().await? && !listening;
+        if !is_ready {
+            let situation = Situation {
+                backoff,
+                has_wakeups: is_busy && sleeper.has_wakeups(),
+                recheck,
+                time_left: self.time_left(),
+                ..Situation::default()
+            };
+            let Some((pause, reason)) = self.next_pause(&failure, situation) else {
+                return Err(self.give_up(failure));
+            };
+            let woken = sleeper.pause(pause, situation.has_wakeups, self.woken_in_vain);
+            self.end_pause(woken.await?, reason);
         }
-        let has_wakeups = is_busy && matches!(session.subscription, Subscription::Active(..));
-        let Some((regular, reason)) = self.regular_pause(has_wakeups && !is_counted) else {
-            return Err(self.give_up(failure));
-        };
-        let mut situation = Situation {
-            backoff,
-            has_wakeups,
-            recheck,
-            time_left: self.time_left(),
-            ..Situation::default()
-        };
-        if let AttemptFailure::Busy { holder, .. } = &failure {
-            situation.has_claim = self.claim_turn(holder, has_wakeups);
+        let (head, slot) = sleeper.finish();
+        self.slot = slot;
+        Ok(head)
+    }
+
+    /// Decides on the pause after `failure`. `None` if the retry policy gives up.
+    fn next_pause(
+        &mut self,
+        failure: &AttemptFailure,
+        mut situation: Situation,
+    ) -> Option<(Duration, WakeReason)> {
+        let is_counted = self.acquirer.options.retry().is_counted();
+        let (regular, reason) = self.regular_pause(situation.has_wakeups && !is_counted)?;
+        if let AttemptFailure::Busy { holder, .. } = failure {
+            situation.has_claim = self.claim_turn(holder, situation.has_wakeups);
             situation.preferred = self.preferred_pause(reason);
             // The store may have rounded the remaining time down.
             let expiry = holder.remaining.map(|it| it.saturating_add(MIN_DELAY));
             situation.expiry = expiry.map(|it| it.max(self.expiry_pause));
         }
-        let (pause, reason) = situation.pause(regular, reason);
-        telemetry::waiting(self.key(), pause);
-        head.heartbeat(Moment::now(), pause, !has_wakeups);
-        let subscription = head
-            .session
-            .as_mut()
-            .map(|session| &mut session.subscription);
-        let woken = self
-            .pause(pause, subscription.filter(|_| has_wakeups))
-            .await?;
-        self.end_pause(woken, reason);
-        if woken && let Some(session) = &mut head.session {
-            let time = parking_time(&self.acquirer.resolved, session.round_trip);
-            session.park_for = Some(time.min(self.time_left().unwrap_or(time)));
-        }
-        Ok(head)
+        Some(situation.pause(regular, reason))
     }
 
     /// The minimum pause after `failure`. `None` if no retry can help.
@@ -339,79 +334,6 @@ impl<'a> RetryLoop<'a> {
             PREFERRED_PAUSE_SHARE,
         );
         is_default.then(|| with_jitter(least.max(grown)))
-    }
-
-    /// Subscribes to wake-ups, unless that was tried already for this place in the store's queue.
-    /// Returns whether a new subscription is active.
-    async fn subscribe(&self, session: &mut StoreSession) -> bool {
-        if !self.store().has_wakeups() {
-            return false;
-        }
-        let place = session.place.as_ref().map(|place| place.place().clone());
-        let delay = match &session.subscription {
-            Subscription::NotTried => Duration::ZERO,
-            // Not earlier for a new place: a subscription without an answer delays the wait.
-            Subscription::Failed(when) if when.elapsed() > RESUBSCRIBE_AFTER => Duration::ZERO,
-            // A store that changes the place each time must not cause a busy loop.
-            Subscription::Active(_, tried) if *tried != place => {
-                MIN_DELAY.saturating_sub(self.last_attempt.elapsed())
-            }
-            Subscription::Failed(..) | Subscription::Active(..) => return false,
-        };
-        if !delay.is_zero() {
-            timer::sleep(delay).await;
-        }
-        let timeout = self.acquirer.resolved.op_timeout();
-        let budget = Budget::of(self.time_left().unwrap_or(timeout).min(timeout));
-        let has_failed = matches!(session.subscription, Subscription::Failed(_));
-        match self
-            .store()
-            .subscribe(self.key(), place.as_ref(), budget)
-            .await
-        {
-            Some(Outcome::Answered(wakeup)) => {
-                if has_failed {
-                    telemetry::wakeups_work_again();
-                }
-                session.subscription = Subscription::Active(wakeup, place);
-                return true;
-            }
-            Some(Outcome::NotApplied(error) | Outcome::Unknown(error))
-                if !has_failed && !self.is_time_over() =>
-            {
-                telemetry::wakeups_fail(&error);
-            }
-            _ => {}
-        }
-        // The delays of the retry policy are used instead.
-        session.subscription = Subscription::Failed(Moment::now());
-        false
-    }
-
-    /// Waits for `pause`, or for a wake-up. Returns whether there was one.
-    async fn pause(
-        &self,
-        pause: Duration,
-        subscription: Option<&mut Subscription>,
-    ) -> Result<bool, LockError> {
-        let (last_attempt, woken_in_vain) = (self.last_attempt, self.woken_in_vain);
-        let woken = pin!(async {
-            match subscription {
-                Some(Subscription::Active(wakeup, _)) => {
-                    wakeup.notified().await;
-                    // A store that wakes all the time must not cause a busy loop.
-                    let delay = MIN_DELAY.saturating_sub(last_attempt.elapsed());
-                    if woken_in_vain && !delay.is_zero() {
-                        timer::sleep(delay).await;
-                    }
-                }
-                _ => pending().await,
-            }
-        });
-        let woken = pin!(self.store().unless_closed(woken));
-        let woken = timer::timeout(pause, woken).await;
-        self.store().check_open(self.key())?;
-        Ok(woken.is_some())
     }
 }
 

@@ -9,6 +9,7 @@
 //! | `requests.rs` | a method for each request, and the steps that all of them take |
 //! | `outcome.rs` | answered, not applied or unknown |
 //! | `slowness.rs` | the longer timeouts after a slow request |
+//! | `window.rs` | flow control for the callers of a slow store |
 //! | `refusal.rs` | how long a caller that waits outlasts permanent errors |
 
 use std::fmt;
@@ -35,11 +36,14 @@ mod outcome;
 mod refusal;
 mod requests;
 mod slowness;
+mod window;
 
 pub(crate) use outcome::Outcome;
 pub(crate) use refusal::Refusal;
 pub(crate) use requests::Budget;
 use slowness::Slowness;
+use window::Window;
+pub(crate) use window::{Slot, needs_slot};
 
 /// How long a shutdown waits for the waiters that it has woken. Their futures may not be polled.
 const WAITER_POLL_LIMIT: Duration = Duration::from_millis(500);
@@ -59,6 +63,7 @@ pub(crate) struct StoreClient {
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
+    window: Window,
     /// The bodies of jobs that are being polled, or have just returned.
     pub(crate) job_polls: Arc<InFlight>,
     /// The places that waiters have in the store's queue.
@@ -80,6 +85,7 @@ impl StoreClient {
             pending_releases: Arc::default(),
             abandoned: AbandonedAttempts::default(),
             slowness: Slowness::default(),
+            window: Window::new(),
             job_polls: Arc::default(),
             places: Arc::default(),
             has_unrecorded_job: AtomicBool::new(false),
@@ -112,6 +118,13 @@ impl StoreClient {
         }
     }
 
+    /// Waits for a slot in the window, for a caller that [needs one](needs_slot). Returns `None` if
+    /// the caller must go on without one, as after a shutdown.
+    pub(crate) async fn slot(&self, timeouts: Timeouts) -> Option<Slot> {
+        self.unless_closed(pin!(self.window.enter(timeouts)))
+            .await?
+    }
+
     /// Counts a request, or a series of them, as in flight until the result is dropped.
     pub(crate) fn call(&self) -> InFlightCall<&Self> {
         InFlightCall::new(self)
@@ -120,11 +133,6 @@ impl StoreClient {
     /// Like [`call`](Self::call), for background tasks.
     pub(crate) fn owned_call(self: &Arc<Self>) -> InFlightCall {
         InFlightCall::new(Arc::clone(self))
-    }
-
-    /// The number of requests in flight.
-    pub(crate) fn calls(&self) -> usize {
-        self.in_flight.calls()
     }
 
     /// Waits until no request is in flight, also in the background of the backend.

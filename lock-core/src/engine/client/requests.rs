@@ -6,7 +6,7 @@
 //! 2. The backend's future runs until the end of its [`Budget`].
 //! 3. The future is then polled once more, so that a backend that still waits for a connection can
 //!    answer that nothing was sent. After that it is dropped.
-//! 4. The latency is recorded, with or without an answer.
+//! 4. The latency is recorded, with or without an answer, and the slot in the window is freed.
 //!
 //! A request is always dropped before it is repeated. Backends find a silent connection by that
 //! drop, and some can send only one request at a time. Nothing here repeats a request: only its
@@ -21,7 +21,7 @@ use futures_util::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::{Outcome, StoreClient};
+use super::{Outcome, Slot, StoreClient};
 use crate::backend::{AcquireRequest, Attempt, Ownership, Place, RenewRequest, Wakeup};
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
@@ -32,10 +32,11 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The time that one request may take.
+/// The time that one request may take, and its slot in the window, if it needs one.
 pub(crate) struct Budget {
     since: Moment,
     timeout: Duration,
+    slot: Option<Slot>,
 }
 
 impl Budget {
@@ -46,7 +47,16 @@ impl Budget {
 
     /// `timeout`, counted from a moment that the caller has just read.
     pub(crate) const fn since(since: Moment, timeout: Duration) -> Self {
-        Self { since, timeout }
+        Self {
+            since,
+            timeout,
+            slot: None,
+        }
+    }
+
+    /// The request frees `slot` when it ends.
+    pub(crate) fn in_slot(self, slot: Option<Slot>) -> Self {
+        Self { slot, ..self }
     }
 }
 
@@ -194,10 +204,19 @@ impl StoreClient {
         &self,
         name: &str,
         call: impl Future<Output = Result<T, BackendError>> + Unpin,
-        Budget { since, timeout }: Budget,
+        Budget {
+            since,
+            timeout,
+            slot,
+        }: Budget,
     ) -> Outcome<T> {
         let result = timer::request_timeout(Some(since), timeout, call).await;
-        self.slowness.record(since.elapsed());
+        let latency = since.elapsed();
+        self.slowness.record(latency);
+        if let Some(slot) = slot {
+            let is_answered = matches!(result, Some(Ok(_)));
+            self.window.leave(slot, is_answered.then_some(latency));
+        }
         let result = result.unwrap_or_else(|| Err(BackendError::no_answer(name, timeout)));
         Outcome::of(result, self.capabilities.resends)
     }

@@ -1,5 +1,15 @@
 //! Background releases: of attempts with an unknown outcome, of dropped guards, and of releases
 //! that failed.
+//!
+//! An entry without a guard blocks its lock until its ttl ends. So its release belongs to a task of
+//! the library, which repeats it with pauses that double, for as long as the entry may exist:
+//!
+//! - The entry of a guard exists already, so the first answer ends the task.
+//! - The entry of an attempt without an answer may be created at any later time. A release that
+//!   finds nothing proves nothing, so a second one follows after a pause. If the attempt or the
+//!   store was slow, the write may be stalled, and the task goes on until it has removed the entry.
+//!
+//! No release can harm another holder, because its owner is never used for another attempt.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -8,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::backend::Ownership;
-use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient};
+use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient, needs_slot};
 use crate::engine::release::limiter::ReleaseLimiter;
 use crate::policy::Timeouts;
 use crate::runtime::clock::{Deadline, Moment};
@@ -18,10 +28,6 @@ use crate::telemetry;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 use crate::types::released::Released;
-
-/// With more requests in flight than this, a release is not retried after two failures. The entry
-/// then ends with its ttl.
-const MAX_CALLS: usize = 1024;
 
 /// A release that fails sooner was refused. One that fails later may have waited for a connection
 /// that is still being opened.
@@ -57,6 +63,8 @@ struct BackgroundRelease<T> {
     until_answered: Option<T>,
     /// Whether another release of this entry was sent, which may have removed it.
     is_repeated: bool,
+    /// How long the last request for this entry has taken.
+    took: Duration,
     /// Makes a shutdown wait. `None` once no entry is known to be left.
     call: Option<InFlightCall>,
 }
@@ -130,15 +138,15 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
         self.is_done = true;
     }
 
-    /// Starts the release now. The receiver resolves, with a meaningless error, when the first
-    /// release was answered or has timed out.
-    pub(crate) fn start(mut self) -> oneshot::Receiver<()> {
+    /// Starts the release now, for an attempt that `took` this long. The receiver resolves, with a
+    /// meaningless error, when the first release was answered or has timed out.
+    pub(crate) fn start(mut self, took: Duration) -> oneshot::Receiver<()> {
         let (first_done, first) = oneshot::channel();
-        self.spawn(Some(first_done));
+        self.spawn(Some(first_done), took);
         first
     }
 
-    fn spawn(&mut self, first_done: Option<oneshot::Sender<()>>) {
+    fn spawn(&mut self, first_done: Option<oneshot::Sender<()>>, took: Duration) {
         if std::mem::replace(&mut self.is_done, true) {
             return;
         }
@@ -152,6 +160,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             may_appear_later: self.may_appear_later,
             is_repeated: self.keep.is_none(),
             until_answered: Some((first_done, self.keep.take())),
+            took,
             call: Some(self.store.owned_call()),
         };
         self.releases.spawner().spawn(release);
@@ -160,7 +169,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
 
 impl<K: Send + Sync + 'static> Drop for CleanupGuard<'_, K> {
     fn drop(&mut self) {
-        self.spawn(None);
+        self.spawn(None, Duration::ZERO);
     }
 }
 
@@ -172,61 +181,66 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             // The runtime has ended during `watch_for_entry`, which does not delay the exit.
             return;
         }
+        let was_slow = needs_slot(self.took, self.timeouts);
         let mut last = match delay {
             Some(_) => self.release_before_exit().await,
             None => self.release().await,
         };
         drop((self.until_answered.take(), delay));
         self.is_repeated = true;
-        if last.is_answered() && !self.may_appear_later {
+        if self.may_appear_later {
+            self.watch_for_entry(last, was_slow).await;
             return;
         }
-        let mut is_missing = self.may_appear_later && last != Ending::Gone;
-        if is_missing {
-            self.store.abandoned.add(&self.key, &self.owner);
-        }
         let mut pause = self.timeouts.usual;
-        loop {
+        while !last.is_answered() && !pause.is_zero() {
             timer::sleep(pause).await;
-            let before = std::mem::replace(&mut last, self.release().await);
-            is_missing &= last != Ending::Gone;
-            // A store that wakes from a stall can handle the release before the waiting attempt.
-            if self.may_appear_later && (before, last) == (Ending::Unknown, Ending::NotFound) {
-                pause = self.timeouts.usual;
-                continue;
-            }
-            let left = self.time_left();
-            if last.is_answered() || left.is_zero() {
-                break;
-            }
-            if self.store.calls() > MAX_CALLS {
-                self.store.losses.left_to_expire(&self.key);
-                return;
-            }
-            pause = pause.saturating_mul(2).min(left);
+            last = self.release().await;
+            pause = pause.saturating_mul(2).min(self.time_left());
         }
-        self.call = None;
-        if is_missing && self.store.is_slow() {
-            self.store
-                .unless_closed(pin!(self.watch_for_entry(pause)))
-                .await;
+        if !last.is_answered() {
+            self.store.losses.left_to_expire(&self.key);
         }
     }
 }
 
 impl<T> BackgroundRelease<T> {
-    /// Repeats the release of an attempt that may be stalled, with pauses that double.
-    async fn watch_for_entry(&self, mut pause: Duration) {
+    /// Repeats the release of an attempt without an answer. `last` is the end of the first release.
+    async fn watch_for_entry(&mut self, mut last: Ending, was_slow: bool) {
+        let (store, mut pause) = (Arc::clone(&self.store), self.timeouts.usual);
+        let mut is_missing = last != Ending::Gone;
+        if is_missing {
+            store.abandoned.add(&self.key, &self.owner);
+        }
+        // A shutdown waits until the store has answered a release that was sent after a pause.
         loop {
-            pause = pause.saturating_mul(2);
-            if pause >= self.time_left() {
-                return;
-            }
             timer::sleep(pause).await;
-            if !self.store.abandoned.contains(&self.owner) || self.release().await == Ending::Gone {
-                return;
+            let before = std::mem::replace(&mut last, self.release().await);
+            is_missing &= last != Ending::Gone;
+            // A store that wakes from a stall can handle the release before the waiting attempt.
+            if (before, last) == (Ending::Unknown, Ending::NotFound) {
+                pause = self.timeouts.usual;
+                continue;
+            }
+            pause = pause.saturating_mul(2).min(self.time_left());
+            if last.is_answered() || pause.is_zero() {
+                break;
+            }
+            if is_missing && !store.abandoned.contains(&self.owner) {
+                return store.losses.left_to_expire(&self.key);
             }
         }
+        self.call = None;
+        is_missing &= was_slow || store.is_slow();
+        let watch = async {
+            while is_missing && pause < self.time_left() {
+                timer::sleep(pause).await;
+                is_missing =
+                    store.abandoned.contains(&self.owner) && self.release().await != Ending::Gone;
+                pause = pause.saturating_mul(2);
+            }
+        };
+        store.unless_closed(pin!(watch)).await;
     }
 
     /// How long there may be an entry: until its latest expiry, and for another operation timeout,
@@ -240,29 +254,34 @@ impl<T> BackgroundRelease<T> {
 
     /// As [`release`](Self::release), while the end of a runtime waits. The process may exit
     /// afterwards, so a release that fails slowly is sent again at once.
-    async fn release_before_exit(&self) -> Ending {
+    async fn release_before_exit(&mut self) -> Ending {
         let start = Moment::now();
         loop {
-            let sent = Moment::now();
+            // The slots may be with tasks of the runtime that ends.
+            self.took = Duration::ZERO;
             let outcome = self.release().await;
-            let is_refused = sent.elapsed() < SLOW_FAILURE;
+            let is_refused = self.took < SLOW_FAILURE;
             if outcome.is_answered() || is_refused || start.elapsed() >= END_LIMIT {
                 return outcome;
             }
         }
     }
 
-    async fn release(&self) -> Ending {
+    async fn release(&mut self) -> Ending {
+        let (start, mut slot) = (Moment::now(), None);
+        // An attempt may have failed because the store is full. Its release must not add to that.
+        if self.may_appear_later && needs_slot(self.took, self.timeouts) {
+            slot = self.store.slot(self.timeouts).await;
+        }
         let permit = self.releases.permit().await;
-        if permit.was_delayed && self.time_left().is_zero() {
+        if (permit.was_delayed || slot.is_some()) && self.time_left().is_zero() {
             return Ending::Gone;
         }
         let timeout = self.store.adaptive_timeout(self.timeouts);
-        let release = pin!(
-            self.store
-                .release(&self.key, &self.owner, Budget::of(timeout))
-        );
+        let budget = Budget::of(timeout).in_slot(slot);
+        let release = pin!(self.store.release(&self.key, &self.owner, budget));
         let outcome = permit.run(timeout, release).await;
+        self.took = start.elapsed();
         let ending = match outcome {
             Outcome::Answered(Ownership::Held) => Ending::Gone,
             Outcome::Answered(_) => Ending::NotFound,

@@ -25,6 +25,8 @@ pub(crate) struct InFlight {
 
 impl InFlight {
     /// The number of calls in flight.
+    #[cfg(test)]
+    #[allow(dead_code, reason = "only the copy of this file in the model uses it")]
     pub(crate) fn calls(&self) -> usize {
         self.state.load(SeqCst) / CALL
     }

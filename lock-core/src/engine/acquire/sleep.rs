@@ -1,0 +1,224 @@
+//! What a queue head waits for between two attempts: the release of its last attempt, a
+//! subscription, the end of its pause or a wake-up, and a slot in the window.
+//!
+//! `wait.rs` decides which of these are needed. Each wait here ends with the caller's time limit,
+//! and begins with a heartbeat, so that the waiters behind the head do not take its position.
+
+use std::future::pending;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use tokio::sync::oneshot;
+
+use super::Acquirer;
+use super::pause::parking_time;
+use crate::engine::client::{Budget, Outcome, Slot, StoreClient};
+use crate::engine::lease::QueueHead;
+use crate::engine::subscription::{StoreSession, Subscription};
+use crate::policy::MIN_DELAY;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::timer;
+use crate::telemetry;
+use crate::types::error::LockError;
+
+/// The time after which a failed subscription is tried again.
+const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(5);
+
+/// A queue head between two attempts.
+pub(super) struct Sleeper<'a> {
+    acquirer: &'a Acquirer<'a>,
+    head: QueueHead,
+    /// The end of the last attempt.
+    since: Moment,
+    end_of_wait: Deadline,
+    /// Whether the next request needs a slot in the window.
+    needs_slot: bool,
+    slot: Option<Slot>,
+}
+
+/// Why [`Sleeper::sleep`] has ended.
+enum Awake<T> {
+    Woken,
+    Ready(T),
+    TimeOver,
+}
+
+impl<'a> Sleeper<'a> {
+    pub(super) fn new(
+        acquirer: &'a Acquirer<'a>,
+        head: QueueHead,
+        time_left: Option<Duration>,
+        needs_slot: bool,
+    ) -> Self {
+        let since = Moment::now();
+        Self {
+            acquirer,
+            head,
+            since,
+            end_of_wait: since.after(time_left.unwrap_or(Duration::MAX)),
+            needs_slot,
+            slot: None,
+        }
+    }
+
+    /// Returns the head, and the slot for its next attempt.
+    pub(super) fn finish(self) -> (QueueHead, Option<Slot>) {
+        (self.head, self.slot)
+    }
+
+    pub(super) fn has_wakeups(&mut self) -> bool {
+        matches!(self.session().subscription, Subscription::Active(..))
+    }
+
+    /// Waits for the first release of an attempt without an answer, at most for one timeout.
+    pub(super) async fn wait_for_release(&mut self, released: oneshot::Receiver<()>) {
+        timer::timeout(self.begin_request(), released).await;
+    }
+
+    /// Subscribes to wake-ups, unless that was tried already for this place in the store's queue.
+    /// Returns whether a new subscription is active. An attempt that follows at once has the same
+    /// slot.
+    pub(super) async fn subscribe(&mut self) -> Result<bool, LockError> {
+        if !self.store().has_wakeups() {
+            return Ok(false);
+        }
+        let (since, session) = (self.since, self.session());
+        let place = session.place.as_ref().map(|place| place.place().clone());
+        let has_failed = matches!(session.subscription, Subscription::Failed(_));
+        match &session.subscription {
+            Subscription::NotTried => {}
+            // Not earlier for a new place: a subscription without an answer delays the wait.
+            Subscription::Failed(when) if when.elapsed() > RESUBSCRIBE_AFTER => {}
+            // A store that changes the place each time must not cause a busy loop.
+            Subscription::Active(_, tried) if *tried != place => min_delay(since).await,
+            Subscription::Failed(..) | Subscription::Active(..) => return Ok(false),
+        }
+        self.wait_for_slot(false).await?;
+        let budget = Budget::of(self.begin_request());
+        let outcome = self
+            .store()
+            .subscribe(self.acquirer.key, place.as_ref(), budget)
+            .await;
+        self.session().subscription = match outcome {
+            Some(Outcome::Answered(wakeup)) => {
+                if has_failed {
+                    telemetry::wakeups_work_again();
+                }
+                Subscription::Active(wakeup, place)
+            }
+            Some(Outcome::NotApplied(error) | Outcome::Unknown(error))
+                if !has_failed && !self.time_left().is_zero() =>
+            {
+                telemetry::wakeups_fail(&error);
+                Subscription::Failed(Moment::now())
+            }
+            // The delays of the retry policy are used instead.
+            _ => Subscription::Failed(Moment::now()),
+        };
+        Ok(self.has_wakeups())
+    }
+
+    /// Waits for `pause`, and then for a slot if the head needs one. If the head `listens`, a
+    /// wake-up ends both: the lock is free then, and the store may keep it for this waiter alone.
+    ///
+    /// Returns whether there was a wake-up. `woken_in_vain` says that the last one was wrong.
+    pub(super) async fn pause(
+        &mut self,
+        pause: Duration,
+        listens: bool,
+        woken_in_vain: bool,
+    ) -> Result<bool, LockError> {
+        self.slot = None;
+        telemetry::waiting(self.acquirer.key, pause);
+        self.head.heartbeat(Moment::now(), pause, !listens);
+        let awake = self.sleep(pause, listens, pending::<()>()).await?;
+        if !matches!(awake, Awake::Woken) && !self.wait_for_slot(listens).await? {
+            return Ok(false);
+        }
+        if woken_in_vain {
+            // A store that wakes all the time must not cause a busy loop.
+            min_delay(self.since).await;
+        }
+        let time = parking_time(&self.acquirer.resolved, self.session().round_trip);
+        self.session().park_for = Some(time.min(self.time_left()));
+        Ok(true)
+    }
+
+    /// Waits for a slot if the head needs one. Returns whether a wake-up came first. At the end of
+    /// the wait the head goes on without a slot, because each wait ends with an attempt.
+    async fn wait_for_slot(&mut self, listens: bool) -> Result<bool, LockError> {
+        if !self.needs_slot {
+            return Ok(false);
+        }
+        let (start, timeouts) = (Moment::now(), self.acquirer.resolved.timeouts());
+        let mut slot = pin!(self.store().slot(timeouts));
+        let is_woken = loop {
+            let step = timeouts.usual.min(self.time_left());
+            self.head.heartbeat(Moment::now(), step, false);
+            match self.sleep(step, listens, slot.as_mut()).await? {
+                Awake::Woken => break true,
+                Awake::Ready(slot) => {
+                    self.slot = slot;
+                    break false;
+                }
+                Awake::TimeOver if self.time_left().is_zero() => break false,
+                Awake::TimeOver => {}
+            }
+        };
+        self.session().queued = start.elapsed();
+        Ok(is_woken)
+    }
+
+    /// Waits for `future`, at most for `limit`, and for a wake-up if the head `listens`. Fails if a
+    /// shutdown begins.
+    async fn sleep<F: Future + Unpin>(
+        &mut self,
+        limit: Duration,
+        listens: bool,
+        future: F,
+    ) -> Result<Awake<F::Output>, LockError> {
+        let (store, key) = (self.store(), self.acquirer.key);
+        let woken = match &mut self.session().subscription {
+            Subscription::Active(wakeup, _) if listens => Either::Left(wakeup.notified()),
+            _ => Either::Right(pending()),
+        };
+        let first = pin!(store.unless_closed(select(woken, future)));
+        let first = timer::timeout(limit, first).await.flatten();
+        store.check_open(key)?;
+        Ok(match first {
+            Some(Either::Left(_)) => Awake::Woken,
+            Some(Either::Right((output, _))) => Awake::Ready(output),
+            None => Awake::TimeOver,
+        })
+    }
+
+    /// Returns the timeout of a request that begins now, and tells the waiters behind the head.
+    fn begin_request(&self) -> Duration {
+        let timeout = self
+            .store()
+            .adaptive_timeout(self.acquirer.resolved.timeouts());
+        self.head.heartbeat(Moment::now(), timeout, false);
+        timeout.min(self.time_left())
+    }
+
+    fn session(&mut self) -> &mut StoreSession {
+        self.head.session.get_or_insert_default()
+    }
+
+    fn store(&self) -> &'a StoreClient {
+        &self.acquirer.context.store
+    }
+
+    fn time_left(&self) -> Duration {
+        self.end_of_wait.left(&Moment::now())
+    }
+}
+
+/// Waits until the minimum delay between two attempts has passed `since` the last one.
+async fn min_delay(since: Moment) {
+    let delay = MIN_DELAY.saturating_sub(since.elapsed());
+    if !delay.is_zero() {
+        timer::sleep(delay).await;
+    }
+}
