@@ -339,8 +339,8 @@ pub(crate) struct Hold {
 
     /// How long an attempt, a renewal or a release may take, for a high-latency store
     ///
-    /// At most (ttl - grace) / 4. Default: 2s, or that limit if it is shorter.
-    /// While the store is slow, the default of 2s rises to a fifth of the ttl, at most 10s.
+    /// At most (ttl - grace) / 4. Default: a fifth of the ttl, at most 2s. With the default,
+    /// renewals get up to 10s, and so do attempts while the store is slow.
     #[arg(long, value_name = "TIME", value_parser = times::duration, hide_short_help = true)]
     pub(crate) op_timeout: Option<Duration>,
 
@@ -402,14 +402,6 @@ impl Hold {
     /// SIGTERM.
     pub(crate) fn longest_op_timeout(&self) -> Duration {
         times::divide(self.ttl.saturating_sub(self.grace()), 4)
-    }
-
-    /// How long one request may take. `None` if the library's default fits, which adapts to a slow
-    /// store.
-    pub(crate) fn fixed_op_timeout(&self) -> Option<Duration> {
-        let (longest, usual) = (self.longest_op_timeout(), Duration::from_secs(2));
-        let fits = longest.min(times::divide(self.ttl, 5)) >= usual;
-        self.op_timeout.or((!fits).then_some(longest.min(usual)))
     }
 }
 

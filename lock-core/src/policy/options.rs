@@ -40,6 +40,7 @@ pub struct LockOptions {
     recheck: Duration,
     names_key: bool,
     is_candidate: bool,
+    grace: Duration,
 }
 
 impl Default for LockOptions {
@@ -58,6 +59,7 @@ impl Default for LockOptions {
             recheck: DEFAULT_RECHECK,
             names_key: false,
             is_candidate: false,
+            grace: Duration::ZERO,
         }
     }
 }
@@ -127,8 +129,9 @@ impl LockOptions {
     /// How long one request to the store may take. It must be less than the ttl minus its clock
     /// drift (1 % + 2 ms). Default: a fifth of the ttl, at most 2 s.
     ///
-    /// While the store is slow, the default rises to at most 10 s for renewals, for the attempts of
-    /// a caller that waits, and for work in the background. A timeout that is set here never rises.
+    /// With the default, an automatic renewal gets longer: 9 s with the default ttl. While the store
+    /// is slow, so do the attempts of a caller that waits, and work in the background. A timeout
+    /// that is set here applies to all requests, and never rises.
     #[must_use]
     pub const fn with_op_timeout(mut self, timeout: Duration) -> Self {
         self.op_timeout = Some(timeout);
@@ -165,6 +168,19 @@ impl LockOptions {
     pub const fn __as_candidate(mut self, is_candidate: bool) -> Self {
         self.is_candidate = is_candidate;
         self
+    }
+
+    /// For `fencelock run`, which ends its job this long before the deadline: a failed renewal must
+    /// be repeated before that time. At most half of the ttl counts.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn __with_grace(mut self, grace: Duration) -> Self {
+        self.grace = grace;
+        self
+    }
+
+    pub(super) const fn grace(&self) -> Duration {
+        self.grace
     }
 
     pub(crate) const fn is_candidate(&self) -> bool {

@@ -37,6 +37,8 @@ pub(crate) struct ResolvedOptions {
     handoff_within: u64,
     renewals_per_ttl: u16,
     handoff_times: u16,
+    /// The time before the deadline in which a renewal is of no use, in percent of the ttl.
+    grace_percent: u8,
     guard: GuardPolicy,
     names_key: bool,
     has_default_timeout: bool,
@@ -88,6 +90,7 @@ impl ResolvedOptions {
             // At most 100.
             renewals_per_ttl: u16::try_from(renewal.renewals()).unwrap_or_default(),
             handoff_times: handoff.max_times(),
+            grace_percent: percent_of(ttl, options.grace().min(divide(ttl, 2))),
             guard: options.guard(),
             names_key: options.names_key(),
             has_default_timeout: options.op_timeout().is_none(),
@@ -118,7 +121,9 @@ impl ResolvedOptions {
     /// It does not depend on earlier requests. The first slow answer may be that of this renewal,
     /// and a shorter timeout would throw it away.
     pub(crate) fn renewal_timeout(&self, ttl: Duration) -> Duration {
-        let spare = ttl.saturating_sub(self.renewal_interval(ttl).unwrap_or_default());
+        let grace = divide(ttl, 100).saturating_mul(self.grace_percent.into());
+        let due = self.renewal_interval(ttl).unwrap_or_default();
+        let spare = ttl.saturating_sub(due).saturating_sub(grace);
         let longest = if self.has_default_timeout {
             MAX_EXTENDED_TIMEOUT
         } else {
@@ -174,6 +179,12 @@ pub(crate) fn check_ttl(what: &str, ttl: Duration) -> Result<(), LockError> {
 pub(crate) fn validity(ttl: Duration) -> Duration {
     ttl.saturating_sub(divide(ttl, 100))
         .saturating_sub(Duration::from_millis(2))
+}
+
+/// Rounds up, and saturates.
+fn percent_of(whole: Duration, part: Duration) -> u8 {
+    let percent = nanos(part).div_ceil(nanos(divide(whole, 100)).max(1));
+    u8::try_from(percent).unwrap_or(u8::MAX)
 }
 
 fn limit(nanos: u64) -> Option<Duration> {
@@ -233,6 +244,28 @@ mod tests {
         assert_eq!(resolved.op_timeout(), 2 * SECOND);
         assert_eq!(validity(SECOND), 988 * MS);
         assert_eq!(validity(MS), Duration::ZERO);
+    }
+
+    #[test]
+    fn two_renewals_fit_between_the_due_time_and_the_grace() {
+        let usual = LockOptions::default;
+        let often = || usual().with_renewal(RenewalPolicy::per_ttl(10));
+        for (options, millis) in [
+            (usual(), 9_000),
+            (usual().with_ttl(5 * SECOND), 1_500),
+            (usual().with_ttl(600 * SECOND), 10_000),
+            (usual().with_op_timeout(SECOND), 1_000),
+            (usual().with_op_timeout(20 * SECOND), 9_000),
+            (often(), 10_000),
+            (often().__with_grace(15 * SECOND), 5_400),
+            (usual().__with_grace(9 * SECOND), 4_950),
+        ] {
+            let timeout = resolve(&options).unwrap().renewal_timeout(options.ttl());
+            assert!(
+                timeout.abs_diff(millis * MS) < MS,
+                "{timeout:?}: {options:?}"
+            );
+        }
     }
 
     #[test]

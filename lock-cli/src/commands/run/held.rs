@@ -66,13 +66,14 @@ fn options(can: Capabilities, run: &Run) -> LockOptions {
     }
     let options = LockOptions::default()
         .__as_candidate(run.leads)
+        .__with_grace(hold.grace())
         .with_ttl(hold.ttl)
         .with_renewal(renewal)
         // One process needs one fencing token, and `status` then shows exactly that one.
         .with_local_handoff(LocalHandoff::never())
         .with_label(run.label())
         .with_wait(run.wait);
-    match hold.fixed_op_timeout() {
+    match hold.op_timeout {
         Some(timeout) => options.with_op_timeout(timeout),
         None => options,
     }
