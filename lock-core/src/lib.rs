@@ -66,18 +66,7 @@
 //! runtime/            time, threads and tasks
 //! ```
 //!
-//! In `engine/`, a module imports only modules further down:
-//!
-//! ```text
-//! acquire             attempts, and the waits between them
-//! lease               state, renewal, hand-off and release of one lock
-//! context             everything that the locks on one backend have in common
-//! queue  schedule     wait queues; timers
-//! subscription        wake-ups, and the place in the store's queue
-//! release             releases in the background
-//! client              the one path to the backend
-//! shutdown            the requests in flight, and the order of steps at a shutdown
-//! ```
+//! `engine/mod.rs` has a map of the engine, and says what mutual exclusion depends on.
 //!
 //! # Features
 //!

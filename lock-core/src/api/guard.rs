@@ -183,8 +183,8 @@ impl LockGuard {
     /// - [`LockError::Invalid`] if the remaining time would be too long.
     /// - [`LockError::Unsupported`] if the backend cannot do it.
     /// - [`LockError::NoRuntime`] outside a tokio runtime.
-    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed. The lock is then
-    ///   held as before.
+    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed, or has not answered
+    ///   an automatic renewal yet. The lock is then held as before.
     ///
     /// # Cancel safety
     ///

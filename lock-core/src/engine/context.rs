@@ -1,4 +1,8 @@
 //! Everything that the clones of one [`Locks`](crate::Locks) share.
+//!
+//! The store client and the wait queues serve all runtimes. Timers and tasks belong to one runtime,
+//! which may end while locks are still held. So each runtime gets a schedule of its own, at its
+//! first call.
 
 use std::fmt;
 use std::sync::{Arc, RwLock};

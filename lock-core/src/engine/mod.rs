@@ -1,4 +1,36 @@
-//! Acquiring, waiting, renewing and releasing, on any store.
+//! The engine: acquiring, waiting, renewing and releasing, on any store.
+//!
+//! A backend only turns one request into the store's commands. The engine decides when to send a
+//! request, how long to wait for it, and what its answer means for the holder. So these decisions
+//! exist once, and are the same on every store.
+//!
+//! # What mutual exclusion depends on
+//!
+//! 1. The store gives a lock's entry to one owner at a time, and changes it only for that owner.
+//! 2. Each attempt has a new owner (`acquire/attempt.rs`). So a late request of an earlier attempt
+//!    cannot touch the entry of a later one.
+//! 3. A guard is valid only until its deadline, which is never after the end of its entry
+//!    (`lease/validity`). That module explains why a late answer cannot give two holders.
+//! 4. A hand-off ends the old guard before the new one exists (`lease/handoff.rs`).
+//!
+//! All other modules are about progress: they keep locks held, serve waiters in order, and clean up.
+//! A mistake in them can cost time or a lock, but cannot give a lock two holders.
+//!
+//! # The modules
+//!
+//! A module imports only modules further down.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `acquire` | attempts, and the waits between them |
+//! | `lease` | the deadline, the renewal, the hand-off and the release of one grant |
+//! | `context` | everything that the locks on one backend have in common |
+//! | `queue`, `fairness` | the waiters of this process, and when they let other processes go first |
+//! | `schedule` | the timers of all leases, served by one task |
+//! | `subscription` | wake-ups, and the place in the store's queue |
+//! | `release` | releases in the background |
+//! | `client` | the one path to the backend: timeouts, outcomes and flow control |
+//! | `shutdown` | the requests in flight, and the order of steps at a shutdown |
 
 pub(crate) mod acquire;
 pub(crate) mod client;

@@ -1,4 +1,7 @@
 //! How long the queue head pauses before its next attempt.
+//!
+//! The options, the store and the holder's entry each suggest a time, and the earliest one wins.
+//! The choice has no clock and no I/O, so a table of cases can test it.
 
 use std::time::Duration;
 

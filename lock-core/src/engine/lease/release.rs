@@ -1,5 +1,9 @@
 //! The end of a lease: released by its holder or a shutdown, left to expire, or moved to another
 //! process. Retries of a release run in `engine/release/cleanup.rs`.
+//!
+//! Each of these first closes the lease, and only then tells the store. So the guard is invalid
+//! before another process can be granted the lock. Only the first caller that closes a lease is
+//! responsible for its entry, which makes a drop, a shutdown and a release safe to race.
 
 use std::sync::Arc;
 use std::time::Duration;

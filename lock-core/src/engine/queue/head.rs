@@ -1,5 +1,8 @@
 //! The head of a wait queue: the task of the process that talks to the store about a key, alone or
 //! as a member of a group.
+//!
+//! The position is a value with a destructor. So a caller whose future is dropped at any point
+//! passes it on, together with its subscription and any lease that it has not accepted.
 
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;

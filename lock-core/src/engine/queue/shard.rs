@@ -1,5 +1,8 @@
 //! A shard: the wait queues behind one mutex. Its methods create and remove queues, and give each
 //! transition its generation.
+//!
+//! Keys are spread over shards, so that tasks with different locks rarely wait for the same mutex.
+//! Generations come from the shard, so that a new queue for a key never repeats one of the old queue.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -1,5 +1,8 @@
 //! A snapshot of a queue, from which a waiter learns the lock's holder, and whether it may become
 //! the head.
+//!
+//! A lease must be locked before a shard, so a waiter cannot ask the holder while it looks at the
+//! queue. It decides on this copy, and the generation shows later whether the copy is still current.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

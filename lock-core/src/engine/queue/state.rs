@@ -1,5 +1,7 @@
 //! The state of one wait queue and its transitions. All of this runs while the queue's shard is
 //! locked.
+//!
+//! A transition only changes data, and returns the tasks to wake. `mod.rs` has the diagram.
 
 use std::sync::{Arc, Weak};
 use std::task::Waker;

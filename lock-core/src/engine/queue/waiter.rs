@@ -1,5 +1,8 @@
 //! A waiter in a queue. It has no time limit of its own: `engine/acquire/wait.rs` decides when it
 //! gives up.
+//!
+//! A waiter sleeps until the head position is offered to it. It also checks the queue on a timer,
+//! because the task ahead of it may never run again.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The waiters of one queue, in order. Plain data: nothing here wakes a task.
+//!
+//! A waiter that does not run is skipped, and keeps its rank. So it delays no other waiter, and has
+//! its old place in the order when it runs again.
 
 use std::collections::VecDeque;
 use std::task::Waker;

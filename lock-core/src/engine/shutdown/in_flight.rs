@@ -1,4 +1,7 @@
 //! Counts the calls to the store that a shutdown must wait for.
+//!
+//! The count and the flag for the shutdown are one atomic value. So an attempt either sees the
+//! shutdown, or is seen by it. `mod.rs` has the rule that callers must follow.
 
 use std::sync::atomic::Ordering::SeqCst;
 
