@@ -173,3 +173,21 @@ async fn watchers_of_a_silent_store_take_turns() {
     let repeated = count(&backend, Op::Inspect) - 10 * WINDOW;
     assert!((9 * WINDOW..=11 * WINDOW).contains(&repeated), "{repeated}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_releases_that_wait_for_a_slot_do_not_pile_up_in_a_long_outage() {
+    let backend = Scripted::honest();
+    let locks = locks(&backend).with_ttl(24 * HOUR);
+    for op in [Op::Acquire, Op::Release] {
+        backend.on(op).always(Effect::HangBefore);
+    }
+    for index in 0..10_000 {
+        let lock = locks.lock(index.to_string());
+        spawn(async move { lock.try_acquire().await.is_ok() });
+        sleep(100 * MS).await;
+    }
+    let tasks = tokio::runtime::Handle::current()
+        .metrics()
+        .num_alive_tasks();
+    assert!(tasks < 3_000, "{tasks}");
+}

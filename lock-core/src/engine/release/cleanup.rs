@@ -271,7 +271,12 @@ impl<T> BackgroundRelease<T> {
         let (start, mut slot) = (Moment::now(), None);
         // An attempt may have failed because the store is full. Its release must not add to that.
         if self.may_appear_later && needs_slot(self.took, self.timeouts) {
-            slot = self.store.slot(self.timeouts).await;
+            // The wait ends, so that the bound on abandoned attempts also bounds these tasks.
+            let limit = self.timeouts.extended.saturating_mul(5);
+            match timer::timeout(limit, pin!(self.store.slot(self.timeouts))).await {
+                Some(granted) => slot = granted,
+                None => return Ending::NotApplied,
+            }
         }
         let permit = self.releases.permit().await;
         if (permit.was_delayed || slot.is_some()) && self.time_left().is_zero() {
