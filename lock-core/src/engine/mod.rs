@@ -11,7 +11,9 @@
 //!    cannot touch the entry of a later one.
 //! 3. A guard is valid only until its deadline, which is never after the end of its entry
 //!    (`lease/validity`). That module explains why a late answer cannot give two holders.
-//! 4. A hand-off ends the old guard before the new one exists (`lease/handoff.rs`).
+//! 4. The entry is released or passed on only after its guard has ended, or if it never had one
+//!    (`lease/release.rs`, `lease/handoff.rs`, `acquire/attempt.rs`).
+//! 5. A request counts as not applied only if the backend says so (`client/outcome.rs`).
 //!
 //! All other modules are about progress: they keep locks held, serve waiters in order, and clean up.
 //! A mistake in them can cost time or a lock, but cannot give a lock two holders.

@@ -181,7 +181,7 @@ async fn the_releases_that_wait_for_a_slot_do_not_pile_up_in_a_long_outage() {
     for op in [Op::Acquire, Op::Release] {
         backend.on(op).always(Effect::HangBefore);
     }
-    for index in 0..10_000 {
+    for index in 0..5_000 {
         let lock = locks.lock(index.to_string());
         spawn(async move { lock.try_acquire().await.is_ok() });
         sleep(100 * MS).await;

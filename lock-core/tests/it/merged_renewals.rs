@@ -59,6 +59,23 @@ async fn one_call_is_in_flight_and_it_has_no_size_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn leases_with_different_updates_share_a_call() {
+    let (backend, mut guards) = (merging(), Vec::new());
+    let locks = locks(&backend);
+    for index in 0..100 {
+        let guard = locks.lock(index.to_string()).acquire().await.unwrap();
+        guard.renew_for(TTL - index * 10 * MS).await.unwrap();
+        guards.push(guard);
+    }
+    backend.on(Op::Renew).always(Effect::DelayAfter(LATENCY));
+    sleep(20 * SECOND).await;
+    let renewals = backend.calls_of(Op::Renew);
+    let mut calls: Vec<_> = renewals[100..].iter().map(|it| it.call).collect();
+    calls.dedup();
+    assert_eq!(calls.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_deadline_counts_from_the_call_that_the_lease_has_joined() {
     let backend = merging();
     let (_first, guard) = behind_a_call(&backend, &locks(&backend)).await;

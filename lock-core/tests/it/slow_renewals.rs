@@ -111,3 +111,36 @@ async fn a_renewal_without_an_answer_allows_no_ticket_and_no_handoff() {
         "the waiter has asked the store"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shortening_behind_a_renewal_has_a_whole_timeout() {
+    let backend = Scripted::honest();
+    let guard = lock(&backend).acquire().await.unwrap();
+    backend.on(Op::Renew).always(Effect::DelayAfter(1_200 * MS));
+    until_renewal(&backend).await;
+    let (_, took) = timed(guard.renew_for(20 * SECOND)).await;
+    assert!(took <= OP + SLACK, "{took:?}");
+    sleep(2 * TTL).await;
+    assert!(guard.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_that_is_no_longer_polled_stops_no_renewal() {
+    let backend = Scripted::honest();
+    let guard = lock(&backend).acquire().await.unwrap();
+    backend.on(Op::Renew).next(Effect::DelayAfter(MS));
+    let mut extension = Box::pin(guard.extend(SECOND));
+    poll_once(&mut extension).await;
+    sleep(2 * TTL).await;
+    assert!(guard.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_extensions_do_not_postpone_the_renewal() {
+    let guard = lock(&Scripted::honest()).acquire().await.unwrap();
+    for _ in 0..100 {
+        sleep(SECOND).await;
+        guard.extend(10 * MS).await.unwrap();
+        assert!(guard.remaining() > 19 * SECOND, "{:?}", guard.remaining());
+    }
+}

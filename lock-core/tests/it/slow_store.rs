@@ -362,3 +362,17 @@ async fn thousands_of_guards_that_are_dropped_in_an_outage_leave_no_entry() {
     sleep(4 * SECOND).await;
     assert_eq!(backend.entries().len(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_after_a_long_outage_repeats_a_release_at_once() {
+    let backend = Scripted::honest();
+    let locks = locks(&backend).with_ttl(HOUR);
+    backend
+        .on(Op::Release)
+        .always(Effect::FailBefore(refused()));
+    drop(locks.lock("k").acquire().await.unwrap());
+    sleep(10 * MINUTE).await;
+    backend.on(Op::Release).clear();
+    assert!(soon("the shutdown", locks.shutdown()).await);
+    assert!(is_free(&backend));
+}

@@ -133,7 +133,8 @@ impl StoreClient {
             drop(task);
             return self.renew(requests, budget).await;
         }
-        // The other runtime may get blocked, so its own timer is not enough.
+        // The other runtime may get blocked, so its own timer is not enough. It then drops the
+        // request only when it runs again, which is harmless for a renewal that shortens nothing.
         match timer::timeout(timeout.saturating_sub(since.elapsed()), task).await {
             Some(Ok(Some(outcomes))) => outcomes,
             _ => vec![Outcome::Unknown(BackendError::no_answer("renew", timeout)); requests.len()],

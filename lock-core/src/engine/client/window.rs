@@ -45,8 +45,8 @@ struct State {
     size: usize,
     /// The lowest latency since all slots were last free.
     base_latency: Duration,
-    /// How many requests with a slot have ended.
-    ended: u64,
+    /// How many callers have received a slot.
+    entered: u64,
 }
 
 /// The permission to send one request. Dropping it frees the slot.
@@ -67,22 +67,26 @@ impl Window {
             state: Mutex::new(State {
                 size: MIN_SIZE,
                 base_latency: Duration::MAX,
-                ended: 0,
+                entered: 0,
             }),
         }
     }
 
-    /// Waits for a slot. Returns `None` if no request has ended for two timeouts: the slots are
-    /// then with futures that the application no longer polls.
+    /// Waits for a slot. Returns `None` if no caller has received one for two timeouts: the slots
+    /// are then with futures that the application no longer polls.
     pub(super) async fn enter(&self, timeouts: Timeouts) -> Option<Slot> {
         self.reset_if_idle();
         let mut slot = pin!(Arc::clone(&self.slots).acquire_owned());
         loop {
-            let ended = lock(&self.state).ended;
-            match timer::timeout(timeouts.extended.saturating_mul(2), slot.as_mut()).await {
-                Some(slot) => return slot.ok().map(Slot),
-                None if lock(&self.state).ended == ended => return None,
-                None => {}
+            let before = lock(&self.state).entered;
+            let granted = timer::timeout(timeouts.extended.saturating_mul(2), slot.as_mut()).await;
+            let mut state = lock(&self.state);
+            if let Some(slot) = granted {
+                state.entered = state.entered.wrapping_add(1);
+                return slot.ok().map(Slot);
+            }
+            if state.entered == before {
+                return None;
             }
         }
     }
@@ -103,7 +107,6 @@ impl Window {
     /// failure.
     pub(super) fn leave(&self, Slot(slot): Slot, latency: Option<Duration>) {
         let mut state = lock(&self.state);
-        state.ended = state.ended.wrapping_add(1);
         let base = state.base_latency.min(latency.unwrap_or(Duration::MAX));
         state.base_latency = base;
         let has_room = latency.is_some_and(|it| it <= base.saturating_add(divide(base, 4)));

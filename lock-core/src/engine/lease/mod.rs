@@ -266,8 +266,10 @@ impl Lease {
 
     /// Records that the holder has made progress, for `RenewalPolicy::while_progressing`.
     pub(crate) fn checkpoint(self: &Arc<Self>) {
-        let now = Moment::now();
         let mut state = self.state();
+        // Read under the mutex. With an earlier time, the schedule could find the holder stuck and
+        // this call not, and no renewal would follow.
+        let now = Moment::now();
         if state.is_stuck(&self.options, now) {
             // Renewals had stopped for lack of progress. Renew at once, because the next scheduled
             // renewal might come after the deadline.

@@ -147,7 +147,12 @@ impl Lease {
         // This expects a success, and so saves a second change of the schedule after the answer.
         let (due, slack) = self.renewal_delay(self.options.ttl(), MIN_PARTS, Duration::ZERO);
         self.schedule_at(state, now, due, slack);
-        let ttl = state.validity.ttl().min(self.options.ttl());
+        // A shortened entry has less time. Its ttl is rounded to a half, a quarter and so on of the
+        // lock's own, because only renewals with the same timeout share a call.
+        let mut ttl = self.options.ttl();
+        while ttl.saturating_sub(divide(ttl, 3)) > state.validity.ttl() {
+            ttl = divide(ttl, 2);
+        }
         RenewalPlan {
             timeout: self.options.renewal_timeout(ttl),
             alone: state.route == Route::Alone,
@@ -199,8 +204,8 @@ impl Lease {
         (state.is_updating, state.route) = (false, route);
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
-            // Usually `plan_renewal` has scheduled the next renewal already. A slot without slack
-            // is a check at the old deadline instead.
+            // Usually `plan_renewal` has scheduled the next renewal already. But if the old
+            // deadline came first, it could only schedule a check at exactly that time.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
                 self.schedule_renewal(&mut state, now);
             }

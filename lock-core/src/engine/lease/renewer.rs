@@ -156,8 +156,8 @@ impl Renewer {
 /// connection is open. So the retry uses that one, and the retry after it this thread's again.
 ///
 /// A quick failure is a refusal. An unknown outcome near the timeout is a silent connection, which
-/// the backend replaces. An earlier one comes from a quorum of which only some members are
-/// connected.
+/// the backend replaces. A quorum reports an unknown outcome sooner if only some of its members
+/// have a connection.
 fn lacks_connection(outcome: &Outcome<Ownership>, took: Duration, timeout: Duration) -> bool {
     match outcome {
         Outcome::Answered(_) => false,

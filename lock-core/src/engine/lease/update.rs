@@ -20,7 +20,6 @@ use crate::engine::client::Budget;
 use crate::policy::{MIN_TTL, check_ttl};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
-use crate::runtime::shield::Shield;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, LockError};
 
@@ -33,7 +32,8 @@ pub(super) struct Update {
     pub(super) timeout: Duration,
     /// The update fails if the store has not answered by then.
     pub(super) give_up: Deadline,
-    /// Whether the update stops when the lease ends. Other updates begin after that end.
+    /// Whether the update stops when the lease ends. `false` for `keep_for` and for a dropped
+    /// guard, which change the entry of a lease that has ended already.
     pub(super) for_holder: bool,
 }
 
@@ -93,11 +93,11 @@ impl Lease {
             .await
     }
 
-    /// Sends an update that ends within one operation timeout after it was `called`.
+    /// Sends an update, and waits until one operation timeout after it was `called`. The request
+    /// itself has a whole timeout: a shortening that is cut off would end the renewals.
     ///
-    /// It runs on the runtime that renews the lease, which may be the thread of the library.
-    /// Otherwise a caller that blocks its own runtime would keep the permit, and so stop all
-    /// renewals of the lease.
+    /// It runs in a task, on the thread of the library if that renews the lease. Otherwise a caller
+    /// that stops polling, or blocks its runtime, would keep the permit, and so stop all renewals.
     async fn update_for_holder(
         self: &Arc<Self>,
         permit: UpdatePermit,
@@ -110,22 +110,21 @@ impl Lease {
             end,
             how,
             timeout,
-            give_up: called.after(timeout),
+            give_up: Moment::now().after(timeout),
             for_holder: true,
         };
         let call = async move {
             let _permit = permit;
             lease.send_update(update).await
         };
-        let Some(thread) = self.schedule.thread() else {
-            return Shield::new(self.schedule.runtime(), call).await;
+        let thread = self.schedule.thread();
+        let task = match &thread {
+            Some(thread) => thread.runtime.spawn(call),
+            None => self.context.schedule(&self.key)?.runtime().spawn(call),
         };
-        let left = timeout.saturating_sub(called.elapsed());
-        match timer::timeout(left, thread.runtime.spawn(call)).await {
+        match timer::timeout(timeout.saturating_sub(called.elapsed()), task).await {
             Some(Ok(answer)) => answer,
             Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-            // The thread of the library did not finish the update in time. An `Observer` of the
-            // application may be blocking it.
             Some(Err(_)) | None => {
                 let source = BackendError::no_answer("renew", timeout);
                 Err(LockError::from_backend(&self.key, source))
@@ -214,7 +213,10 @@ impl Lease {
             return Err(self.lost(reason));
         }
         outcome.into_result(&self.key)?;
-        self.schedule_renewal(&mut state, now);
+        // A small extension must not postpone the renewal, which gives the entry its whole ttl.
+        if update.how == Renew::Exactly || ttl >= self.options.ttl() {
+            self.schedule_renewal(&mut state, now);
+        }
         match state.ended.filter(|_| update.for_holder) {
             Some(reason) => Err(self.lost(reason)),
             None => Ok(()),

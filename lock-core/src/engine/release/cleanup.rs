@@ -72,9 +72,9 @@ struct BackgroundRelease<T> {
 /// How one background release has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
-    /// The entry is removed, or has ended on its own.
+    /// This release has removed the entry, or the entry's time is over.
     Gone,
-    /// The store has no such entry.
+    /// The store has no such entry now. An attempt that is still on its way may create it.
     NotFound,
     NotApplied,
     Unknown,
@@ -194,7 +194,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
         }
         let mut pause = self.timeouts.usual;
         while !last.is_answered() && !pause.is_zero() {
-            timer::sleep(pause).await;
+            self.pause(pause).await;
             last = self.release().await;
             pause = pause.saturating_mul(2).min(self.time_left());
         }
@@ -214,7 +214,7 @@ impl<T> BackgroundRelease<T> {
         }
         // A shutdown waits until the store has answered a release that was sent after a pause.
         loop {
-            timer::sleep(pause).await;
+            self.pause(pause).await;
             let before = std::mem::replace(&mut last, self.release().await);
             is_missing &= last != Ending::Gone;
             // A store that wakes from a stall can handle the release before the waiting attempt.
@@ -241,6 +241,20 @@ impl<T> BackgroundRelease<T> {
             }
         };
         store.unless_closed(pin!(watch)).await;
+    }
+
+    /// Waits before the next release. After a long outage the pauses are longer than a shutdown
+    /// waits, so a shutdown cuts them to one operation timeout.
+    async fn pause(&mut self, pause: Duration) {
+        let (start, shortest) = (Moment::now(), pause.min(self.timeouts.usual));
+        if self
+            .store
+            .unless_closed(pin!(timer::sleep(pause)))
+            .await
+            .is_none()
+        {
+            timer::sleep(shortest.saturating_sub(start.elapsed())).await;
+        }
     }
 
     /// How long there may be an entry: until its latest expiry, and for another operation timeout,

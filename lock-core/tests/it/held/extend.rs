@@ -534,7 +534,8 @@ async fn a_cancelled_update_leaves_a_safe_deadline() {
             guard.extend(SECOND).await.unwrap();
         })
         .await;
-        assert!(cuts >= 9, "{cuts} cuts");
+        // It waits for the other task, for its permit, and for the task that sends its requests.
+        assert!(cuts >= 7, "{cuts} cuts");
     }
 }
 

@@ -1,9 +1,9 @@
 //! The deadline of a lease, as a function of the requests that were sent and of their answers.
 //!
-//! Mutual exclusion rests on one invariant: **the deadline is never after the end of the store's
-//! entry.** The store grants the lock to another owner only after that end, so two guards are never
-//! both before their deadlines. [`Validity`] is the only code that moves a deadline. It has no
-//! clock, mutex or I/O, so a property test can check it against a model of the store.
+//! Mutual exclusion rests on one invariant: **until a lease ends, its deadline is never after the
+//! end of the store's entry.** The store grants the lock to another owner only after that end, so
+//! two guards are never valid together. [`Validity`] is the only code that moves a deadline. It has
+//! no clock, mutex or I/O, so a property test can check it against a model of the store.
 //!
 //! # Why a late answer cannot give two holders
 //!
@@ -14,9 +14,9 @@
 //!    the entry lasts at least until `sent + ttl`. [`Sent`] carries that time, and the time of the
 //!    answer never moves a deadline. A late answer only leaves less of the ttl.
 //! 2. **The worst case applies at once.** A request that may shorten the entry lowers the deadline
-//!    before it is sent. It also *caps* the deadline, which then cannot rise, because the request
-//!    could still arrive after a later renewal and undo it. Only a definite answer lifts the cap.
-//!    So a timeout, a dropped future or a panic needs no code to be safe.
+//!    before it is sent. It also *caps* the deadline: no renewal raises it any more, because the
+//!    request could still arrive after that renewal and undo it. Only a definite answer lifts the
+//!    cap. So a timeout, a dropped future or a panic needs no code to be safe.
 //! 3. **Only the answer to the latest request counts.** An older answer may describe the entry as
 //!    it was before a later shortening.
 //! 4. **An end is final.** No answer raises a deadline that has passed, or that of a lease that was
@@ -52,7 +52,7 @@ pub(super) struct Validity {
 /// What requests without a definite answer may still do.
 #[derive(Debug, Clone, Copy, Default)]
 struct Doubts {
-    /// The store may apply a request that was sent after the last confirmed one.
+    /// A request that was sent after the last confirmed one has an unknown outcome.
     is_unknown: bool,
     /// The store may apply a request that shortens the entry.
     is_capped: bool,
@@ -202,7 +202,8 @@ impl Validity {
         self.doubts.is_capped
     }
 
-    /// Whether no request can change the entry any more, so that another guard may get it.
+    /// Whether the last request has a definite answer, and none can shorten the entry any more.
+    /// Only then may another guard get the entry.
     pub(super) const fn is_settled(&self) -> bool {
         !self.doubts.is_unknown && !self.doubts.is_capped
     }
