@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::Backoff;
+use lock_core::backend::kit::{AbortOnDrop, Backoff};
 use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Events, Keys};
@@ -54,8 +53,8 @@ impl Wakeups for Watches {
             watcher.look_at(&entered.await?);
         }
         let events = watcher.watch().await?;
-        let task = self.runtime.handle().spawn(watcher.follow(events));
-        Ok(Box::new(Subscription { notify, task }))
+        let _task = AbortOnDrop(self.runtime.handle().spawn(watcher.follow(events)));
+        Ok(Box::new(Subscription { notify, _task }))
     }
 
     async fn leave(&self, key: &LockKey, place: &Place) -> Result<(), BackendError> {
@@ -142,18 +141,12 @@ impl Watcher {
 #[derive(Debug)]
 struct Subscription {
     notify: Arc<Notify>,
-    task: JoinHandle<()>,
+    _task: AbortOnDrop,
 }
 
 #[async_trait]
 impl Wakeup for Subscription {
     async fn notified(&mut self) {
         self.notify.notified().await;
-    }
-}
-
-impl Drop for Subscription {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }

@@ -38,17 +38,9 @@ mod url;
 #[cfg(unix)]
 mod wakeups;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use backend::FileBackend;
 pub use builder::FileBackendBuilder;
 pub use lock_core;
 
 #[doc = include_str!("guide.md")]
 pub mod guide {}
-
-/// No code that can panic runs under the mutexes of this crate.
-#[cfg_attr(not(unix), allow(dead_code, reason = "only pipes and sweeps use it"))]
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use lock_core::backend::kit::{Subscribers, Subscription};
+use lock_core::backend::kit::{Subscribers, Subscription, lock};
 use lock_core::{BackendError, Place};
 use nix::libc::ENXIO;
 use nix::sys::stat::Mode;
@@ -18,7 +18,7 @@ use nix::sys::stat::Mode;
 use crate::clock::Reading;
 use crate::directory::{Directory, is_hex};
 use crate::error::failed;
-use crate::{lock, os};
+use crate::os;
 
 pub(crate) const CLIENT_DIGITS: usize = 16;
 pub(crate) const ENDING: &str = ".wake";

@@ -6,12 +6,12 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_core::backend::kit::lock;
 
 use crate::clock::Reading;
 use crate::directory::Directory;
 use crate::file::{self, LockedFile};
 use crate::format::Content;
-use crate::lock;
 use crate::pipes::{self, Receiver};
 
 /// How long a file stays after its last write. The file has the last fencing token, so tokens also

@@ -10,6 +10,7 @@ use fred::types::config::{
     Config, ConnectionConfig, Options, PerformanceConfig, Server, ServerConfig, TcpConfig,
 };
 use futures_util::stream::BoxStream;
+use lock_core::backend::kit::AbortOnDrop;
 use lock_redis_core::{
     Address, ChannelKind, Client, DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT,
     DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Deployment, Endpoint, Event, Failure,
@@ -18,7 +19,7 @@ use lock_redis_core::{
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::connection::{AbortOnDrop, FredConnection, connect_failure};
+use crate::connection::{FredConnection, connect_failure};
 use crate::hello::{can_be_inlined, say_hello};
 use crate::subscriber::FredSubscriber;
 
@@ -225,8 +226,7 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
     // again.
     let client = FredClient::new(config, Some(performance), Some(connection), None);
     let mut connected = client.reconnect_rx();
-    let mut driver = client.connect();
-    let driver_task = AbortOnDrop(driver.abort_handle());
+    let mut driver = AbortOnDrop(client.connect());
     tokio::select! {
         biased;
         Ok(_) = connected.recv() => {}
@@ -243,11 +243,11 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
         }
     }
     let (end, ended) = watch::channel(());
-    // Ends with the driver, or with the runtime.
-    Handle::current().spawn(async move {
+    // Ends with the driver, or with the runtime. Aborting it aborts the driver.
+    let driver_task = AbortOnDrop(Handle::current().spawn(async move {
         drop(driver.await);
         drop(end);
-    });
+    }));
     let client = client.with_options(&options(server.response_timeout));
     let connection = FredConnection::new(client, ended, driver_task);
     if server.protocol == Protocol::Resp3 {

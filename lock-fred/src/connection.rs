@@ -2,8 +2,8 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{PoisonError, RwLock};
 
 use fred::bytes::Bytes;
 use fred::clients::{Client, WithOptions};
@@ -11,9 +11,9 @@ use fred::error::{Error, ErrorKind};
 use fred::interfaces::ClientLike;
 use fred::types::{ClusterHash, CustomCommand, Resp3Frame, Value};
 use futures_util::future::{BoxFuture, join_all};
+use lock_core::backend::kit::AbortOnDrop;
 use lock_redis_core::{Connection, Failure, FailureKind, Reply, unless_all_failed};
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
 
 /// A fred client that never reconnects. So it never sends anything again, and ends with its
 /// connection.
@@ -21,34 +21,24 @@ pub(crate) struct FredConnection {
     pub(crate) client: WithOptions<Client>,
     requests: Requests,
     /// Held for writing while commands are handed to the client between which no other may come.
+    /// Poisoning does not matter: the error of a poisoned lock holds the guard too.
     gate: RwLock<()>,
     /// Its sender is dropped when the connection has ended.
     pub(crate) ended: watch::Receiver<()>,
     _driver: AbortOnDrop,
 }
 
-/// A task of the client.
-pub(crate) struct AbortOnDrop(pub(crate) AbortHandle);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 impl Connection for FredConnection {
     async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
-        let shared = || self.gate.read().unwrap_or_else(PoisonError::into_inner);
-        hold_while_handing_over(self.request(command), shared).await
+        hold_while_handing_over(self.request(command), || self.gate.read()).await
     }
 
     async fn send_all(
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        let alone = || self.gate.write().unwrap_or_else(PoisonError::into_inner);
         let sent = join_all(commands.iter().map(|command| self.request(command)));
-        unless_all_failed(hold_while_handing_over(sent, alone).await)
+        unless_all_failed(hold_while_handing_over(sent, || self.gate.write()).await)
     }
 }
 

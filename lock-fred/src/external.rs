@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use fred::types::Resp3Frame;
 use fred::types::config::{Options, Server};
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
+use lock_core::backend::kit::lock;
 use lock_redis_core::{
     DEFAULT_PROBE_TIMEOUT, ExternalConnection, Failure, FailureKind, Reply, Silence,
     reports_demotion,
@@ -118,7 +119,7 @@ impl ExternalConnection for External {
 impl SharedClient {
     /// Whether the client would send a command now.
     fn is_connected(&self) -> bool {
-        let mut link = self.link.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut link = lock(&self.link);
         link.is_up(&*self.client) && self.client.is_connected()
     }
 
@@ -175,7 +176,7 @@ impl Reconnecting {
     }
 
     fn all() -> MutexGuard<'static, HashMap<String, Arc<Moment>>> {
-        RECONNECTING.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&RECONNECTING)
     }
 }
 

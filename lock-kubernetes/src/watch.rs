@@ -7,11 +7,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
-use lock_core::backend::kit::{Backoff, current_runtime, hedged, warn};
+use lock_core::backend::kit::{AbortOnDrop, Backoff, current_runtime, hedged, warn};
 use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
 use lock_record::kit::REQUEST_LIMIT;
 use tokio::sync::{Notify, Semaphore};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::api::{Answer, Api, Body, Call};
@@ -53,7 +52,7 @@ impl Wakeups for Watches {
     ) -> Result<Box<dyn Wakeup>, BackendError> {
         let runtime = self.api.runtime().cloned();
         let runtime = runtime.map_or_else(current_runtime, Ok)?;
-        let (changed, mut task) = (Arc::new(Notify::new()), JoinSet::new());
+        let changed = Arc::new(Notify::new());
         let tried = Arc::new(Notify::new());
         let watch = Watch {
             tried: Arc::clone(&tried),
@@ -62,7 +61,7 @@ impl Wakeups for Watches {
             name: name_of(key),
             changed: Arc::clone(&changed),
         };
-        task.spawn_on(watch.run(), &runtime);
+        let task = AbortOnDrop(runtime.spawn(watch.run()));
         tried.notified().await;
         Ok(Box::new(Subscription {
             changed,
@@ -149,7 +148,7 @@ impl Watch {
 struct Subscription {
     changed: Arc<Notify>,
     /// Dropping it ends the watch.
-    _task: JoinSet<()>,
+    _task: AbortOnDrop,
 }
 
 #[async_trait]

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::future;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use lock_core::BackendError;
+use lock_core::backend::kit::lock;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -109,14 +110,14 @@ impl Faults {
     }
 
     fn latency(&self) -> MutexGuard<'_, Duration> {
-        self.latency.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.latency)
     }
 
     fn queue(&self) -> MutexGuard<'_, VecDeque<Fault>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queue)
     }
 
     fn refusal(&self) -> MutexGuard<'_, Option<BackendError>> {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.refusal)
     }
 }

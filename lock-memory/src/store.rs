@@ -3,7 +3,7 @@
 use std::collections::hash_map::Entry as Slot;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use lock_core::{
@@ -295,7 +295,7 @@ impl Store {
 
 /// A poisoned mutex can be used, because nothing panics between two changes that belong together.
 fn lock(shard: &Padded) -> MutexGuard<'_, Shard> {
-    shard.0.lock().unwrap_or_else(PoisonError::into_inner)
+    lock_core::backend::kit::lock(&shard.0)
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! How a statement gets to the table: over which connection, and in which text.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use lock_core::BackendError;
+use lock_core::backend::kit::lock;
 
 use crate::client::Borrowed;
 use crate::connections::{Connections, Lent, Route, renew};
@@ -46,7 +47,7 @@ impl Database {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub(crate) fn pipelines(&self) -> bool {

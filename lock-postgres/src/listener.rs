@@ -11,16 +11,16 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{Backoff, Subscribers, warn};
+use lock_core::backend::kit::{AbortOnDrop, Backoff, Subscribers, lock, warn};
 use lock_core::{BackendError, BackendErrorKind, LockKey, Wakeup};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::connections::{Route, Server, Session, Task};
+use crate::connections::{Route, Server, Session};
 use crate::database::Database;
 use crate::driver::{OnMessage, Row};
 use crate::error::Failure;
@@ -53,7 +53,7 @@ struct Waiters {
     /// The number of its own channel. Processes with the same one get needless messages.
     channel: u32,
     /// The task that has the connection.
-    task: Mutex<Option<Task<()>>>,
+    task: Mutex<Option<AbortOnDrop>>,
     listening: watch::Sender<Listening>,
     /// Tells the task that it may have to stop or resume listening.
     demand_changed: Arc<Notify>,
@@ -72,10 +72,6 @@ struct Subscriber {
 
 /// Whether releases are heard. `None` while connecting, and while listening is paused.
 type Listening = Option<Result<(), BackendError>>;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn pooled() -> BackendError {
     let text = "a pooler passes on no wake-ups: name the server itself, with `with_listener` or \
@@ -158,7 +154,7 @@ impl Waiters {
                 subscribers: self.subscribers.clone(),
                 demand_changed: Arc::clone(&self.demand_changed),
             };
-            *task = Some(Task(self.runtime.handle().spawn(new.run())));
+            *task = Some(AbortOnDrop(self.runtime.handle().spawn(new.run())));
         }
     }
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use lock_core::BackendError;
 use lock_core::backend::BackendErrorCause;
-use lock_core::backend::kit::warn;
+use lock_core::backend::kit::{AbortOnDrop, warn};
 use tokio::time::{sleep, timeout};
 
-use crate::connections::{Route, Task};
+use crate::connections::Route;
 use crate::database::{Database, Transport};
 use crate::driver::{LOGIN_TIMEOUT, Row};
 use crate::error::{Failure, code, missing_table};
@@ -62,7 +62,7 @@ impl Database {
             // The caller's runtime may have no timers.
             let examine = async move { timeout(LOGIN_TIMEOUT, database.examine()).await };
             // The table may be created later. If it is not, the first request says so.
-            let _ = (&mut connections.spawn(examine).0).await;
+            let _ = connections.spawn(examine).await;
         }
         Ok(())
     }
@@ -202,7 +202,7 @@ impl Database {
     }
 
     /// Starts the task that looks for old rows at least once in each `interval`.
-    pub(crate) fn start_cleaning(self: &Arc<Self>, interval: Duration) -> Option<Task<()>> {
+    pub(crate) fn start_cleaning(self: &Arc<Self>, interval: Duration) -> Option<AbortOnDrop> {
         match &self.transport {
             Transport::Own(connections) => {
                 Some(connections.spawn(clean(Arc::downgrade(self), interval)))

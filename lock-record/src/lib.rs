@@ -36,8 +36,6 @@ mod renewals;
 pub mod rules;
 mod store;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use lock_core::{BackendError, BackendErrorKind};
 
 pub use adapter::RecordBackend;
@@ -63,9 +61,4 @@ fn not_applied(error: BackendError) -> BackendError {
         BackendErrorKind::Unknown => error.with_kind(BackendErrorKind::Transient),
         _ => error,
     }
-}
-
-/// No code that can panic runs under the mutexes of this crate.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

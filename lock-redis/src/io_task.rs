@@ -5,10 +5,11 @@
 
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use futures_util::future::{AbortHandle, BoxFuture, FutureExt as _, abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use lock_core::backend::kit::lock;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, WeakUnboundedSender};
 
@@ -42,7 +43,7 @@ impl Drop for RunningIo {
 }
 
 fn task_of(runtime: &Handle) -> UnboundedSender<Io> {
-    let mut tasks = TASKS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut tasks = lock(&TASKS);
     tasks.retain(|(_, task)| task.upgrade().is_some_and(|task| !task.is_closed()));
     let mut ours = tasks.iter().filter(|(id, _)| *id == runtime.id());
     if let Some(task) = ours.find_map(|(_, task)| task.upgrade()) {

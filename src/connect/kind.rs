@@ -224,15 +224,16 @@ impl Settings {
 #[cfg(feature = "memory")]
 pub(crate) const MEMORY: Client = {
     use std::collections::BTreeMap;
-    use std::sync::{Mutex, PoisonError};
+    use std::sync::Mutex;
 
+    use lock_core::backend::kit::lock;
     use lock_memory::MemoryBackend;
 
     static BY_NAME: Mutex<BTreeMap<String, MemoryBackend>> = Mutex::new(BTreeMap::new());
 
     fn open(target: &Target<'_>) -> Result<Member, BackendError> {
         let name = target.url.trim_end_matches('/').to_owned();
-        let mut stores = BY_NAME.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stores = lock(&BY_NAME);
         Ok(Member {
             backend: Arc::new(stores.entry(name).or_default().client()),
             set_up: None,

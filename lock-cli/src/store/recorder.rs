@@ -2,10 +2,11 @@
 //! release, and why the latest renewal failed, for the message of a lost lock.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
 use fencelock::backend::Role;
+use fencelock::backend::kit::lock;
 use fencelock::{
     AcquireRequest, Attempt, BackendError, Capabilities, Holder, LockBackend, LockKey, Owner,
     Ownership, RenewRequest, Wakeups,
@@ -44,7 +45,7 @@ impl Recorder {
     }
 
     fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.record)
     }
 }
 

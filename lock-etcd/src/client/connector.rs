@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{
-    Connect, CredentialsSource, Resolver, first_to_answer, warn, within,
+    Connect, CredentialsSource, Resolver, first_to_answer, lock, warn, within,
 };
 use lock_core::backend::plaintext_password;
 use lock_core::{BackendError, BackendErrorKind};
@@ -257,7 +257,7 @@ impl Connect for Connector {
         members.rotate_left(self.preferred.load(Ordering::Relaxed));
         // A member that is down must not hide that the others have no leader.
         let failures = &Mutex::new(BTreeMap::new());
-        let failures = || failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let failures = || lock(failures);
         let open = |(index, member): (usize, Member)| async move {
             let opened = self.open(&member, login).await;
             match &opened {

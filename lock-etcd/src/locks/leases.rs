@@ -9,9 +9,10 @@
 //! by itself, or serves the next attempt. Keeping it alive needs no disk, unlike a new one.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use lock_core::backend::kit::lock;
 use lock_core::{BackendError, Moment};
 
 use crate::client::messages::{LeaseGrant, LeaseTimeToLive};
@@ -94,7 +95,7 @@ impl Leases {
     }
 
     fn spares(&self) -> MutexGuard<'_, VecDeque<Spare>> {
-        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.spares)
     }
 
     /// Gives a lease its whole `ttl` again. Returns whether it still exists.

@@ -1,11 +1,12 @@
 //! Access tokens that outlive a request and its client, so that a slow token service costs no lock.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::Moment;
+use lock_core::backend::kit::lock;
 use object_store::{CredentialProvider, Result};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -45,7 +46,7 @@ impl<T: Send + Sync + 'static> Tokens<T> {
         let task = Handle::current().spawn(async move {
             let token = source.get_credential().await?;
             let entry = (Arc::clone(&token), Moment::now());
-            *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(entry);
+            *lock(&last) = Some(entry);
             Ok(token)
         });
         task.await.map_err(|error| object_store::Error::Generic {
@@ -60,11 +61,7 @@ impl<T: Send + Sync + 'static> CredentialProvider for Tokens<T> {
     type Credential = T;
 
     async fn get_credential(&self) -> Result<Arc<T>> {
-        let last = self
-            .last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let last = lock(&self.last).clone();
         let fetch = self.fetch();
         match last.filter(|(_, returned)| returned.elapsed() < GRACE) {
             Some((last, _)) => Ok(timeout(PATIENCE, fetch)

@@ -3,13 +3,14 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use lock_core::BackendError;
+use lock_core::backend::kit::lock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_postgres::{AsyncMessage, Client, Error, Statement};
@@ -79,7 +80,7 @@ impl ClientConnection {
     }
 
     fn prepared(&self) -> MutexGuard<'_, HashMap<u64, Statement>> {
-        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.prepared)
     }
 
     /// If the wait for a synchronous standby is cancelled, the server only warns, and a failover

@@ -14,9 +14,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{Open, PendingReply, Reconnecting};
+use lock_core::backend::kit::{AbortOnDrop, Open, PendingReply, Reconnecting};
 use lock_core::{BackendError, Moment};
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 pub(crate) use self::renewals::renew;
@@ -65,9 +64,6 @@ struct Slot {
 /// Counts a request in the load of its slot.
 struct Load<'a>(&'a Slot);
 
-/// Ends a task when it is dropped.
-pub(crate) struct Task<T>(pub(crate) JoinHandle<T>);
-
 impl Connections {
     pub(crate) fn new(server: Server, runtime: SharedRuntime) -> Arc<Self> {
         let slot = || Slot {
@@ -87,8 +83,8 @@ impl Connections {
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
-    ) -> Task<T> {
-        Task(self.runtime.handle().spawn(task))
+    ) -> AbortOnDrop<T> {
+        AbortOnDrop(self.runtime.handle().spawn(task))
     }
 
     /// Waits until a connection is open. If this fails, nothing was sent.
@@ -113,7 +109,7 @@ impl Connections {
         if let Route::Own = route {
             let own = Reconnecting::on(self.runtime.clone(), self.server.clone());
             if let Ok(session) = own.get().await {
-                return self.spawn(request(session)).output().await;
+                return output(self.spawn(request(session))).await;
             }
         }
         let load = Load::new(self.choose(route));
@@ -129,7 +125,7 @@ impl Connections {
             pending: Some(pending),
             session: &session,
         };
-        let answer = self.spawn(request(Arc::clone(&session))).output().await;
+        let answer = output(self.spawn(request(Arc::clone(&session)))).await;
         if let Some(pending) = waiting.pending.take() {
             pending.finish();
         }
@@ -258,15 +254,8 @@ impl Drop for Load<'_> {
     }
 }
 
-impl<T> Task<Result<T, Failure>> {
-    async fn output(mut self) -> Result<T, Failure> {
-        let ended = |_| Err(BackendError::unknown("the task of the request has ended").into());
-        (&mut self.0).await.unwrap_or_else(ended)
-    }
-}
-
-impl<T> Drop for Task<T> {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// The answer of the task that runs a request.
+async fn output<T>(task: AbortOnDrop<Result<T, Failure>>) -> Result<T, Failure> {
+    let ended = |_| Err(BackendError::unknown("the task of the request has ended").into());
+    task.await.unwrap_or_else(ended)
 }

@@ -10,12 +10,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use lock_core::backend::kit::AbortOnDrop;
 use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::{Lent, Task};
+use super::Lent;
 use crate::driver::Row;
 use crate::error::Failure;
 use crate::statement::{Argument, Text};
@@ -39,7 +40,7 @@ pub(super) struct Renewals(Mutex<HashMap<u64, Weak<Batch>>>);
 struct Batch {
     /// Is closed when the batch is sent.
     requests: mpsc::UnboundedSender<Request>,
-    _task: Task<()>,
+    _task: AbortOnDrop,
 }
 
 /// Runs a statement that renews entries, for a caller that waits for `patience` from `since`.
@@ -73,7 +74,7 @@ fn open_batch(session: &Lent, text: Arc<Text>) -> Arc<Batch> {
     let open = newest.upgrade().filter(|it| !it.requests.is_closed());
     open.unwrap_or_else(|| {
         let (requests, queue) = mpsc::unbounded_channel();
-        let _task = Task(Handle::current().spawn(send(Arc::clone(session), text, queue)));
+        let _task = AbortOnDrop(Handle::current().spawn(send(Arc::clone(session), text, queue)));
         let batch = Arc::new(Batch { requests, _task });
         *newest = Arc::downgrade(&batch);
         batch

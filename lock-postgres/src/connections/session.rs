@@ -7,12 +7,12 @@
 use std::collections::HashSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use lock_core::BackendError;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::Connect;
+use lock_core::backend::kit::{Connect, lock};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -222,7 +222,7 @@ impl Session {
     }
 
     fn is_first_use(&self, text: &Text) -> bool {
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = lock(&self.used);
         used.insert(text.hash)
     }
 

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use lock_core::backend::kit::{Batches, Combiner};
+use lock_core::backend::kit::{AbortOnDrop, Batches, Combiner};
 use lock_core::{BackendError, Holder, LockKey, Moment, Ownership, Renew, RenewRequest};
 
 pub(crate) use self::attempts::{Queueing, read_place};
 use self::found::Found;
-use crate::connections::{FURTHER, Route, Task};
+use crate::connections::{FURTHER, Route};
 use crate::database::{Database, Transport};
 use crate::driver::Row;
 use crate::error::{Failure, row_is_locked, unexpected_answer};
@@ -39,7 +39,7 @@ pub(crate) struct Store {
     /// Whether the last attempt was exclusive, and no short release has missed since. A miss costs
     /// a round trip.
     expects_short_release: AtomicBool,
-    _cleaning: Option<Task<()>>,
+    _cleaning: Option<AbortOnDrop>,
 }
 
 impl Store {

@@ -3,10 +3,11 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use lock_core::backend::kit::lock;
 use lock_core::{BackendError, Moment};
 
+use crate::not_applied;
 use crate::store::{RecordStore, Stamp};
-use crate::{lock, not_applied};
 
 /// How long a sample is used before the next one is taken.
 pub(super) const SAMPLE_LASTS: Duration = Duration::from_secs(60);

@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::kit::lock;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockKey, Moment, Owner, Ownership, RenewRequest, Wakeups,
@@ -19,9 +20,9 @@ use lock_core::{
 
 use crate::check::{self, CheckError};
 use crate::format::Notes;
+use crate::not_applied;
 use crate::rules::{LockState, Now, Step};
 use crate::store::RecordStore;
-use crate::{lock, not_applied};
 use cache::Cache;
 pub(crate) use clock::at_fastest;
 use clock::{Span, StoreClock};

@@ -4,6 +4,7 @@ use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::backend::kit::lock;
 use lock_core::{BackendError, BackendErrorKind, LockKey, Moment, Owner};
 use tokio::time::sleep;
 
@@ -13,7 +14,7 @@ use super::view::{OwnWrite, View};
 use crate::format::{Notes, Record, StoredEntry, WRITES_KEPT, conflict, millis_rounded_up};
 use crate::rules::{LockState, Now, Step, stranger};
 use crate::store::{Draft, ForeignWrite, RecordStore, Stamp, Stored};
-use crate::{lock, not_applied, random_id};
+use crate::{not_applied, random_id};
 
 /// After so many refused writes, a request fails.
 const MAX_ROUNDS: u32 = 100;

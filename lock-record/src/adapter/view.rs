@@ -11,11 +11,11 @@
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
+use lock_core::backend::kit::lock;
 use lock_core::{Moment, Owner};
 
 use super::clock::{Span, at_fastest};
 use crate::format::{Notes, Record, StoredEntry};
-use crate::lock;
 use crate::rules::{Entry, LockState, Remaining};
 
 /// One version of a record, as this client has read or written it.

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{Connect, Open, Reconnecting};
+use lock_core::backend::kit::{AbortOnDrop, Connect, Open, Reconnecting};
 use lock_core::{BackendError, Moment};
-use tokio::task::JoinSet;
 
 /// How many requests a backend sends at the same time. Each needs a connection of its own.
 pub const REQUESTS_AT_ONCE: usize = 32;
@@ -35,11 +34,9 @@ where
 {
     let client = pool.get().await?;
     let pending = pool.pending_reply(&client, Moment::now());
-    let mut task = JoinSet::new();
-    task.spawn_on(request(Arc::clone(&client)), runtime.handle());
-    let answer = task.join_next().await.and_then(Result::ok);
-    let panicked = || Err(BackendError::unknown("the store's client has panicked"));
-    let answer = answer.unwrap_or_else(panicked);
+    let task = AbortOnDrop(runtime.handle().spawn(request(Arc::clone(&client))));
+    let panicked = |_| Err(BackendError::unknown("the store's client has panicked"));
+    let answer = task.await.unwrap_or_else(panicked);
     // An error can be the end of the request's own time limit.
     if answer.is_ok() {
         pending.finish();

@@ -5,11 +5,12 @@
 //! the holder and the remaining time.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use lock_core::backend::kit::lock;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, Holder, Moment, Owner,
     Ownership, RenewRequest,
@@ -177,7 +178,7 @@ impl<C: Client> Native<C> {
     }
 
     fn probe_slot(&self) -> MutexGuard<'_, Option<SubscribeProbe>> {
-        self.probe.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.probe)
     }
 
     /// The probe that no attempt has seen the result of yet, or a new one.

@@ -9,10 +9,11 @@ mod node;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_core::backend::kit::lock;
 
 use self::node::{Node, PendingNode, Wait};
 use super::resent::stop_repeated_release;
@@ -310,12 +311,11 @@ impl<C: Client> Cluster<C> {
     }
 
     pub(super) fn slots(&self) -> MutexGuard<'_, SlotMap> {
-        let slots = self.info.slots.lock();
-        slots.unwrap_or_else(PoisonError::into_inner)
+        lock(&self.info.slots)
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -8,11 +8,11 @@ use std::collections::HashMap;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::kit::{PerRuntime, Quoted};
+use lock_core::backend::kit::{PerRuntime, Quoted, lock};
 use lock_core::{AcquireRequest, BackendError, Deadline, LockKey, Moment, Wakeup};
 
 pub(crate) use self::parking::Parking;
@@ -53,7 +53,7 @@ impl<C: Client> Registries<C> {
     async fn current(&self, channel: &str) -> Result<Arc<WakeupRegistry<C>>, BackendError> {
         let node = self.deployment.node_of(channel).await?;
         let nodes = self.nodes.get(Mutex::default)?;
-        let mut nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = lock(&nodes);
         if let Some(registry) = nodes.get(&node) {
             return Ok(Arc::clone(registry));
         }
@@ -118,7 +118,7 @@ impl<C: Client> RedisWakeups<C> {
     /// Remembers a `waiter` that leaves its queue. If it is woken later, `leave_again` is called.
     pub(crate) fn remember_left(&self, waiter: &str, leave_again: impl FnOnce() + Send + 'static) {
         if let Some(number) = number(waiter) {
-            let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut left = lock(&self.left);
             left.push_front((number, Box::new(leave_again)));
             left.truncate(MAX_LEFT);
         }
@@ -174,7 +174,7 @@ impl<C: Client> RedisWakeups<C> {
         let Ok(nodes) = self.registries.nodes.get(Mutex::default) else {
             return false;
         };
-        let nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = lock(&nodes);
         let mut channels = channels.iter();
         channels.all(|channel| nodes.values().any(|node| condition(node, channel)))
     }

@@ -2,12 +2,12 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use lock_core::BackendError;
-use lock_core::backend::kit::{Subscribers, Subscription};
+use lock_core::backend::kit::{Subscribers, Subscription, lock};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::subscriptions::{self, Subscribe};
@@ -91,7 +91,7 @@ impl<C: Client> WakeupRegistry<C> {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Wakes the waiters of `channel` that this message is for: see `lua/queue.lua`.
@@ -122,7 +122,7 @@ impl<C: Client> WakeupRegistry<C> {
         drop(state);
         // Perhaps it has left, and a late copy of an attempt has put it back.
         let left = self.left.upgrade().and_then(|left| {
-            let mut left = left.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut left = lock(&left);
             let index = left.iter().position(|(gone, _)| *gone == number)?;
             left.remove(index)
         });
