@@ -15,7 +15,7 @@ use mysql_common::packets::{
 use tokio::net::TcpStream;
 
 use crate::error::{Failure, READ_ONLY};
-use crate::tls::Tls;
+use crate::tls::{self, Tls};
 use crate::url::{Mode, Url};
 use crate::wire::{Stream, Wire, unexpected};
 
@@ -47,8 +47,8 @@ impl Login {
         let security = &self.url.tls;
         match (security.mode, &security.ca, &security.cert) {
             (Mode::Disabled, ..) => Ok(None),
-            (Mode::Preferred, None, None) => Ok(Tls::load(security).ok()),
-            _ => Tls::load(security).map(Some).map_err(invalid_url),
+            (Mode::Preferred, None, None) => Ok(tls::load(security).ok()),
+            _ => tls::load(security).map(Some).map_err(invalid_url),
         }
     }
 
@@ -127,10 +127,10 @@ impl Login {
                 wire.send(SslRequest::new(flags, MAX_PACKET, UTF8MB4))
                     .await?;
                 let stream = tls.wrap(&self.url.server.host, wire.stream).await;
-                wire.stream = stream.map_err(|error| {
+                wire.stream = Box::new(stream.map_err(|error| {
                     of_tls(error.to_string())
                         .with_advice("check ssl-ca and the name in the certificate")
-                })?;
+                })?);
             }
             None if requires_tls => return Err(of_tls("the server offers no TLS".into()).into()),
             None => {}

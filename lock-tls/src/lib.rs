@@ -9,6 +9,7 @@
 //!
 //! This crate never installs a provider, because that would change other libraries' connections.
 
+mod connector;
 mod verifier;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
+pub use crate::connector::Connector;
 use crate::verifier::Verifier;
 
 /// Why TLS cannot be used, and what the user can do.

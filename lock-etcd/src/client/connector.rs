@@ -24,7 +24,7 @@ use super::connection::Connection;
 use super::error::{Effect, classify, root_cause};
 use super::keys::Keys;
 use super::messages::{Authenticate, LeaseTimeToLive};
-use super::tls::Tls;
+use super::tls::{self, Tls};
 use crate::url::{Member, Url, invalid};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ impl Connector {
             return Err(invalid("write both user and password, or neither"));
         }
         if let Some(files) = &url.tls {
-            Tls::load(files)?;
+            tls::load(files)?;
         } else if source.is_some() || url.password.is_some() {
             let members = url.members.iter();
             let remote = members.filter(|member| !plaintext_password::is_local(&member.host));
@@ -128,7 +128,7 @@ impl Connector {
             }
         }
         // The files could be read before, so they may be in the middle of a rotation.
-        let tls = self.url.tls.as_ref().map(Tls::load).transpose();
+        let tls = self.url.tls.as_ref().map(tls::load).transpose();
         Ok(Login {
             tls: tls.map_err(|error| BackendError::transient(error.to_string()))?,
             user: password.map(|password| Authenticate { name, password }),

@@ -10,12 +10,12 @@ use crate::url::TlsFiles;
 
 pub(super) enum Tls {}
 
-impl Tls {
-    pub(super) fn load(_: &TlsFiles) -> Result<Self, BackendError> {
-        let advice = "etcds:// needs the feature `tls` of fencelock, or `tls-ring` of lock-etcd";
-        Err(BackendError::new(BackendErrorKind::Unsupported, advice))
-    }
+pub(super) fn load(_: &TlsFiles) -> Result<Tls, BackendError> {
+    let advice = "etcds:// needs the feature `tls` of fencelock, or `tls-ring` of lock-etcd";
+    Err(BackendError::new(BackendErrorKind::Unsupported, advice))
+}
 
+impl Tls {
     pub(super) fn wrap(&self, _: &str, _: TcpStream) -> Ready<io::Result<TcpStream>> {
         ready(Err(io::ErrorKind::Unsupported.into()))
     }
