@@ -6,7 +6,6 @@
 //! Only exclusive attempts without a place in the wait queue can join, and releases. If such an
 //! attempt finds the lock busy, it is sent again alone, and gets the whole answer.
 
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -21,13 +20,22 @@ use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
 
-/// For tests: with `always`, single requests are batches too, and with `never` there are none.
-static FORCED: LazyLock<Option<bool>> =
-    LazyLock::new(|| match std::env::var("FENCELOCK_BATCHES").as_deref() {
+/// Whether a test forces batches on or off. With `always`, single requests are batches too, and
+/// with `never` there are none.
+#[cfg(feature = "test-util")]
+fn forced() -> Option<bool> {
+    static FORCED: std::sync::OnceLock<Option<bool>> = std::sync::OnceLock::new();
+    *FORCED.get_or_init(|| match std::env::var("FENCELOCK_BATCHES").as_deref() {
         Ok("always") => Some(true),
         Ok("never") => Some(false),
         _ => None,
-    });
+    })
+}
+
+#[cfg(not(feature = "test-util"))]
+const fn forced() -> Option<bool> {
+    None
+}
 
 /// Which requests go out together.
 pub(super) struct Batches {
@@ -67,7 +75,7 @@ impl Batches {
     }
 
     fn admits(&self, request: &PendingRequest<'_>) -> bool {
-        FORCED.unwrap_or(!request.is_alone()) && !self.is_refused.load(Ordering::Relaxed)
+        forced().unwrap_or(!request.is_alone()) && !self.is_refused.load(Ordering::Relaxed)
     }
 }
 
@@ -149,7 +157,7 @@ impl<C: Client> Backend<C> {
     /// Sends one script call for a batch.
     async fn send_together(self, group: Group, requests: Vec<(LockKey, Owner)>) -> Vec<Answer> {
         // An attempt that is sent alone needs no second request if the lock is busy.
-        if requests.len() == 1 && FORCED.is_none() {
+        if requests.len() == 1 && forced().is_none() {
             return vec![Ok(None)];
         }
         let locks = requests.iter().map(|(key, _)| key);
