@@ -88,6 +88,10 @@ impl FredBackend {
     /// because renewals would wait behind that and come too late. Do not pass a client that
     /// subscribes over RESP2 either. It can send nothing else, so every request fails permanently.
     ///
+    /// **Warning:** A reply over the application's client may take 1.9 s, whatever the client's
+    /// settings say. If the server answers more slowly, each renewal fails and all locks are lost.
+    /// Use [`connect`](Self::connect) for a server that can be this slow.
+    ///
     /// # Errors
     ///
     /// [`Invalid`](BackendErrorKind::Invalid) for a client without a reconnect policy, because it

@@ -70,6 +70,11 @@ impl RedisBackend {
     ///
     /// Waiters are not woken but poll, and a connection that does not answer
     /// is not replaced: both need connections of our own. Prefer [`connect`](Self::connect).
+    ///
+    /// **Warning:** The manager's response timeout applies to all requests, and redis-rs sets it to
+    /// 500 ms by default. If the server answers more slowly, each renewal fails and all locks are
+    /// lost. Create the manager with `ConnectionManagerConfig::set_response_timeout(None)`: each
+    /// operation on a lock has a timeout of its own.
     #[must_use]
     pub fn from_manager(manager: ConnectionManager) -> Self {
         // A manager never sends a request twice.
@@ -84,6 +89,9 @@ impl RedisBackend {
     ///
     /// **Warning:** A `MultiplexedConnection` is never
     /// repaired. When it breaks, this backend stops working.
+    ///
+    /// **Warning:** The connection's response timeout applies, as with `from_manager`. Create the
+    /// connection with `AsyncConnectionConfig::set_response_timeout(None)`.
     #[must_use]
     pub fn from_connection(
         connection: impl ConnectionLike + Clone + Send + Sync + 'static,
