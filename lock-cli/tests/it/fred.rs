@@ -48,15 +48,21 @@ fn each_client_sees_and_releases_the_locks_of_the_other() {
 
 #[test]
 fn a_waiter_of_one_client_gets_the_lock_after_the_other() {
-    let stage = Stage::new();
-    let [fred, redis] = urls(&stage);
-    for (ours, theirs) in [(&fred, &redis), (&redis, &fred)] {
-        let holder = Tool::start(with(stage.run("", "touch held; sleep 1"), ours));
+    for (ours, theirs) in [(0, 1), (1, 0)] {
+        let stage = Stage::new();
+        let [ours, theirs] = [ours, theirs].map(|client| urls(&stage)[client].clone());
+        let hold = "touch held; until [ -e stop ]; do sleep 0.02; done; rm held";
+        let holder = Tool::start(with(stage.run("", hold), &ours));
         eventually("it is held", || stage.path("held").exists());
-        std::fs::remove_file(stage.path("held")).unwrap();
-        let waiting = with(stage.run("--wait 60s", "exit 5"), theirs);
-        assert_eq!(code(waiting), 5);
-        assert_eq!(holder.code(), 0);
+        let follow = "if [ -e held ]; then touch overlap; fi; exit 5";
+        let waiter = Tool::start(with(stage.run("--wait 60s", follow), &theirs));
+        let has_overlapped = || stage.path("overlap").exists();
+        eventually("the waiter waits", || {
+            stage.waiters() > 0 || has_overlapped()
+        });
+        std::fs::write(stage.path("stop"), "").unwrap();
+        assert_eq!((holder.code(), waiter.code()), (0, 5));
+        assert!(!has_overlapped(), "both clients held the lock");
         assert!(!stage.is_held());
     }
 }
