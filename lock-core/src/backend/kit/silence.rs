@@ -4,8 +4,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
-
 use super::lock;
 use crate::runtime::clock::Moment;
 
@@ -70,8 +68,7 @@ impl Silence {
     /// Notes that a request has no reply, and that its caller gave up. Returns whether the
     /// connection counts as lost.
     pub fn continues(&self, sent: &Moment) -> bool {
-        // The clock panics while a thread is being destroyed.
-        let now = Handle::try_current().map_or(*sent, |_| Moment::now());
+        let now = Moment::now();
         let mut given_up = lock(&self.given_up);
         self.has_begun.store(true, Ordering::Relaxed);
         let is_second = given_up.is_some_and(|first| sent.until(&first).is_zero());

@@ -3,6 +3,10 @@
 //! A connection without replies may be dead, or its server may be slow. Then a login, with its
 //! several round trips, is slower still. So a silent connection is only *suspect*: another one is
 //! opened beside it, and requests use the suspect one if that takes long.
+//!
+//! A suspect connection is closed when its successor is open. Without a successor, it is closed
+//! only when it counts as dead, and requests then wait for the login. One stall of the server must
+//! not have this effect: the connection may be the only one that the client can get in time.
 
 use std::fmt::{self, Display};
 use std::future::poll_fn;
@@ -24,10 +28,12 @@ use crate::runtime::threads::SharedRuntime;
 use crate::runtime::timer;
 use crate::types::error::BackendError;
 
-/// A suspect connection is closed if another request has waited this long in vain.
-const DEAD_AFTER: Duration = Duration::from_secs(5);
+/// A request that is given up after this time is overdue. A suspect connection is dead after two
+/// overdue requests in a row. Requests that were in flight together count as one, because one stall
+/// delays them all.
+const OVERDUE_AFTER: Duration = Duration::from_secs(5);
 
-/// It is also closed if callers with shorter timeouts have got no reply for this long.
+/// It is also dead if callers with shorter timeouts have got no reply for this long.
 const LONGEST_SUSPICION: Duration = Duration::from_secs(30);
 
 /// How many attempts to open one connection run at the same time.
@@ -107,11 +113,24 @@ pub struct Open<T> {
     connection: T,
     silence: Silence,
     is_suspect: AtomicBool,
+    /// When the first overdue request since the last reply was given up.
+    first_overdue: Mutex<Option<Moment>>,
 }
 
 impl<T> Open<T> {
     fn is_suspect(&self) -> bool {
         self.is_suspect.load(Ordering::Relaxed)
+    }
+
+    /// Notes that a request which was `sent` at this moment is given up. Returns whether it is the
+    /// second overdue one in a row.
+    fn is_overdue_again(&self, sent: &Moment) -> bool {
+        let now = Moment::now();
+        if sent.until(&now) < OVERDUE_AFTER {
+            return false;
+        }
+        let first = *lock(&self.first_overdue).get_or_insert(now);
+        sent.until(&first).is_zero()
     }
 }
 
@@ -173,9 +192,8 @@ impl<C: Connect> Reconnecting<C> {
     ///
     /// # Errors
     ///
-    /// The error of [`Connect::connect`]. Also a transient error if the operation timeout of an
-    /// attempt, a release or an inspection ends first: a request that was never sent has no unknown
-    /// outcome.
+    /// The error of [`Connect::connect`]. Also a transient error if the timeout that lock-core has
+    /// for the call ends first: a request that was never sent has no unknown outcome.
     ///
     /// # Cancel safety
     ///
@@ -220,11 +238,18 @@ impl<C: Connect> Reconnecting<C> {
     }
 
     /// How much longer requests wait for the successor of a suspect connection, if there is one.
+    ///
+    /// They wait for about as long as the last login took. If that would make a request overdue,
+    /// they do not wait at all: a renewal would have no time left for the connection that may work.
     fn time_to_replace(&self) -> Option<Duration> {
         let (now, mut state) = (Moment::now(), lock(&self.0.state));
         let suspect = self.usable(&state).filter(|open| open.is_suspect())?;
+        let login = suspect.silence.limit();
+        if login >= OVERDUE_AFTER {
+            return Some(Duration::ZERO);
+        }
         let since = state.replacing_since.get_or_insert(now);
-        Some(suspect.silence.limit().saturating_sub(since.until(&now)))
+        Some(login.saturating_sub(since.until(&now)))
     }
 
     async fn result_of(
@@ -315,6 +340,7 @@ impl<C: Connect> Slot<C> {
             connection,
             silence: Silence::after_opening(start.elapsed()),
             is_suspect: AtomicBool::new(false),
+            first_overdue: Mutex::new(None),
         }))
     }
 }
@@ -345,6 +371,7 @@ impl<C: Connect> PendingReply<'_, C> {
         self.open.silence.end();
         if self.open.is_suspect() {
             self.open.is_suspect.store(false, Ordering::Relaxed);
+            *lock(&self.open.first_overdue) = None;
         }
         self.ignore();
     }
@@ -358,17 +385,13 @@ impl<C: Connect> PendingReply<'_, C> {
 
 impl<C: Connect> Drop for PendingReply<'_, C> {
     fn drop(&mut self) {
-        // The clock panics while a thread is being destroyed.
-        let is_dead = || {
-            current_runtime().is_ok()
-                && (self.sent.elapsed() >= DEAD_AFTER
-                    || self.open.silence.duration() >= LONGEST_SUSPICION)
-        };
-        if self.open.silence.continues(&self.sent)
-            && self.open.is_suspect.swap(true, Ordering::Relaxed)
-            && is_dead()
-        {
-            self.reconnecting.discard(self.open);
+        let open = self.open;
+        if !open.silence.continues(&self.sent) {
+            return;
+        }
+        open.is_suspect.store(true, Ordering::Relaxed);
+        if open.is_overdue_again(&self.sent) || open.silence.duration() >= LONGEST_SUSPICION {
+            self.reconnecting.discard(open);
         }
     }
 }

@@ -17,6 +17,8 @@ struct Server {
     refuses: AtomicBool,
     /// Whether a login that begins now never ends.
     hangs: AtomicBool,
+    /// Whether a login takes 18 s: six round trips of 3 s.
+    is_distant: AtomicBool,
     /// The connections up to this one are closed.
     closed: AtomicU32,
 }
@@ -35,7 +37,8 @@ impl Connect for Server {
         if self.hangs.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
-        sleep(OPENING).await;
+        let is_distant = self.is_distant.load(Ordering::SeqCst);
+        sleep(if is_distant { 18 * SECOND } else { OPENING }).await;
         if self.refuses.load(Ordering::SeqCst) {
             return Err(BackendError::transient("refused"));
         }
@@ -154,10 +157,57 @@ async fn a_silent_connection_is_used_until_it_is_replaced_or_dead() {
     connection.pending_reply(&open, Moment::now()).finish();
     assert!(connection.current().is_some(), "a reply ends the suspicion");
     for _ in 0..2 {
-        assert_eq!(give_up(&connection, DEAD_AFTER).await, 1);
+        assert_eq!(give_up(&connection, OVERDUE_AFTER).await, 1);
     }
     timeout(60 * SECOND, connection.get()).await.unwrap_err();
     assert_eq!(connection.connector().attempts.load(Ordering::SeqCst), 6);
+}
+
+/// An open connection to a server at which all further logins hang.
+async fn only_connection() -> Reconnecting<Server> {
+    let connection = Reconnecting::new(Server::default());
+    connection.get().await.unwrap();
+    connection.connector().hangs.store(true, Ordering::SeqCst);
+    connection
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_stall_does_not_close_the_only_connection() {
+    let connection = only_connection().await;
+    for _ in 0..3 {
+        give_up(&connection, 2 * SECOND).await;
+        tokio::join!(
+            give_up(&connection, 6 * SECOND),
+            give_up(&connection, 9 * SECOND)
+        );
+        let open = timeout(SECOND, connection.get()).await;
+        let open = open.expect("the connection is closed").unwrap();
+        connection.pending_reply(&open, Moment::now()).finish();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_requests_close_a_dead_connection_too() {
+    let (connection, start) = (only_connection().await, Moment::now());
+    let request = || timeout(3 * SECOND, give_up(&connection, 2 * SECOND));
+    while request().await.is_ok() {
+        assert!(start.elapsed() < LONGEST_SUSPICION + 3 * SECOND);
+    }
+    assert!(start.elapsed() > LONGEST_SUSPICION);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_use_a_suspect_connection_at_once_if_logins_are_slow() {
+    let connection = Reconnecting::new(Server::default());
+    let is_distant = &connection.connector().is_distant;
+    is_distant.store(true, Ordering::SeqCst);
+    for _ in 0..2 {
+        give_up(&connection, 2 * SECOND).await;
+    }
+    assert!(connection.current().is_none());
+    assert_eq!(timeout(OPENING, number(&connection)).await, Ok(1));
+    sleep(19 * SECOND).await;
+    assert_ne!(number(&connection).await, 1, "it is not replaced");
 }
 
 #[tokio::test(start_paused = true)]
