@@ -108,8 +108,7 @@ impl Drop for Subscription {
                 .store
                 .update_waiters(&self.key, |waiters| waiters.unsubscribe(self.place));
         };
-        // The waker of the next waiter may panic, and so does tokio's clock in destructors of
-        // thread-locals. The subscription is removed before that.
+        // The waker of the next waiter may panic. The subscription is removed before that.
         let _ = catch_unwind(AssertUnwindSafe(unsubscribe));
     }
 }

@@ -56,12 +56,9 @@ struct SilenceWatch<'a> {
 
 impl Drop for SilenceWatch<'_> {
     fn drop(&mut self) {
-        // The clock panics while a thread is being destroyed.
-        let is_early =
-            || Handle::try_current().is_ok() && self.sent.elapsed() < self.pool.latency();
         match self.pending.take() {
             Some(pending) if self.pool.replies() != self.replies => pending.finish(),
-            Some(pending) if is_early() => pending.ignore(),
+            Some(pending) if self.sent.elapsed() < self.pool.latency() => pending.ignore(),
             unanswered => drop(unanswered),
         }
     }

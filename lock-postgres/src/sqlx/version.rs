@@ -243,8 +243,7 @@ impl Connection for Remote {
 
     fn is_on_time(&self) -> bool {
         let pace = self.pace.borrow();
-        // The clock panics while a thread is being destroyed.
-        Handle::try_current().is_ok() && pace.sent.elapsed() < pace.latency.mul_f64(1.25)
+        pace.sent.elapsed() < pace.latency.mul_f64(1.25)
     }
 
     fn is_closed(&self) -> bool {
