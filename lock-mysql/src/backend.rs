@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use lock_core::BackendError;
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{CredentialsSource, Reconnecting, warn};
+use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Reconnecting, warn};
 use lock_record::RecordBackend;
 
-use crate::login::Login;
+use crate::login::{LOGIN_TIMEOUT, Login};
 use crate::pool::Server;
 use crate::store::Rows;
 use crate::table::{DEFINITION, Table};
@@ -129,7 +129,11 @@ impl MysqlBackendBuilder {
                 "the password for {url} is not protected: add ssl-mode=required"
             ));
         }
-        let login = Login { url, credentials };
+        let login = Login {
+            url,
+            credentials,
+            timeout: LoginTimeout::growing(LOGIN_TIMEOUT),
+        };
         login.tls()?;
         let no_thread = || BackendError::transient("the system has no thread left");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;

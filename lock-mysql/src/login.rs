@@ -4,7 +4,9 @@ use std::io;
 use std::time::Duration;
 
 use lock_core::backend::BackendErrorCause;
-use lock_core::backend::kit::{CredentialsSource, Resolver, first_to_answer, invalid_url, within};
+use lock_core::backend::kit::{
+    CredentialsSource, LoginTimeout, Resolver, first_to_answer, invalid_url,
+};
 use lock_core::{BackendError, BackendErrorKind};
 use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin as _, Context};
 use mysql_common::constants::CapabilityFlags as Flags;
@@ -19,7 +21,8 @@ use crate::tls::{self, Tls};
 use crate::url::{Mode, Url};
 use crate::wire::{Stream, Wire, unexpected};
 
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// The first limit of a login. It grows after a timeout.
+pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The time after which another login starts beside one that may hang.
 pub(crate) const PACE: Duration = Duration::from_secs(3);
@@ -39,6 +42,7 @@ const UTF8MB4: u8 = 45;
 pub(crate) struct Login {
     pub(crate) url: Url,
     pub(crate) credentials: Option<CredentialsSource>,
+    pub(crate) timeout: LoginTimeout,
 }
 
 impl Login {
@@ -61,7 +65,8 @@ impl Login {
             user.clone_from(&self.url.user);
         }
         let login = async { Ok(self.dial(&user, &password).await?) };
-        within(LOGIN_TIMEOUT, login).await.map_err(|error| {
+        let timed_out = |limit| BackendError::transient(format!("no answer within {limit:?}"));
+        self.timeout.run(login, timed_out).await.map_err(|error| {
             // No request was sent, and the next credentials or certificates may be right.
             let kind = match (error.kind(), &self.credentials) {
                 (kind @ BackendErrorKind::Permanent, None) => kind,

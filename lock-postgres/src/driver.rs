@@ -13,11 +13,12 @@ use crate::statement::{Argument, Text};
 /// Gets the messages that a connection listens to: the sender's process, and the payload.
 pub(crate) type OnMessage = Box<dyn FnMut(i64, &str) + Send>;
 
-/// How long one address may take to accept a connection, unless the URL says otherwise.
+/// The time after which another login starts beside one that hangs, unless the URL has a
+/// `connect_timeout`.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long opening a connection may take, unless the URL has a `connect_timeout`. A server that
-/// sleeps while it is not used needs several seconds.
+/// sleeps while it is not used needs several seconds. The limit grows after a timeout.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Opens connections to one database. It displays the hosts, without secrets.

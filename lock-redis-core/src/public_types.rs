@@ -181,9 +181,9 @@ macro_rules! public_types {
             /// Behind Sentinel this includes finding the primary, for which the sentinels have half
             /// of the time.
             ///
-            /// By default, opening may take
-            /// 10 s. A request fails after
-            /// one second then, and opening goes on for the next request.
+            /// By default, opening may take 10 s, and up to 40 s after timeouts. A request fails
+            /// after one second then, and opening goes on for the next request. A limit that is
+            /// set here never grows.
             pub const fn with_connect_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.connect_timeout = timeout;
                 self.0.settings.connection_wait = timeout;

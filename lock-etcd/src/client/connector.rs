@@ -12,12 +12,11 @@ use futures_util::future::join_all;
 use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{
-    Connect, CredentialsSource, Resolver, first_to_answer, lock, warn, within,
+    Connect, CredentialsSource, LoginTimeout, Resolver, first_to_answer, lock, warn, within,
 };
 use lock_core::backend::plaintext_password;
 use lock_core::{BackendError, BackendErrorKind};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::connection::Connection;
@@ -27,6 +26,7 @@ use super::messages::{Authenticate, LeaseTimeToLive};
 use super::tls::{self, Tls};
 use crate::url::{Member, Url, invalid};
 
+/// The first limit of a login. It grows after a timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The next address is tried after a fifth of this. A lock with a ttl of 10 s must find another
@@ -41,6 +41,7 @@ pub(crate) struct Connector {
     preferred: AtomicUsize,
     /// The id of the cluster of the last connection, or 0.
     cluster: AtomicU64,
+    login_timeout: LoginTimeout,
 }
 
 /// What all attempts for one connection share.
@@ -67,6 +68,7 @@ impl Connector {
             credentials: source,
             preferred: AtomicUsize::new(0),
             cluster: AtomicU64::new(0),
+            login_timeout: LoginTimeout::growing(CONNECT_TIMEOUT),
         })
     }
 
@@ -147,7 +149,7 @@ impl Connector {
             Ok(connection)
         };
         let opened = first_to_answer(&addresses, PACE, open, is_final).await;
-        opened.map_err(|error| error.unwrap_or_else(|| self.no_answer()))
+        opened.map_err(|error| error.unwrap_or_else(|| self.no_answer(PACE)))
     }
 
     async fn greet(
@@ -210,8 +212,8 @@ impl Connector {
         }
     }
 
-    fn no_answer(&self) -> BackendError {
-        let why = format!("no answer within {CONNECT_TIMEOUT:?}");
+    fn no_answer(&self, limit: Duration) -> BackendError {
+        let why = format!("no answer within {limit:?}");
         BackendError::transient(format!("cannot connect to {self}: {why}"))
     }
 }
@@ -269,7 +271,8 @@ impl Connect for Connector {
             opened
         };
         let opening = first_to_answer(&members, PACE, open, is_final);
-        match timeout(CONNECT_TIMEOUT, opening).await.unwrap_or(Err(None)) {
+        let limit = self.login_timeout.get();
+        match self.login_timeout.run(opening, |_| None).await {
             Ok(connection) => {
                 self.warn_of_other_cluster(&connection);
                 Ok(connection)
@@ -279,12 +282,16 @@ impl Connect for Connector {
                 let all: Vec<_> = failures().values().cloned().collect();
                 Err(BackendError::new(error.kind(), all.join("; ")).with_cause(error.known_cause()))
             }
-            Err(None) => Err(self.no_answer()),
+            Err(None) => Err(self.no_answer(limit)),
         }
     }
 
     fn is_usable(&self, connection: &Connection) -> bool {
         !connection.is_closed()
+    }
+
+    fn hedge_after(&self) -> Option<Duration> {
+        (self.login_timeout.get() > CONNECT_TIMEOUT).then_some(CONNECT_TIMEOUT)
     }
 }
 

@@ -13,6 +13,7 @@ mod conformance;
 mod etcdctl;
 mod keys;
 mod late_copies;
+mod latency;
 mod members;
 mod network;
 mod queue;

@@ -9,6 +9,7 @@
 
 mod conformance;
 mod deployment;
+mod latency;
 mod operations;
 mod support;
 #[cfg(feature = "tls-ring")]

@@ -13,7 +13,7 @@ use futures_util::stream::{self, StreamExt as _};
 use lock_core::__plaintext_password as plaintext_password;
 use lock_core::BackendError;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::{CredentialsSource, Resolver, first_to_answer, warn};
+use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Resolver, first_to_answer, warn};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Error, NoTls, Socket};
@@ -53,7 +53,7 @@ pub(crate) struct Connector {
     credentials: Option<CredentialsSource>,
     password_file: Option<PasswordFile>,
     /// The time limit of one address.
-    login_timeout: Duration,
+    login_timeout: LoginTimeout,
     /// The index of the host that has answered last.
     last_host: AtomicUsize,
 }
@@ -109,10 +109,10 @@ impl Connector {
         if config.get_application_name().is_none() {
             config.application_name("fencelock");
         }
-        let login_timeout = config.get_connect_timeout().copied();
-        if login_timeout.is_none() {
-            config.connect_timeout(CONNECT_TIMEOUT);
-        }
+        let login_timeout = match config.get_connect_timeout() {
+            Some(limit) => LoginTimeout::fixed(*limit),
+            None => LoginTimeout::growing(LOGIN_TIMEOUT),
+        };
         if config.get_tcp_user_timeout().is_none() {
             config.tcp_user_timeout(LOST_AFTER);
         }
@@ -130,7 +130,7 @@ impl Connector {
             second_mode: None,
             credentials: None,
             password_file: None,
-            login_timeout: login_timeout.unwrap_or(LOGIN_TIMEOUT),
+            login_timeout,
             last_host: AtomicUsize::new(0),
         }
     }
@@ -204,7 +204,11 @@ impl Connector {
         if is_socket {
             address.ssl_mode(SslMode::Disable);
         }
-        self.in_time(async {
+        if address.get_connect_timeout().is_none() {
+            // This limits only the TCP handshake.
+            address.connect_timeout(self.login_timeout.step());
+        }
+        let login = async {
             let mut error = match (self.connect)(address.clone())?.await {
                 Ok(opened) => return Ok(opened),
                 Err(error) => error,
@@ -237,18 +241,23 @@ impl Connector {
                 error,
                 self.credentials.is_some(),
             ))
-        })
-        .await
+        };
+        let timed_out = |limit| self.no_answer(limit);
+        self.login_timeout.run(login, timed_out).await
     }
 
-    /// Limits the time of a step of connecting.
+    /// Limits the time of a step before or after the login.
     async fn in_time<T>(
         &self,
         step: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
-        let limit = self.login_timeout;
-        let timed_out = |_| self.cannot_connect(&format_args!("no answer within {limit:?}"));
+        let limit = self.login_timeout.get();
+        let timed_out = |_| self.no_answer(limit);
         tokio::time::timeout(limit, step).await.map_err(timed_out)?
+    }
+
+    fn no_answer(&self, limit: Duration) -> BackendError {
+        self.cannot_connect(&format_args!("no answer within {limit:?}"))
     }
 
     fn cannot_connect(&self, why: &dyn fmt::Display) -> BackendError {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lock_core::BackendError;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::{Connect, lock};
+use lock_core::backend::kit::{Connect, keep_hedging, lock};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -86,7 +86,7 @@ impl Server {
     }
 
     /// Opens a connection on the current runtime. If this fails, nothing was sent.
-    pub(crate) async fn open(&self, on_message: OnMessage) -> Result<Session, BackendError> {
+    async fn open(&self, on_message: OnMessage) -> Result<Session, BackendError> {
         let epoch = *self.0.epoch.borrow();
         Ok(Session {
             epoch,
@@ -97,6 +97,16 @@ impl Server {
             connection: self.0.driver.open(on_message).await?,
             server: self.clone(),
         })
+    }
+
+    /// Opens a connection for wake-ups. Each login gets its own function for the messages.
+    pub(crate) async fn open_for_messages(
+        &self,
+        on_message: impl Fn() -> OnMessage,
+    ) -> Result<Session, BackendError> {
+        // Beside the first login, only one runs: waiters poll until the connection is open.
+        let pause = self.0.driver.connect_timeout();
+        keep_hedging(pause, 2, || self.open(on_message())).await
     }
 
     pub(crate) async fn open_for_requests(&self) -> Result<Session, BackendError> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::BackendErrorCause;
+use lock_core::backend::kit::LoginTimeout;
 use lock_core::{BackendError, BackendErrorKind, Moment};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -27,7 +28,11 @@ use crate::{PostgresBackend, SqlxPool, TransactionSource};
 
 impl SqlxPool for PgPool {
     fn backend(&self) -> Result<PostgresBackend, BackendError> {
-        PostgresBackend::own(Sibling(self.clone()), TableName::default())
+        let sibling = Sibling {
+            pool: self.clone(),
+            login_timeout: LoginTimeout::growing(LOGIN_TIMEOUT),
+        };
+        PostgresBackend::own(sibling, TableName::default())
     }
 }
 
@@ -45,17 +50,20 @@ impl TransactionSource for &PgPool {
 }
 
 /// Opens connections beside those of the application's pool.
-struct Sibling(PgPool);
+struct Sibling {
+    pool: PgPool,
+    login_timeout: LoginTimeout,
+}
 
 impl Sibling {
     /// Only a listener notices that an idle connection is closed, so each connection is one.
     async fn connect(&self) -> Result<Owned, Error> {
         // The text of a statement contains owners.
-        let options = (*self.0.connect_options())
+        let options = (*self.pool.connect_options())
             .clone()
             .disable_statement_logging();
         let pool = self
-            .0
+            .pool
             .options()
             .clone()
             .min_connections(0)
@@ -63,7 +71,7 @@ impl Sibling {
         let pool = pool
             .idle_timeout(None)
             .max_lifetime(None)
-            .acquire_timeout(LOGIN_TIMEOUT);
+            .acquire_timeout(self.login_timeout.get());
         let mut listener = PgListener::connect_with(&pool.connect_lazy_with(options)).await?;
         listener.eager_reconnect(false);
         Ok(Owned(Some(listener)))
@@ -80,7 +88,8 @@ impl Driver for Sibling {
         let transient =
             |why: &dyn fmt::Display| self.cannot_connect(BackendErrorKind::Transient, why);
         let owned = self
-            .connect()
+            .login_timeout
+            .run(self.connect(), |_| Error::PoolTimedOut)
             .await
             .map_err(|error| match (refusal(&error), error) {
                 (Some(it), _) => self
@@ -133,7 +142,7 @@ impl Driver for Sibling {
 
 impl fmt::Display for Sibling {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let options = self.0.connect_options();
+        let options = self.pool.connect_options();
         match options.get_socket() {
             Some(folder) => write!(f, "{}:{}", folder.display(), options.get_port()),
             None => write!(f, "{}:{}", options.get_host(), options.get_port()),

@@ -25,6 +25,7 @@ mod databases;
 mod disk;
 mod fixture;
 mod hosts;
+mod latency;
 mod migration;
 mod neighbours;
 mod processes;

@@ -1,14 +1,14 @@
 //! Opening one connection to a server whose host is known.
 
 use futures_util::stream::BoxStream;
-use lock_core::backend::kit::hedged;
+use lock_core::backend::kit::keep_hedging;
 
 use crate::connect::addresses::connect_to_any;
 use crate::connect::endpoint::Endpoint;
 use crate::driver::{ChannelKind, Client, Event};
 use crate::errors::failure::Failure;
 
-/// One login a second, for the default connect timeout.
+/// How many logins run at once: one a second, for the default connect timeout.
 const MAX_LOGINS: usize = 10;
 
 /// A connection for subscriptions, and what comes over it.
@@ -64,7 +64,7 @@ where
         1
     };
     // Each login looks the name up again.
-    let opened = hedged(pause, logins, || connect_to_any(endpoint, open_one)).await;
+    let opened = keep_hedging(pause, logins, || connect_to_any(endpoint, open_one)).await;
     if endpoint.credentials.is_some() {
         opened.map_err(Failure::with_new_credentials)
     } else {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lock_core::__plaintext_password::is_local;
 use lock_core::BackendError;
-use lock_core::backend::kit::{CredentialsSource, Resolver};
+use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Resolver};
 
 use crate::errors::failure::{Failure, FailureKind};
 
@@ -42,6 +42,8 @@ pub struct Endpoint<S> {
     pub tls: bool,
     /// How long connecting may take.
     pub connect_timeout: Duration,
+    /// Gives each login its `connect_timeout`, which grows after a timeout unless the user set it.
+    pub login_timeout: LoginTimeout,
     /// How long a request waits for a connection that is being opened.
     pub connection_wait: Duration,
     /// How long a reply may take.
@@ -105,7 +107,8 @@ impl<S: Clone> Endpoint<S> {
         }
     }
 
-    /// The same with the credentials that the application returns now.
+    /// The same for a login that begins now: with the credentials that the application returns, and
+    /// with the current time limit.
     pub(crate) async fn authenticated(&self) -> Result<Self, Failure> {
         let mut endpoint = self.clone();
         if let Some(credentials) = &self.credentials {
@@ -117,6 +120,7 @@ impl<S: Clone> Endpoint<S> {
             }
             endpoint.password = Some(password);
         }
+        endpoint.connect_timeout = self.login_timeout.get();
         Ok(endpoint)
     }
 

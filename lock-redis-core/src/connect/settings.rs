@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use lock_core::backend::kit::{CredentialsSource, Resolver};
+use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Resolver};
 
 /// How long opening a connection may take, unless the builder says otherwise. This is enough at a
-/// round trip of 400 ms, also with TLS and behind Sentinel.
+/// round trip of 400 ms, also with TLS and behind Sentinel. After a timeout, this limit grows
+/// by half, up to 40 s.
 pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a request waits for a connection, unless the builder sets a connect timeout. The wait
@@ -46,6 +47,18 @@ pub struct Settings<S> {
     pub credentials: Option<CredentialsSource>,
     /// The client library's own settings.
     pub library: S,
+}
+
+impl<S> Settings<S> {
+    /// The time limit of logins. Only a connect timeout of the builder makes a request wait for the
+    /// whole login, and such a limit is fixed.
+    pub(crate) fn login_timeout(&self) -> LoginTimeout {
+        if self.connection_wait < self.connect_timeout {
+            LoginTimeout::growing(self.connect_timeout)
+        } else {
+            LoginTimeout::fixed(self.connect_timeout)
+        }
+    }
 }
 
 impl<S: Default> Default for Settings<S> {

@@ -2,9 +2,8 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryFutureExt as _};
 use lock_core::BackendError;
 
 use super::sentinel::{Sentinels, Switch};
@@ -42,7 +41,7 @@ impl<C: Client> Server<C> {
                 }
             }
         };
-        self.within(server.connect_timeout, connecting).await
+        self.in_time(connecting).await
     }
 
     /// Opens a connection for subscriptions within the connect timeout. Its events end when the
@@ -63,7 +62,7 @@ impl<C: Client> Server<C> {
                 }
             }
         };
-        self.within(server.connect_timeout, connecting).await
+        self.in_time(connecting).await
     }
 
     /// How to connect to the server. Behind Sentinel the address is not the server's.
@@ -80,16 +79,20 @@ impl<C: Client> Server<C> {
         authenticated.map_err(|failure| cannot_connect(&self.to_string(), &failure))
     }
 
-    async fn within<T>(
+    async fn in_time<T>(
         &self,
-        timeout: Duration,
         connecting: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, BackendError> {
-        match tokio::time::timeout(timeout, connecting).await {
-            Ok(result) => result.map_err(|failure| cannot_connect(&self.to_string(), &failure)),
-            Err(_) if self.endpoint().tls => Err(no_tls_connection_within(self, timeout)),
-            Err(_) => Err(no_connection_within(self, timeout)),
-        }
+        let endpoint = self.endpoint();
+        let connecting = connecting.map_err(|failure| cannot_connect(&self.to_string(), &failure));
+        let timed_out = |limit| {
+            if endpoint.tls {
+                no_tls_connection_within(self, limit)
+            } else {
+                no_connection_within(self, limit)
+            }
+        };
+        endpoint.login_timeout.run(connecting, timed_out).await
     }
 }
 

@@ -23,6 +23,48 @@ pub async fn hedged<T, E, F: Future<Output = Result<T, E>>>(
     max_attempts: usize,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
+    hedge(pause, max_attempts, WhenFull::Wait, attempt).await
+}
+
+/// Like [`hedged`], but attempts go on starting until the first one ends, with at most `at_once` at
+/// the same time. The oldest of the later attempts is dropped to make room.
+///
+/// So the first attempt can have a long time limit, for a distant server, and a server that returns
+/// after an outage is still found within `pause`.
+///
+/// # Errors
+///
+/// The error of the first attempt.
+///
+/// # Cancel safety
+///
+/// All attempts are dropped.
+pub async fn keep_hedging<T, E, F: Future<Output = Result<T, E>>>(
+    pause: Duration,
+    at_once: usize,
+    attempt: impl Fn() -> F,
+) -> Result<T, E> {
+    let when_full = if at_once > 1 {
+        WhenFull::Replace
+    } else {
+        WhenFull::Wait
+    };
+    hedge(pause, at_once, when_full, attempt).await
+}
+
+/// What happens after a pause if no further attempt may run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenFull {
+    Wait,
+    Replace,
+}
+
+async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
+    pause: Duration,
+    at_once: usize,
+    when_full: WhenFull,
+    attempt: impl Fn() -> F,
+) -> Result<T, E> {
     let mut attempts = Vec::new();
     loop {
         let (is_first, next) = (attempts.is_empty(), attempt());
@@ -33,22 +75,27 @@ pub async fn hedged<T, E, F: Future<Output = Result<T, E>>>(
             }
             pending().await
         }));
-        let is_last = attempts.len() >= max_attempts;
+        let is_full = attempts.len() >= at_once;
         let first = poll_fn(|context| {
             let mut polled = attempts.iter_mut().map(|it| it.as_mut().poll(context));
             polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
         });
-        if is_last {
+        if is_full && when_full == WhenFull::Wait {
             return first.await;
         }
         if let Some(result) = timer::timeout(pause, first).await {
             return result;
+        }
+        if is_full {
+            drop(attempts.remove(1));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::runtime::clock::Moment;
 
@@ -70,5 +117,19 @@ mod tests {
             let result = hedged(Duration::from_secs(2), 4, login).await;
             assert_eq!((result, start.elapsed().as_secs()), expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn logins_keep_starting_while_the_first_one_hangs() {
+        let (start, running) = (Moment::now(), &Arc::new(()));
+        let login = || async move {
+            let running = Arc::clone(running);
+            assert!(Arc::strong_count(&running) <= 1 + 3);
+            let is_up = start.elapsed().as_secs() >= 40;
+            timer::sleep(Duration::from_secs(if is_up { 1 } else { 60 })).await;
+            is_up.then_some(()).ok_or(())
+        };
+        let result = keep_hedging(Duration::from_secs(2), 3, login).await;
+        assert_eq!((result, start.elapsed().as_secs()), (Ok(()), 41));
     }
 }

@@ -5,7 +5,8 @@
 //! | [`Reconnecting`] | opens a connection once for all callers, and replaces it when it is closed, silent or demoted |
 //! | [`PerRuntime`] | keeps a value, such as a connection, for each tokio runtime |
 //! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
-//! | [`hedged`] | starts another login beside one that hangs |
+//! | [`hedged`], [`keep_hedging`] | start another login beside one that hangs |
+//! | [`LoginTimeout`] | limits the time of a login, and gives the next one more after a timeout |
 //! | [`within`] | limits the time of an operator's call |
 //! | [`UrlParts`], [`HostPort`] | split a URL, and keep its password out of errors |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
@@ -30,6 +31,7 @@ mod combiner;
 mod credentials;
 mod files;
 mod hedging;
+mod login_timeout;
 mod operators;
 mod per_runtime;
 mod reconnecting;
@@ -45,7 +47,8 @@ pub use self::batches::{Batches, PendingRequest};
 pub use self::combiner::Combiner;
 pub use self::credentials::CredentialsSource;
 pub use self::files::read_credentials_file;
-pub use self::hedging::hedged;
+pub use self::hedging::{hedged, keep_hedging};
+pub use self::login_timeout::LoginTimeout;
 pub use self::operators::{OPERATOR_TIMEOUT, within};
 pub use self::per_runtime::{PerRuntime, current_runtime};
 pub use self::reconnecting::{Connect, Open, PendingReply, Reconnecting};

@@ -146,6 +146,7 @@ pub(crate) fn parse<S: Clone>(
         may_fall_back,
         tls,
         connect_timeout: settings.connect_timeout,
+        login_timeout: settings.login_timeout(),
         connection_wait: settings.connection_wait,
         response_timeout: settings.response_timeout,
         probe_timeout: settings.probe_timeout,

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::hedging::hedged;
+use super::hedging::keep_hedging;
 use super::lock;
 use super::per_runtime::current_runtime;
 use super::silence::Silence;
@@ -44,7 +44,8 @@ pub trait Connect: Display + Send + Sync + 'static {
     /// An open connection.
     type Connection: Send + Sync + 'static;
 
-    /// Opens a connection to a server that can grant locks. This needs a time limit of its own.
+    /// Opens a connection to a server that can grant locks. This needs a time limit of its own,
+    /// such as a [`LoginTimeout`](super::LoginTimeout).
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, BackendError>> + Send;
 
     /// Whether `connection` may get another request: it is not known to be closed, or to lead to a
@@ -52,7 +53,7 @@ pub trait Connect: Display + Send + Sync + 'static {
     fn is_usable(&self, connection: &Self::Connection) -> bool;
 
     /// The time after which another attempt to connect starts beside one that may hang, up to five
-    /// in all. The first success counts, or the error of the first attempt. Default: `None`, for a
+    /// at once. The first success counts, or the error of the first attempt. Default: `None`, for a
     /// single attempt.
     fn hedge_after(&self) -> Option<Duration> {
         None
@@ -322,7 +323,7 @@ impl<C: Connect> Reconnecting<C> {
 impl<C: Connect> Slot<C> {
     async fn open(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
         let result = match self.connector.hedge_after() {
-            Some(pause) => hedged(pause, MAX_LOGINS, || self.connect()).await,
+            Some(pause) => keep_hedging(pause, MAX_LOGINS, || self.connect()).await,
             None => self.connect().await,
         };
         let mut state = lock(&self.state);

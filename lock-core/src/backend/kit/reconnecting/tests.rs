@@ -160,7 +160,8 @@ async fn a_silent_connection_is_used_until_it_is_replaced_or_dead() {
         assert_eq!(give_up(&connection, OVERDUE_AFTER).await, 1);
     }
     timeout(60 * SECOND, connection.get()).await.unwrap_err();
-    assert_eq!(connection.connector().attempts.load(Ordering::SeqCst), 6);
+    connection.connector().hangs.store(false, Ordering::SeqCst);
+    timeout(4 * SECOND, number(&connection)).await.unwrap();
 }
 
 /// An open connection to a server at which all further logins hang.
