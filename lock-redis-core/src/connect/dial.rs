@@ -28,10 +28,7 @@ pub(crate) async fn subscriber<C: Client>(
     endpoint: &Endpoint<C::Settings>,
     channels: ChannelKind,
 ) -> Result<Subscription<C>, Failure> {
-    let open = |mut server: Endpoint<_>| async move {
-        server.response_timeout = server.probe_timeout;
-        C::subscriber(&server, channels).await
-    };
+    let open = |server: Endpoint<_>| async move { C::subscriber(&server, channels).await };
     let (subscription, _) = open_any(endpoint, open).await?;
     Ok(subscription)
 }

@@ -21,3 +21,22 @@ async fn a_lazy_client_connects_in_the_end() {
     };
     timeout(150 * SECOND, connects).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_slow_confirmation_keeps_the_connection_for_subscriptions() {
+    let server = RedisServer::start();
+    let proxy = TcpProxy::start(server.port());
+    let url = format!("redis://{}", proxy.address());
+    let backend = Backend::builder(url).connect_lazy().unwrap();
+    let (wakeups, near) = (backend.wakeups().unwrap(), key("near"));
+    eventually("a subscription", async || {
+        wakeups.subscribe(&near, None).await.is_ok()
+    })
+    .await;
+    let before = proxy.connections();
+    proxy.set_delay(1100 * MS);
+    let mut wakeup = wakeups.subscribe(&key("far"), None).await.unwrap();
+    server.cli(&["PUBLISH", "{far}:fencelock:wake", ""]);
+    soon("a wake-up", wakeup.notified()).await;
+    assert_eq!(proxy.connections(), before);
+}
