@@ -53,6 +53,7 @@ impl LockBackend for PostgresBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
             .with_fencing(true)
+            .with_merged_renewals(true)
             .with_wakeups(self.listener.is_some())
             .with_order(self.listener.is_some())
             .with_shared(true)

@@ -7,7 +7,7 @@ use lock_core::BackendError;
 use lock_core::backend::kit::lock;
 
 use crate::client::Borrowed;
-use crate::connections::{Connections, Lent, Route, renew};
+use crate::connections::{Connections, Lent, Route};
 use crate::driver::Row;
 use crate::error::{Failure, code};
 use crate::statement::{Argument, Layout, Statement, TableName, Text};
@@ -50,7 +50,7 @@ impl Database {
         lock(&self.state)
     }
 
-    pub(crate) fn pipelines(&self) -> bool {
+    fn pipelines(&self) -> bool {
         match &self.transport {
             Transport::Own(connections) => connections.server.pipelines(),
             Transport::Borrowed(_) => true,
@@ -91,9 +91,7 @@ impl Database {
                 let pipelines = self.pipelines();
                 let request = |session: Lent| async move {
                     match route {
-                        Route::Renewal { since, patience } if !pipelines => {
-                            renew(session, text, arguments, (since, patience)).await
-                        }
+                        Route::Renewal if !pipelines => session.renew(&text, &arguments).await,
                         _ => session.run(&text, &arguments).await,
                     }
                 };

@@ -5,7 +5,6 @@
 //! the background, and closed when they are idle. No request waits for them, or fails without them.
 
 mod abandoned;
-mod renewals;
 mod session;
 mod turns;
 
@@ -18,7 +17,6 @@ use lock_core::backend::kit::{AbortOnDrop, Open, PendingReply, Reconnecting};
 use lock_core::{BackendError, Moment};
 use tokio::time::sleep;
 
-pub(crate) use self::renewals::renew;
 pub(crate) use self::session::{Server, Session};
 use crate::error::Failure;
 
@@ -36,7 +34,7 @@ pub(crate) enum Route {
     Any,
     /// The first one. It has at most one other request while further ones are open, so renewals do
     /// not wait behind many grants.
-    Renewal { since: Moment, patience: Duration },
+    Renewal,
     /// A new one, if the server allows that: for a request that takes long.
     Own,
 }
@@ -137,7 +135,7 @@ impl Connections {
     }
 
     fn choose(self: &Arc<Self>, route: Route) -> &Slot {
-        if matches!(route, Route::Renewal { .. }) && self.first.is_open() {
+        if matches!(route, Route::Renewal) && self.first.is_open() {
             return &self.first;
         }
         let open = || self.slots().filter(|slot| slot.is_open());

@@ -17,7 +17,6 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::abandoned::AbandonedSessions;
-use super::renewals::Renewals;
 use super::turns::Turns;
 use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage, Row};
 use crate::error::{Failure, code};
@@ -41,8 +40,7 @@ struct Shared {
 /// An open connection of our own.
 pub(crate) struct Session {
     pub(crate) connection: Box<dyn Connection>,
-    pub(super) renewals: Renewals,
-    pub(super) turns: Turns,
+    turns: Turns,
     epoch: Epoch,
     /// The hashes of the statements that had their first use. The server may still lack them: the
     /// request may have been dropped, or a pooler may have changed the session.
@@ -90,7 +88,6 @@ impl Server {
         let epoch = *self.0.epoch.borrow();
         Ok(Session {
             epoch,
-            renewals: Renewals::default(),
             turns: Turns::default(),
             used: Mutex::default(),
             is_abandoned: AtomicBool::new(false),
@@ -179,11 +176,17 @@ impl Session {
         self.send(text, arguments).await
     }
 
-    pub(super) async fn send(
+    /// Renews on a connection without pipelining, ahead of the other statements that wait for it.
+    pub(crate) async fn renew(
         &self,
         text: &Text,
         arguments: &[Argument],
     ) -> Result<Vec<Row>, Failure> {
+        let _turn = self.turns.for_renewals(&*self.connection).await;
+        self.send(text, arguments).await
+    }
+
+    async fn send(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure> {
         let unanswered = Unanswered(self);
         let rows = match self.connection.as_direct() {
             Some(direct) => direct.run(text, arguments).await,

@@ -9,10 +9,9 @@ mod releases;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use lock_core::backend::kit::{AbortOnDrop, Batches, Combiner};
-use lock_core::{BackendError, Holder, LockKey, Moment, Ownership, Renew, RenewRequest};
+use lock_core::{BackendError, Holder, LockKey, Ownership, Renew, RenewRequest};
 
 pub(crate) use self::attempts::{Queueing, read_place};
 use self::found::Found;
@@ -57,16 +56,12 @@ impl Store {
         })
     }
 
+    /// Renews any number of entries in one statement, and so with one commit.
     pub(crate) async fn renew(
         &self,
         renewals: &[RenewRequest<'_>],
     ) -> Result<Vec<Result<Ownership, BackendError>>, Failure> {
         self.database.ready().await?;
-        let patience = renewals.iter().filter_map(|one| one.patience).min();
-        let route = Route::Renewal {
-            since: Moment::now(),
-            patience: patience.unwrap_or(Duration::MAX),
-        };
         let renew = |statement| {
             let arguments = vec![
                 Argument::array(renewals, |one| one.key.into()),
@@ -74,25 +69,13 @@ impl Store {
                 Argument::array(renewals, |one| one.ttl.into()),
                 Argument::array(renewals, |one| Flag(one.how == Renew::Exactly)),
             ];
-            self.database.run(route, statement, arguments)
+            self.database.run(Route::Renewal, statement, arguments)
         };
-        let rows = if self.database.pipelines() {
-            // Skipping locked rows at once would fail renewals that only meet another client's
-            // attempt. So a row that stays locked delays the others once, by 50 ms.
-            match renew(&statement::RENEW).await {
-                Err(failure) if failure.is_conflict() => renew(&statement::RENEW_UNLOCKED).await?,
-                rows => rows?,
-            }
-        } else {
-            // The statement has the renewals of all callers, and a locked row would fail them all.
-            let mut rows = renew(&statement::RENEW_UNLOCKED).await?;
-            if rows.iter().any(|row| matches!(ownership(row), Ok(None))) {
-                match renew(&statement::RENEW).await.map_err(BackendError::from) {
-                    Err(error) if !error.may_have_been_applied() => {}
-                    again => rows = again?,
-                }
-            }
-            rows
+        // Skipping locked rows at once would fail renewals that only meet another client's attempt.
+        // So a row that stays locked delays the others once, by 50 ms.
+        let rows = match renew(&statement::RENEW).await {
+            Err(failure) if failure.is_conflict() => renew(&statement::RENEW_UNLOCKED).await?,
+            rows => rows?,
         };
         let answer = |row| ownership(row)?.ok_or_else(row_is_locked);
         Ok(rows.iter().map(answer).collect())

@@ -26,13 +26,6 @@ impl Argument {
     pub(crate) fn array<T>(items: &[T], value: impl Fn(&T) -> Self) -> Self {
         Self::Array(items.iter().map(value).collect())
     }
-
-    pub(crate) fn into_items(self) -> Vec<Self> {
-        match self {
-            Self::Array(items) => items,
-            single => vec![single],
-        }
-    }
 }
 
 impl From<&LockKey> for Argument {

@@ -30,6 +30,7 @@ mod migration;
 mod neighbours;
 mod processes;
 mod queue;
+mod renewals;
 mod schemas;
 mod starvation;
 mod support;

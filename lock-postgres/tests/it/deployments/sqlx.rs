@@ -109,11 +109,9 @@ async fn the_first_attempt_and_release_of_a_connection_take_one_round_trip_each(
 }
 
 #[tokio::test]
-async fn renewals_that_wait_for_the_connection_share_a_request_and_get_their_own_answers() {
+async fn concurrent_renewals_get_their_own_answers() {
     let (server, _) = server_and_client().await;
-    let proxy = TcpProxy::start(server.port());
-    let url = format!("postgres://postgres@{}/postgres", proxy.address());
-    let backend = PostgresBackend::from_sqlx(&pool(&url)).unwrap();
+    let backend = PostgresBackend::from_sqlx(&pool(&server.url())).unwrap();
     let me = owner();
     take(&backend, &key("mine"), &me).await;
     take(&backend, &key("theirs"), &owner()).await;
@@ -122,8 +120,7 @@ async fn renewals_that_wait_for_the_connection_share_a_request_and_get_their_own
         ("theirs", Ownership::Taken),
         ("free", Ownership::Absent),
     ];
-    proxy.set_delay(100 * MS);
-    let (before, mut callers) = (proxy.round_trips(), JoinSet::new());
+    let mut callers = JoinSet::new();
     for caller in 0..30 {
         let own = rows.into_iter().cycle().skip(caller).take(1 + caller % 4);
         let (keys, expected): (Vec<_>, Vec<_>) = own.map(|(name, it)| (key(name), it)).unzip();
@@ -140,7 +137,6 @@ async fn renewals_that_wait_for_the_connection_share_a_request_and_get_their_own
         });
     }
     callers.join_all().await;
-    assert!(proxy.round_trips() - before < 10);
 }
 
 /// Holds 200 locks for longer than their ttl, while another transaction runs `other`. Returns the
