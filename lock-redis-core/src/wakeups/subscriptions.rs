@@ -151,7 +151,7 @@ impl<C: Client> Task<C> {
 struct Session<'a, C: Client> {
     task: &'a mut Task<C>,
     subscriber: C::Subscriber,
-    /// The subscriptions that had no waiters at the last tick.
+    /// The subscriptions that have had no waiters since the last tick.
     unused: HashSet<String>,
     /// Ends when subscriptions that failed are to be tried again.
     retry: Option<Pin<Box<Sleep>>>,
@@ -202,6 +202,8 @@ impl<C: Client> Session<'_, C> {
                     if count == 0 {
                         return Ok(Break(()));
                     }
+                    // A wait can begin and end between two ticks.
+                    was_idle = false;
                     self.handle_commands(std::mem::take(&mut commands)).await?;
                 }
                 () = ended(&mut self.retry) => self.subscribe_missing().await?,
@@ -280,6 +282,7 @@ impl<C: Client> Session<'_, C> {
         };
         let mut wanted: HashMap<String, Vec<Answer>> = HashMap::new();
         for Subscribe(channel, answer) in commands {
+            self.unused.remove(&channel);
             if registry.is_active(&channel) {
                 drop(answer.send(Ok(())));
             } else {

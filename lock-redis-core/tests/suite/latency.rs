@@ -40,3 +40,21 @@ async fn a_slow_confirmation_keeps_the_connection_for_subscriptions() {
     soon("a wake-up", wakeup.notified()).await;
     assert_eq!(proxy.connections(), before);
 }
+
+/// A waiter loses its turn while it logs in and subscribes, which takes many round trips.
+#[tokio::test]
+async fn short_waits_keep_their_subscription_and_its_connection() {
+    let (server, backend) = server_and_client().await;
+    let wakeups = backend.wakeups().unwrap();
+    for _ in 0..4 {
+        drop(wakeups.subscribe(&key("k"), None).await.unwrap());
+        let pings = calls(&server, "ping");
+        // The connection is checked every 5 s, and has no waiter then.
+        jump_ahead(6 * SECOND).await;
+        eventually("a check", async || {
+            calls(&server, "ping") > pings || subscribers(&server, "k") == 0
+        })
+        .await;
+        assert_eq!(subscribers(&server, "k"), 1);
+    }
+}
