@@ -46,3 +46,7 @@ fn futures<U: AsRef<str> + Send>(url: U, connector: Connector, store: &Store, ke
     sends::<Result<Vec<Finding>, LockError>>(store.check(key.prefix()));
     sends::<Result<LockDetails, BackendError>>(store.details(key));
 }
+
+fn from_backend<B: ForceRelease>(backend: B) -> Store {
+    Store::from_backend(backend)
+}

@@ -1,4 +1,4 @@
-//! The deployment cases of lock-testkit, and the other tools that the third release added. The
+//! The deployment cases of lock-testkit, with their proxy and servers, and related tools. The
 //! `Deployment` has each item that has no default, and no other.
 
 use std::net::SocketAddr;
@@ -40,6 +40,7 @@ types! {
     TcpProxy: ;
 }
 
+const _: u32 = Network::ROUND_TRIPS;
 const _: Gap = Gap::Clock;
 const _: WallClock = || Duration::ZERO;
 const _: fn(Case) = Case::run::<Network>;
@@ -62,6 +63,7 @@ functions! {
         silence: fn(&TcpProxy),
         cut: fn(&TcpProxy),
         redirect: fn(&TcpProxy, SocketAddr),
+        connections: fn(&TcpProxy) -> usize,
         round_trips: fn(&TcpProxy) -> usize,
     }
 }
@@ -85,6 +87,14 @@ fn late_copy(proxy: &TcpProxy, needle: impl AsRef<[u8]>) {
     sends::<()>(copy.deliver());
 }
 
+fn stall(proxy: &TcpProxy, needle: impl AsRef<[u8]>) -> LateCopy {
+    proxy.stall_next(needle)
+}
+
+fn opt_in() -> impl Iterator<Item = Case> {
+    Case::opt_in()
+}
+
 fn tools<F: Fixture, B: LockBackend>(
     why: impl std::fmt::Display,
     client: impl AsyncFn(WallClock) -> B,
@@ -106,15 +116,15 @@ mod nemesis {
 
 #[cfg(unix)]
 mod servers {
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
     use std::process::Command;
 
     use lock_testkit::server::{
-        Authority, Directory, EtcdCluster, EtcdServer, Identity, PgBouncer, Port, PostgresServer,
-        Process, RedisServer, is_installed,
+        Authority, Directory, EtcdCluster, EtcdServer, Identity, MysqlServer, PgBouncer, Port,
+        PostgresServer, Process, RedisServer, is_installed,
     };
 
-    types! { Directory: ; EtcdCluster: ; EtcdServer: ; Port: ; Process: ; }
+    types! { Directory: ; EtcdCluster: ; EtcdServer: ; MysqlServer: ; Port: ; Process: ; }
 
     const _: fn(&str) -> bool = is_installed;
     const _: fn(&EtcdCluster) -> &[EtcdServer; 3] = |cluster| &cluster.members;
@@ -143,6 +153,16 @@ mod servers {
             restart: fn(&mut EtcdServer),
             pause: fn(&EtcdServer),
             resume: fn(&EtcdServer),
+            grpc_proxy: fn(&EtcdServer) -> EtcdServer,
+        }
+        MysqlServer {
+            start_with: fn(&[&str]) -> MysqlServer,
+            socket: fn(&MysqlServer) -> PathBuf,
+            url: fn(&MysqlServer) -> String,
+            sql: fn(&MysqlServer, &str) -> String,
+            stop: fn(&mut MysqlServer),
+            restart: fn(&mut MysqlServer),
+            set_paused: fn(&MysqlServer, bool),
         }
         PgBouncer { start_with_password: fn(&PostgresServer, &str) -> PgBouncer, }
         Port { free: fn() -> Port, }
@@ -157,13 +177,19 @@ mod servers {
             id: fn(&Process) -> u32,
             is_running: fn(&mut Process) -> bool,
             output: fn(&Process) -> String,
+            set_paused: fn(&Process, bool),
         }
         RedisServer { is_before_redis_7: fn(&RedisServer) -> bool, }
     }
 
     constant! {
         EtcdServer { port(it: &EtcdServer) -> u16; }
+        MysqlServer { port(it: &MysqlServer) -> u16; }
         Port { number(it: &Port) -> u16; }
+    }
+
+    fn behind(proxy: impl FnMut(u16) -> u16) -> EtcdCluster {
+        EtcdCluster::start_behind(proxy)
     }
 
     fn wait(process: &mut Process, is_ready: impl FnMut() -> bool) -> bool {
@@ -216,5 +242,13 @@ cases! {
     }
     passwords {
         new_connections_use_the_rotated_password
+    }
+    refusals {
+        a_waiter_outlasts_refused_logins
+    }
+    slowness {
+        locks_outlast_slow_answers
+        a_stalled_write_does_not_block_its_own_process
+        a_held_lock_outlasts_logins_that_hang
     }
 }

@@ -24,6 +24,7 @@ same! {
     LossHandle, LossReason, Moment, NameWriter<'_>, Owner, Ownership, PassingOn, Place, Released,
     Renew, RenewRequest<'_>, RenewalPolicy, RetryPolicy, StaleToken, Ticket,
     Election, Leader, LeaderWatch, LocalHandoff, LockSet, LockSetGuard, Quorum, Term, Candidate,
+    AnyLock, AnyLockGuard, CandidateObserver,
 }
 
 /// The module `backend`.
@@ -39,7 +40,7 @@ mod for_authors {
         Capabilities, Deadline, Delays, FencingRange, Forced, Grant, KeyHasher, LockKey, Moment,
         NameWriter<'_>, Owner, Ownership, Place, Renew, RenewRequest<'_>, StaleToken,
     }
-    same! { backend, of_core: Role, SharedRuntime }
+    same! { backend, of_core: BackendErrorCause, Role, SharedRuntime }
     same! {
         backend, force:
         Age, Finding, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails,

@@ -19,6 +19,33 @@ impl Fixture for Store {
     }
 }
 
+const _: [bool; 2] = [Store::RECORD_STORE, Store::SKIPS_HEAVY_CASES];
+
+#[allow(
+    unnameable_test_items,
+    reason = "tests in a function compile, and do not run"
+)]
+fn extended<F: Fixture>(fixture: fn() -> F) {
+    use lock_testkit::extended as cases;
+
+    use crate::returns;
+
+    mod generated {
+        lock_testkit::extended_conformance!(crate::fixture::Store);
+    }
+    returns::<()>(cases::random_requests_get_the_answers_of_the_model(
+        fixture(),
+    ));
+    returns::<()>(cases::a_read_sees_the_last_write_of_another_client(
+        fixture(),
+    ));
+    returns::<()>(cases::a_list_has_the_held_locks_of_its_prefix(fixture()));
+    returns::<()>(cases::a_deleted_entry_cannot_replace_the_next_one(fixture()));
+    returns::<()>(cases::a_client_with_a_wrong_clock_gets_no_held_lock(
+        fixture(),
+    ));
+}
+
 /// Cases are public functions, and `conformance!` names the tests of other crates after them.
 /// The list has both names of a case that was renamed.
 #[test]

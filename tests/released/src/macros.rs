@@ -79,6 +79,11 @@ mod jobs {
         Ok(Some(guard.is_held()))
     }
 
+    #[locked("report", once_per = "day", metric_label = "report")]
+    async fn measured() -> Result<Option<()>, LockError> {
+        Ok(Some(()))
+    }
+
     macro_rules! jobs {
         ($($name:ident: $per:tt),*) => {$(
             #[locked("report", once_per = $per)]
@@ -88,6 +93,7 @@ mod jobs {
         )*};
     }
     jobs!(each_minute: "minute", hourly: "hour", weekly: "week", monthly: "month");
+    jobs!(each_quarter_hour: "15m", four_times_a_day: "6h");
 
     fn future() {
         crate::sends::<Result<Option<bool>, LockError>>(daily());

@@ -15,6 +15,7 @@ functions! {
     MemoryBackend {
         new: fn() -> MemoryBackend,
         client: fn(&MemoryBackend) -> MemoryBackend,
+        with_latency: fn(MemoryBackend, Duration) -> MemoryBackend,
         len: fn(&MemoryBackend) -> usize,
         is_empty: fn(&MemoryBackend) -> bool,
         evict: fn(&MemoryBackend, &str) -> bool,

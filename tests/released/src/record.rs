@@ -73,6 +73,7 @@ const _: fn(&str) -> Owner = stranger;
 
 functions! {
     Backend { new: fn(Table) -> Backend, }
+    Draft<'static> { lasts: fn(&Draft<'static>) -> Duration, }
     State {
         new: fn(Option<FencingRange>, Vec<Entry<u8>>, Vec<Waiter>) -> State,
         holder: fn(&State) -> Option<Holder>,
@@ -138,6 +139,7 @@ fn errors(error: BackendError) {
     use CheckError::*;
     is([Store(error), LosesWrite, CreatesTwice, IgnoresVersion]);
     is([SwapsMissing, NotAtomic, WrongStamp, FastClock]);
+    is([CreatesNotAtomically, MixesKeys("how"), CutsRecords]);
 }
 
 fn futures(backend: Backend, key: &LockKey, now: impl Fn() -> Duration + Send + Sync + 'static) {
@@ -146,6 +148,7 @@ fn futures(backend: Backend, key: &LockKey, now: impl Fn() -> Duration + Send + 
     sends::<Vec<Finding>>(Table.diagnose(key));
     sends::<Answer<()>>(backend.sample_clock());
     sends::<Result<(), CheckError>>(backend.check(key.prefix()));
+    sends::<Result<(), CheckError>>(backend.check_extended(key.prefix()));
     is::<Backend>(backend.with_wall_clock(now));
 }
 
@@ -163,4 +166,53 @@ fn renew<'a, F: Future<Output = Answer<Ownership>>>(
     one: impl Fn(&'a RenewRequest<'a>) -> F,
 ) {
     returns::<Vec<Answer<Ownership>>>(lock_record::renew_each(all, one));
+}
+
+/// The published stores use the kit, and accept each later version of lock-record.
+mod kit {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use lock_core::backend::SharedRuntime;
+    use lock_core::backend::kit::{Connect, Open, Reconnecting};
+    use lock_core::{BackendError, ForceRelease, LockBackend, LockKey};
+    use lock_record::kit::{self, Url};
+
+    use super::{Answer, Backend};
+    use crate::returns;
+
+    #[derive(Debug)]
+    struct Wrapper(Arc<Backend>);
+
+    lock_record::forward_backend!(Wrapper);
+
+    types! {
+        Url: Clone;
+        Wrapper: ForceRelease, LockBackend;
+    }
+
+    fields! { Url { scheme: String, name: String, path: String, margin: Option<Duration>, } }
+
+    functions! {
+        Url {
+            parse: fn(&str, &[&str]) -> Answer<Url>,
+            option: for<'a> fn(&'a Url, &str) -> Option<&'a str>,
+        }
+    }
+
+    const _: (usize, Duration) = (kit::REQUESTS_AT_ONCE, kit::REQUEST_LIMIT);
+    const _: fn(&LockKey) -> String = kit::hashed_name;
+    const _: fn(&str) -> bool = kit::is_hashed_name;
+    const _: fn(&'static str) -> BackendError = kit::invalid_url;
+
+    fn send_over<C: Connect, T: Send + 'static, R>(
+        pool: &Reconnecting<C>,
+        runtime: &SharedRuntime,
+        [one, other]: [impl FnOnce(Arc<Open<C::Connection>>) -> R; 2],
+    ) where
+        R: Future<Output = Answer<T>> + Send + 'static,
+    {
+        returns::<Answer<T>>(kit::send_over(pool, runtime, one));
+        returns::<Answer<T>>(lock_record::send_over(pool, runtime, other));
+    }
 }

@@ -1,4 +1,4 @@
-//! lock-etcd, lock-files, lock-kubernetes and lock-object-store.
+//! lock-etcd, lock-files, lock-kubernetes, lock-mysql and lock-object-store.
 
 #[cfg(feature = "etcd")]
 mod etcd {
@@ -68,6 +68,30 @@ mod kubernetes {
         E: Into<BoxError>,
     {
         KubernetesBackend::new(namespace, client, send)
+    }
+}
+
+#[cfg(feature = "mysql")]
+mod mysql {
+    use lock_mysql::lock_core::{BackendError, ForceRelease, LockBackend};
+    use lock_mysql::{MysqlBackend, MysqlBackendBuilder};
+
+    same! { fencelock, lock_mysql: MysqlBackend }
+    types! { MysqlBackend: Clone, ForceRelease, LockBackend; }
+    constant! {
+        MysqlBackend { without_wakeups(it: MysqlBackend) -> MysqlBackend; }
+        MysqlBackendBuilder {
+            with_margin(it: MysqlBackendBuilder, time: std::time::Duration) -> MysqlBackendBuilder;
+        }
+    }
+    builder!(lock_mysql: MysqlBackend, MysqlBackendBuilder);
+    credentials!(MysqlBackendBuilder);
+
+    const _: &str = MysqlBackend::TABLE;
+
+    fn futures<U: AsRef<str> + Send>(url: U, backend: &MysqlBackend) {
+        crate::sends::<Result<MysqlBackend, BackendError>>(MysqlBackend::connect(url));
+        crate::sends::<Result<(), BackendError>>(backend.create_table());
     }
 }
 

@@ -245,7 +245,7 @@ fn observers(observer: &dyn Observer, call: &BackendCall<'_>) {
 types! { Role: Clone, Default, Eq; }
 
 fields! {
-    AcquireRequest<'_> { max_silence: Duration, }
+    AcquireRequest<'_> { max_silence: Duration, park_for: Option<Duration>, }
     Capabilities { role: bool, background: bool, one_machine: bool, pause: Option<Duration>, }
     Grant { is_unordered: bool, }
     Role { is_replica: bool, server_id: Option<String>, }

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use lock_core::{
-    Candidate, Election, FencingToken, Leader, LeaderWatch, LockError, LockKey, LockName, Locks,
-    LossHandle, LossReason, RenewalPolicy, Term,
+    Candidate, CandidateObserver, Election, FencingToken, Leader, LeaderWatch, LockError, LockKey,
+    LockName, Locks, LossHandle, LossReason, RenewalPolicy, Term,
 };
 
 use crate::{returns, sends};
 
 types! {
     Candidate: Clone;
+    CandidateObserver: Clone;
     Election: Clone;
     Leader: Clone, Eq;
     LeaderWatch: Clone;
@@ -21,6 +22,12 @@ functions! {
     Candidate {
         is_leader: fn(&Candidate) -> bool,
         term: fn(&Candidate) -> Option<Term>,
+        has_ended: fn(&Candidate) -> bool,
+        observer: fn(&Candidate) -> CandidateObserver,
+    }
+    CandidateObserver {
+        is_leader: fn(&CandidateObserver) -> bool,
+        has_ended: fn(&CandidateObserver) -> bool,
     }
     Election {
         spawn: fn(&Election) -> Candidate,

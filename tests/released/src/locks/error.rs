@@ -8,6 +8,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::{
     BackendError, BackendErrorKind, FencingToken, Holder, LockError, LockKey, LossReason,
     StaleToken,
@@ -17,6 +18,7 @@ use crate::is;
 
 types! {
     BackendError: Clone, Error;
+    BackendErrorCause: Copy, Eq, Hash, UnwindSafe, RefUnwindSafe;
     BackendErrorKind: Copy, Eq, Hash, UnwindSafe, RefUnwindSafe;
     LockError: Clone, Error;
     LossReason: Copy, Display, Eq, Hash, UnwindSafe, RefUnwindSafe;
@@ -138,4 +140,34 @@ functions! {
 
 fn invalid<W: Into<String>, A: Into<String>>(what: W, advice: A) -> LockError {
     LockError::invalid(what, advice)
+}
+
+functions! {
+    BackendError {
+        with_kind: fn(BackendError, BackendErrorKind) -> BackendError,
+        summary: fn(&BackendError) -> &str,
+        advice: fn(&BackendError) -> Option<&str>,
+    }
+}
+
+constant! { BackendError { known_cause(it: &BackendError) -> Option<BackendErrorCause>; } }
+
+const _: [BackendErrorCause; 5] = [
+    BackendErrorCause::Credentials,
+    BackendErrorCause::Tls,
+    BackendErrorCause::Directory,
+    BackendErrorCause::MissingTable,
+    BackendErrorCause::Data,
+];
+
+fn explained(
+    error: BackendError,
+    cause: impl Into<Option<BackendErrorCause>>,
+    advice: impl AsRef<str>,
+    context: impl Display,
+) -> BackendError {
+    error
+        .with_cause(cause)
+        .with_advice(advice)
+        .with_prefix(context)
 }

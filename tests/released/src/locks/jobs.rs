@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::hash::Hash;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use lock_core::{
     DistributedLock, JobRun, JobState, LockError, LockGuard, OncePer, Per, Period, PeriodGuard,
@@ -15,11 +15,30 @@ types! {
     JobState: Copy, Display, Eq, Hash;
     OncePer: Clone;
     Per: Copy, Display, Eq, Hash, std::str::FromStr<Err = LockError>;
+    Per: TryFrom<Duration, Error = LockError>;
     Period: Clone, Display;
     PeriodGuard: std::ops::Deref<Target = LockGuard>;
 }
 
 const _: [Per; 5] = [Per::Minute, Per::Hour, Per::Day, Per::Week, Per::Month];
+const _: [Per; 16] = [
+    Per::Minutes2,
+    Per::Minutes3,
+    Per::Minutes4,
+    Per::Minutes5,
+    Per::Minutes6,
+    Per::Minutes10,
+    Per::Minutes12,
+    Per::Minutes15,
+    Per::Minutes20,
+    Per::Minutes30,
+    Per::Hours2,
+    Per::Hours3,
+    Per::Hours4,
+    Per::Hours6,
+    Per::Hours8,
+    Per::Hours12,
+];
 const _: [JobState; 4] = [
     JobState::Running,
     JobState::Done,
@@ -35,12 +54,16 @@ functions! {
         once_in: fn(DistributedLock, Period) -> OncePer,
     }
     JobRun { is_of: fn(&JobRun, &Period) -> bool, }
-    OncePer { any_result: fn(OncePer) -> OncePer, }
+    OncePer {
+        any_result: fn(OncePer) -> OncePer,
+        with_metric_label: fn(OncePer, &'static str) -> OncePer,
+    }
     Period {
         now: fn(Per) -> Result<Period, LockError>,
         now_in: fn(Per, &str) -> Result<Period, LockError>,
         at: fn(Per, SystemTime, &str) -> Result<Period, LockError>,
         name: fn(&Period) -> &str,
+        remaining: fn(&Period) -> Duration,
     }
     PeriodGuard { period: fn(&PeriodGuard) -> &Period, }
 }
@@ -53,6 +76,11 @@ fn with<T, E: From<LockError>, F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>>(
     returns::<Result<Option<T>, E>>(job.try_with::<T, E, F>(other));
 }
 
+fn run<T, E, F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>>(job: &OncePer, [one, other]: [F; 2]) {
+    returns::<Result<Option<Result<T, E>>, LockError>>(job.run::<T, E, F>(one));
+    returns::<Result<Option<Result<T, E>>, LockError>>(job.try_run::<T, E, F>(other));
+}
+
 fn futures(lock: &DistributedLock, job: &OncePer, [one, other]: [PeriodGuard; 2]) {
     sends::<Result<Vec<JobRun>, LockError>>(lock.job_runs());
     sends::<Result<(), LockError>>(lock.note_as_kept());
@@ -61,6 +89,8 @@ fn futures(lock: &DistributedLock, job: &OncePer, [one, other]: [PeriodGuard; 2]
     sends::<Result<Option<PeriodGuard>, LockError>>(job.try_acquire());
     sends::<Result<Option<u8>, LockError>>(job.with(async |_| Ok(1)));
     sends::<Result<Option<u8>, LockError>>(job.try_with(async |_| Ok(1)));
+    sends::<Result<Option<Result<u8, ()>>, LockError>>(job.run(async |_| Ok(1)));
+    sends::<Result<Option<Result<u8, ()>>, LockError>>(job.try_run(async |_| Ok(1)));
     spawns::<Result<(), LockError>>(one.done());
     spawns::<()>(other.failed());
 }

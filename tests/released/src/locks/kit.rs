@@ -1,16 +1,18 @@
 //! `backend::kit`.
 
 use std::fmt::{self, Display};
+use std::hash::Hash;
 use std::net::SocketAddr;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
 use fencelock::backend::kit::{
-    Backoff, Batches, Connect, CredentialsSource, Open, PendingReply, PendingRequest, PerRuntime,
-    Quoted, Reconnecting, Resolver, Silence, Subscribers, Subscription,
+    Backoff, Batches, Combiner, Connect, CredentialsSource, HostPort, Open, PendingReply,
+    PendingRequest, PerRuntime, Quoted, Reconnecting, Resolver, Silence, Subscribers, Subscription,
+    UrlParts,
 };
-use lock_core::backend::{BackendError, Moment, SharedRuntime, Wakeup, kit};
+use lock_core::backend::{BackendError, LockKey, Moment, SharedRuntime, Wakeup, kit};
 
 use crate::{is, returns, sends};
 
@@ -41,7 +43,9 @@ types! {
     Backoff: Clone, Default;
     Batches<u8, u8, u8>: ;
     Client: Clone;
+    Combiner<u8, u8, u8>: Default;
     CredentialsSource: Clone, RefUnwindSafe, UnwindSafe;
+    HostPort: Clone, Display, Eq;
     Open<u8>: std::ops::Deref<Target = u8>;
     PendingReply<'_, Server>: ;
     PendingRequest<'_>: ;
@@ -51,9 +55,10 @@ types! {
     Silence: Default;
     Subscribers<Server>: Clone, Default;
     Subscription<Server>: Wakeup;
+    UrlParts<'_>: Copy;
 }
 
-const _: Duration = CredentialsSource::TIMEOUT;
+const _: [Duration; 2] = [CredentialsSource::TIMEOUT, kit::OPERATOR_TIMEOUT];
 const _: fn(&str) = kit::warn;
 const _: fn() -> Result<tokio::runtime::Handle, BackendError> = kit::current_runtime;
 
@@ -69,7 +74,9 @@ functions! {
         current: fn(&Client) -> Option<Connection>,
         discard: fn(&Client, &Connection),
     }
+    HostPort { parse: fn(&str, u16) -> Option<HostPort>, }
     PendingReply<'static, Server> { finish: fn(PendingReply<'static, Server>), }
+    Server { hedge_after: fn(&Server) -> Option<Duration>, }
     Silence {
         end: fn(&Silence),
         continues: fn(&Silence, &Moment) -> bool,
@@ -153,4 +160,56 @@ where
     if let Some(answer) = batches.join(group, request, store, send) {
         crate::spawns::<Result<A, BackendError>>(answer);
     }
+}
+
+fn combine<G: Clone + Eq + Hash, S, A, H, T, B, F>(
+    other: &Combiner<H, T, B>,
+    lane: (&LockKey, G),
+    step: S,
+    send: impl FnOnce(Vec<S>) -> F,
+) where
+    F: Future<Output = Result<Vec<A>, BackendError>>,
+{
+    let combiner: Combiner<G, S, A> = Combiner::beside(other);
+    is::<bool>(combiner.is_busy(lane.0));
+    returns::<Result<A, BackendError>>(combiner.run(lane, step, Duration::ZERO, send));
+}
+
+fn timed<T, E, F: Future<Output = Result<T, E>>>(
+    attempt: impl Fn() -> F,
+    call: impl Future<Output = Result<T, BackendError>>,
+) {
+    returns::<Result<T, E>>(kit::hedged(Duration::ZERO, 1_usize, attempt));
+    returns::<Result<T, BackendError>>(kit::within(Duration::ZERO, call));
+}
+
+fn helpers_are_send(combiner: &Combiner<u8, u8, u8>, key: &LockKey, time: Duration) {
+    let send = |steps| async { Ok(steps) };
+    sends::<Result<u8, BackendError>>(combiner.run((key, 0), 0, time, send));
+    sends::<Result<u8, ()>>(kit::hedged(time, 1, || async { Ok(1) }));
+    sends::<Result<u8, BackendError>>(kit::within(time, async { Ok(1) }));
+}
+
+fn credentials_file(path: impl AsRef<std::path::Path>) -> std::io::Result<Vec<u8>> {
+    kit::read_credentials_file(path)
+}
+
+fields! {
+    UrlParts<'_> {
+        scheme: &str, has_authority: bool, credentials: Option<&str>, hosts: &str, path: &str,
+        query: &str,
+    }
+}
+
+fn url(text: &str, why: impl Display) -> impl Iterator<Item = (&str, &str)> {
+    let parts: UrlParts<'_> = UrlParts::split(text);
+    is::<Result<(String, Option<String>), BackendError>>(parts.login());
+    is::<Result<String, BackendError>>(UrlParts::decode(text));
+    is::<BackendError>(kit::invalid_url(why));
+    parts.parameters()
+}
+
+/// This struct is exhaustive.
+const fn host_port(host: String, port: u16) -> HostPort {
+    HostPort { host, port }
 }

@@ -124,6 +124,10 @@ where
     returns::<Result<T, LockError>>(locks.run(name, other));
 }
 
+fn try_run<T, F: AsyncFnOnce(&LockGuard) -> T>(lock: &DistributedLock, body: F) {
+    returns::<Result<T, LockError>>(lock.try_run::<T, F>(body));
+}
+
 // Async functions.
 
 fn acquiring(locks: &Locks, lock: &DistributedLock, ticket: &Ticket) {
@@ -137,6 +141,7 @@ fn acquiring(locks: &Locks, lock: &DistributedLock, ticket: &Ticket) {
     sends::<Result<u8, LockError>>(lock.try_with(async |_: &LockGuard| Ok(1)));
     sends::<Result<u8, LockError>>(locks.try_with("name", async |_: &LockGuard| Ok(1)));
     sends::<Result<u8, LockError>>(lock.run(async |_: &LockGuard| 1));
+    sends::<Result<u8, LockError>>(lock.try_run(async |_: &LockGuard| 1));
     sends::<Result<u8, LockError>>(locks.run("name", async |_: &LockGuard| 1));
     sends::<Result<u8, LockError>>(with_lock("name", async |_: &LockGuard| Ok(1)));
 }

@@ -1,5 +1,6 @@
 //! lock-core.
 
+mod any;
 mod backend;
 #[cfg(feature = "blocking")]
 mod blocking;

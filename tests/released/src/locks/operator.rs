@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use lock_core::backend::BackendErrorCause;
 use lock_core::force::{
     Age, Finding, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, Verdict,
     WaiterDetails,
@@ -34,7 +35,7 @@ fields! {
     Age { time: Duration, is_exact: bool, }
     Finding {
         topic: &'static str, verdict: Verdict, text: String,
-        advice: Option<String>, member: Option<String>,
+        advice: Option<String>, member: Option<String>, cause: Option<BackendErrorCause>,
     }
     ForceCondition { label: Option<String>, token: Option<FencingToken>, deletes_data: bool, }
     ForcedHolders { holders: Vec<Holder>, others: u32, fencing: Option<FencingToken>, }
@@ -51,6 +52,7 @@ functions! {
     Finding {
         not_connected: fn(&BackendError) -> Finding,
         tls: fn(bool, bool, &str) -> Finding,
+        of_hosts: fn(Vec<(String, Result<Option<String>, BackendError>)>) -> Vec<Finding>,
         is_failure: fn(&Finding) -> bool,
     }
     ForceCondition {

@@ -1,8 +1,9 @@
-//! The tools of lock-testkit. This file has those that the second release added, and `deployment`
-//! has those of the third.
+//! The tools of lock-testkit. This file has those that the second release added. `deployment` has
+//! the tools for stores behind a network.
 
 mod checks;
 mod doubles;
+mod helpers;
 #[cfg(target_os = "linux")]
 mod nemesis;
 mod proxy;

@@ -1,0 +1,28 @@
+//! Polling, measuring stalls of the machine, and mutating input.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use lock_testkit::{eventually, eventually_blocking, mutations, stall};
+
+use crate::{is, returns, sends};
+
+fn poll(what: &str, is_done: impl AsyncFnMut() -> bool, blocking: impl FnMut() -> bool) {
+    returns::<()>(eventually(what, is_done));
+    sends::<()>(eventually(what, async || true));
+    eventually_blocking(what, blocking);
+}
+
+fn measure<T, P: Future>([one, other]: [impl Future<Output = T>; 2], probe: impl FnMut() -> P) {
+    returns::<(T, Duration)>(stall::measure(one));
+    returns::<(T, Duration)>(stall::measure_with(other, probe));
+}
+
+fn measure_blocking<T: Send>(work: impl FnOnce() -> T + Send, probe: impl Fn(), why: impl Display) {
+    is::<(T, Duration)>(stall::measure_blocking(work, probe));
+    stall::fail_unless_stalled(Duration::ZERO, Duration::ZERO, why);
+}
+
+fn mutate(valid: &str) -> impl Iterator<Item = String> {
+    mutations(valid)
+}
