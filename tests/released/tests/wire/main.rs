@@ -1,4 +1,4 @@
-//! Redis formats 1 and 2: processes of the released versions and of today's exclude each other,
+//! Redis formats 1 to 3: processes of the released versions and of today's exclude each other,
 //! wake each other, and issue growing fencing tokens, on one server and on a cluster. The module
 //! `postgres` tests the same on PostgreSQL, and `stored` tests the other formats.
 #![cfg(unix)]
@@ -11,6 +11,7 @@
 )]
 
 mod cases;
+mod parked;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod queued;
@@ -130,4 +131,6 @@ clients! {
     queued::todays_release_wakes_a_queued_waiter_of_format_2
     queued::a_release_of_format_2_wakes_todays_queued_waiter
     queued::a_semaphore_counts_the_holders_of_both_versions
+    parked::todays_release_grants_the_lock_to_a_parked_waiter_of_format_3
+    parked::a_release_of_format_3_grants_the_lock_to_todays_parked_waiter
 }

@@ -8,23 +8,28 @@ use tokio::time::timeout;
 use super::{RELEASED, TODAY, TOKEN, assert_held, attempt, key, release};
 use crate::SOON;
 
-async fn start() -> Option<(EtcdServer, EtcdBackend)> {
+pub(super) async fn start() -> Option<(EtcdServer, EtcdBackend)> {
     let server = EtcdServer::is_here().then(EtcdServer::start)?;
     let backend = EtcdBackend::connect(format!("{}/locks/", server.url())).await;
     Some((server, backend.unwrap()))
 }
 
-fn json(server: &EtcdServer, arguments: &[&str]) -> Value {
+pub(super) fn json(server: &EtcdServer, arguments: &[&str]) -> Value {
     server
         .cli(&[arguments, &["-w", "json"]].concat())
         .parse()
         .unwrap()
 }
 
+/// Grants a lease. Returns its id in hex.
+pub(super) fn lease(server: &EtcdServer) -> String {
+    let id = json(server, &["lease", "grant", "600"])["ID"].as_u64();
+    format!("{:x}", id.unwrap())
+}
+
 /// Writes an entry as the released version does. Returns its revision.
 fn put(server: &EtcdServer, path: &str, limit: u32, owner: &str, first: u64) -> u64 {
-    let lease = json(server, &["lease", "grant", "600"])["ID"].as_u64();
-    let lease = format!("--lease={:x}", lease.unwrap());
+    let lease = format!("--lease={}", lease(server));
     let fields = format!("ttl=600 term=2 tokens=1 first={first} fixed=false");
     let value = format!("fencelock limit={limit} owner={owner}\n{fields}");
     let answer = json(server, &["put", &lease, path, &value]);
@@ -32,7 +37,7 @@ fn put(server: &EtcdServer, path: &str, limit: u32, owner: &str, first: u64) -> 
 }
 
 /// Asserts that the released version finds [`TODAY`] at `path`. Returns the entry's revision.
-fn assert_written(server: &EtcdServer, path: &str, limit: u32, first: u64) -> u64 {
+pub(super) fn assert_written(server: &EtcdServer, path: &str, limit: u32, first: u64) -> u64 {
     let value = server.cli(&["get", "--print-value-only", path]);
     let (beginning, fields) = value.trim_end().rsplit_once('\n').expect(path);
     assert_eq!(beginning, format!("fencelock limit={limit} owner={TODAY}"));

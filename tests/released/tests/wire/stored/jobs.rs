@@ -51,6 +51,51 @@ fn periods_have_their_released_names() {
     }
 }
 
+/// A zone in which it is 18:19, so that a period in UTC would have other bounds.
+const NEPAL: &str = "NPT-5:45";
+
+/// The name of a period of minutes is its start in UTC. That of a period of hours is local time.
+const MINUTES_AND_HOURS: [(Per, &str); 16] = [
+    (Per::Minutes2, "2m 2027-01-01T12:33Z"),
+    (Per::Minutes3, "3m 2027-01-01T12:33Z"),
+    (Per::Minutes4, "4m 2027-01-01T12:31Z"),
+    (Per::Minutes5, "5m 2027-01-01T12:30Z"),
+    (Per::Minutes6, "6m 2027-01-01T12:33Z"),
+    (Per::Minutes10, "10m 2027-01-01T12:25Z"),
+    (Per::Minutes12, "12m 2027-01-01T12:27Z"),
+    (Per::Minutes15, "15m 2027-01-01T12:30Z"),
+    (Per::Minutes20, "20m 2027-01-01T12:15Z"),
+    (Per::Minutes30, "30m 2027-01-01T12:15Z"),
+    (Per::Hours2, "2h 2027-01-01T18:00"),
+    (Per::Hours3, "3h 2027-01-01T18:00"),
+    (Per::Hours4, "4h 2027-01-01T16:00"),
+    (Per::Hours6, "6h 2027-01-01T18:00"),
+    (Per::Hours8, "8h 2027-01-01T16:00"),
+    (Per::Hours12, "12h 2027-01-01T12:00"),
+];
+
+#[tokio::test(start_paused = true)]
+async fn both_versions_note_periods_of_minutes_and_hours_in_the_same_way() {
+    for (per, name) in MINUTES_AND_HOURS {
+        assert_eq!(name.split(' ').next().unwrap().parse::<Per>().unwrap(), per);
+        let job = |table: &Table| table.locks().lock("job").once_in(period(per, NEPAL));
+
+        let table = Table::default();
+        table.put(held(DONE_KEY, &DONE_OWNER.replace("day 2027-01-01", name)));
+        let again = job(&table).try_acquire().await.unwrap();
+        assert!(again.is_none(), "the job of {name} runs again");
+
+        let table = Table::default();
+        let guard = job(&table).acquire().await.unwrap().unwrap();
+        guard.done().await.unwrap();
+        let note = label(&table, DONE_KEY);
+        assert!(
+            note.starts_with(&format!("done {name} 2027-01-01T")),
+            "{note}"
+        );
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn each_released_note_is_understood() {
     let used_up = "done1 done2 done3 done4 done5 done6";

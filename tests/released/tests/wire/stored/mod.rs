@@ -1,15 +1,19 @@
-//! The formats that df5f7b8 added, as frozen literals. Today's version must understand them, and
-//! must write each field that df5f7b8 reads.
+//! The formats that df5f7b8 and fe7698c added, as frozen literals. Today's version must understand
+//! them, and must write each field that those versions read.
 
 mod claims;
 #[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(feature = "etcd")]
+mod etcd_queue;
 #[cfg(feature = "files")]
 mod files;
 #[cfg(feature = "calendar")]
 pub(crate) mod jobs;
 #[cfg(feature = "kubernetes")]
 mod leases;
+#[cfg(feature = "mysql")]
+mod mysql;
 #[cfg(feature = "object-store")]
 mod objects;
 mod record;
