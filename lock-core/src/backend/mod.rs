@@ -54,11 +54,12 @@ pub mod threaded;
 /// other requests, it declares [`Capabilities::resends`]. Any request can reach the store long
 /// after its connection broke.
 ///
-/// lock-core drops a call at its timeout, and only then repeats it. Attempts and renewals carry that
-/// time as their `patience`. Before the drop, each call is polled once more. The kit learns both
-/// the timeout and the last poll from thread-local variables, so use it inside the future of the
-/// call, and not in a spawned task: [`Reconnecting`](kit::Reconnecting) then answers that a request
-/// without a connection was not sent, and [`Combiner`](kit::Combiner) groups similar timeouts.
+/// lock-core drops a call at its timeout, and only then repeats it. Attempts and renewals carry
+/// that time as their `patience`. Before the drop, each call is polled once more. The kit learns
+/// both the timeout and the last poll from thread-local variables, so use it inside the future of
+/// the call, and not in a spawned task: [`Reconnecting`](kit::Reconnecting) then answers that a
+/// request without a connection was not sent, and [`Combiner`](kit::Combiner) groups similar
+/// timeouts.
 ///
 /// A backend reports failures as errors. It logs only warnings about the deployment that no error
 /// would show, such as a password that is sent without encryption.

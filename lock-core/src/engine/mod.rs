@@ -15,8 +15,8 @@
 //!    (`lease/release.rs`, `lease/handoff.rs`, `acquire/attempt.rs`).
 //! 5. A request counts as not applied only if the backend says so (`client/outcome.rs`).
 //!
-//! All other modules are about progress: they keep locks held, serve waiters in order, and clean up.
-//! A mistake in them can cost time or a lock, but cannot give a lock two holders.
+//! All other modules are about progress: they keep locks held, serve waiters in order, and clean
+//! up. A mistake in them can cost time or a lock, but cannot give a lock two holders.
 //!
 //! # The modules
 //!

@@ -1,9 +1,9 @@
 //! The session of a waiter at the store: its place in the store's queue, and its subscription to
 //! wake-ups.
 //!
-//! Both cost requests to set up, and the place is the process's turn in a FIFO order. So they belong
-//! to the wait queue and not to one caller. A place that is dropped is given up in the background,
-//! because it would delay the waiters of other processes.
+//! Both cost requests to set up, and the place is the process's turn in a FIFO order. So they
+//! belong to the wait queue and not to one caller. A place that is dropped is given up in the
+//! background, because it would delay the waiters of other processes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -129,9 +129,9 @@ impl LockOptions {
     /// How long one request to the store may take. It must be less than the ttl minus its clock
     /// drift (1 % + 2 ms). Default: a fifth of the ttl, at most 2 s.
     ///
-    /// With the default, an automatic renewal gets longer: 9 s with the default ttl. While the store
-    /// is slow, so do the attempts of a caller that waits, and work in the background. A timeout
-    /// that is set here applies to all requests, and never rises.
+    /// With the default, an automatic renewal gets longer: 9 s with the default ttl. While the
+    /// store is slow, so do the attempts of a caller that waits, and work in the background. A
+    /// timeout that is set here applies to all requests, and never rises.
     #[must_use]
     pub const fn with_op_timeout(mut self, timeout: Duration) -> Self {
         self.op_timeout = Some(timeout);

@@ -1,5 +1,5 @@
-//! A store with `Capabilities::merged_renewals`: one call is in flight, and the leases that fall due
-//! meanwhile wait for the next one.
+//! A store with `Capabilities::merged_renewals`: one call is in flight, and the leases that fall
+//! due meanwhile wait for the next one.
 
 use std::time::Duration;
 

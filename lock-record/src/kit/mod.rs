@@ -1,4 +1,4 @@
-//! What `lock-kubernetes` and `lock-object-store` share. This API can change in any version.
+//! What `lock-kubernetes` and `lock-object-store` share.
 
 mod forward;
 mod name;

@@ -2,8 +2,8 @@
 //!
 //! A caller first enters the wait queue of its process, so that a thousand tasks that want one lock
 //! send one request. The queue head alternates between an attempt and a pause, until the store
-//! grants the lock, the previous holder hands it off, or the retry policy gives up. Only the store's
-//! answer to an attempt, or the lease of the previous holder, makes a caller the holder.
+//! grants the lock, the previous holder hands it off, or the retry policy gives up. Only the
+//! store's answer to an attempt, or the lease of the previous holder, makes a caller the holder.
 //!
 //! | File | Contents |
 //! |---|---|

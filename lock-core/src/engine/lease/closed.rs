@@ -1,8 +1,8 @@
 //! A lease with one more request to send before the release.
 //!
-//! A job must record its success while it still has the lock, or the next holder would run it again.
-//! So the lease ends for its holder at once, but a shutdown leaves its entry alone, and waits until
-//! the job has released it.
+//! A job must record its success while it still has the lock, or the next holder would run it
+//! again. So the lease ends for its holder at once, but a shutdown leaves its entry alone, and
+//! waits until the job has released it.
 
 use std::sync::Arc;
 

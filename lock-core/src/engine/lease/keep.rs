@@ -1,9 +1,9 @@
 //! Keeping the entry at the store after the holder is done, for work that runs once per period.
 //!
 //! The lock stays busy until the period ends, without a process that renews it. That needs one
-//! update, which sets the end of the entry. If the update is lost, the work may run again too early.
-//! So it outlasts a dropped future and the end of the runtime, and is repeated until the lease's last
-//! deadline.
+//! update, which sets the end of the entry. If the update is lost, the work may run again too
+//! early. So it outlasts a dropped future and the end of the runtime, and is repeated until the
+//! lease's last deadline.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -55,7 +55,8 @@ pub(super) enum NextRenewal {
 pub(super) enum Route {
     /// In a batch, from the runtime of the schedule's task.
     Usual,
-    /// In a call of its own. The backend has panicked, perhaps because of another lock in the batch.
+    /// In a call of its own. The backend has panicked, perhaps because of another lock in the
+    /// batch.
     Alone,
     /// From the runtime of the application, because the renewal thread has no connection yet.
     Application,

@@ -1,7 +1,8 @@
 //! The heartbeat by which waiters tell a queue head that waits from one whose task does not run.
 //!
-//! The application may keep a future without polling it, and the queue has no task that could notice
-//! that. So the head says before each wait how long that takes, and waiters take over after that time.
+//! The application may keep a future without polling it, and the queue has no task that could
+//! notice that. So the head says before each wait how long that takes, and waiters take over after
+//! that time.
 
 use std::time::Duration;
 

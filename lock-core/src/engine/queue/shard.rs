@@ -2,7 +2,8 @@
 //! transition its generation.
 //!
 //! Keys are spread over shards, so that tasks with different locks rarely wait for the same mutex.
-//! Generations come from the shard, so that a new queue for a key never repeats one of the old queue.
+//! Generations come from the shard, so that a new queue for a key never repeats one of the old
+//! queue.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -2,7 +2,8 @@
 //! the head.
 //!
 //! A lease must be locked before a shard, so a waiter cannot ask the holder while it looks at the
-//! queue. It decides on this copy, and the generation shows later whether the copy is still current.
+//! queue. It decides on this copy, and the generation shows later whether the copy is still
+//! current.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Limits the number of background releases that are in flight on one runtime.
 //!
 //! An application can drop many thousands of guards in one statement. Their releases wait here,
-//! outside their timeouts. The limit is wider than the client's window, because each release frees a
-//! lock that another process may wait for.
+//! outside their timeouts. The limit is wider than the client's window, because each release frees
+//! a lock that another process may wait for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,7 +72,8 @@ impl ReleaseLimiter {
 }
 
 impl ReleasePermit<'_> {
-    /// Runs `release`, which takes at most `limit`, and returns the permit early if it blocks others.
+    /// Runs `release`, which takes at most `limit`, and returns the permit early if it blocks
+    /// others.
     pub(crate) async fn run<T>(
         self,
         limit: Duration,

@@ -17,8 +17,8 @@ impl<T> Backlog<T> {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// Moves `items` to the list for `timeout`, and returns `true`. If there is none, opens an empty
-    /// one, and the caller must work on it.
+    /// Moves `items` to the list for `timeout`, and returns `true`. If there is none, opens an
+    /// empty one, and the caller must work on it.
     pub(crate) fn join_or_open(&self, timeout: Duration, items: &mut Vec<Arc<T>>) -> bool {
         let mut lists = lock(&self.0);
         if let Some(list) = lists.get_mut(&timeout) {

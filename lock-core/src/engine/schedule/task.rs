@@ -1,8 +1,8 @@
 //! The task that serves a schedule, on the thread of the library or on the application's runtime.
 //!
 //! One task sleeps until the first item is due, because a timer and a task for each lock would cost
-//! more than the renewals themselves. It ends when the schedule has been empty for a moment, so that a
-//! process without locks has no task or thread of the library.
+//! more than the renewals themselves. It ends when the schedule has been empty for a moment, so
+//! that a process without locks has no task or thread of the library.
 
 use std::num::NonZeroU32;
 use std::pin::pin;

@@ -1,5 +1,9 @@
 //! A simulation of a store whose capacity is the limit, with held locks and waiters on it. All
 //! settings but the ttl and the wait are the defaults. `--nocapture` prints the figures.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the simulation has only tokio's clock"
+)]
 
 mod store;
 
