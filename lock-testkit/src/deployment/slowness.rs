@@ -88,9 +88,9 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
     skip("the client has repeated its attempt");
 }
 
-/// For 7 s a proxy accepts connections and does not answer, as in a failover. These logins hang for
-/// ever, and later ones work. A lock that is renewed ten times per ttl always has a third of it
-/// left, which `fencelock run` needs.
+/// A proxy closes all connections. For 7 s it accepts new ones and does not answer, as in a
+/// failover. These logins hang for ever, and later ones work. A lock that is renewed ten times per
+/// ttl always has a third of it left, which `fencelock run` needs.
 pub async fn a_held_lock_outlasts_logins_that_hang(servers: Servers) {
     let ((client, network), dead) = (servers.proxied().await, DeadPort::silent());
     let lock = new_lock(&Locks::new(client)).with_renewal(RenewalPolicy::per_ttl(10));
@@ -98,7 +98,8 @@ pub async fn a_held_lock_outlasts_logins_that_hang(servers: Servers) {
     is_renewed(&guard).await;
     network.each(|proxy| {
         proxy.redirect(dead.address());
-        proxy.silence();
+        // On a silent connection, the renewal would wait until logins work again.
+        proxy.cut();
     });
     sleep(7 * SECOND).await;
     let (mut ports, before) = (servers.0.ports().into_iter(), guard.deadline());
