@@ -1,5 +1,5 @@
-//! A proxy between a client and a server of any protocol. It adds latency, makes connections
-//! silent, cuts them, and delivers late copies.
+//! A proxy between a client and a server of any protocol. It adds latency, limits the server's
+//! capacity, makes connections silent, cuts them, and delivers late copies.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,6 +15,7 @@ use crate::relay::Relay;
 
 mod connection;
 mod late_copy;
+mod queue;
 
 use connection::Network;
 pub use late_copy::LateCopy;
@@ -116,6 +117,23 @@ impl TcpProxy {
         *self.network.delay() = each_way;
     }
 
+    /// Lets each new connection pass nothing for this long, from now on. With the time of a round
+    /// trip, this is the cost of TCP's handshake, which [`set_delay`](Self::set_delay) leaves out.
+    pub fn set_handshake_time(&self, time: Duration) {
+        *self.network.handshake_time() = time;
+    }
+
+    /// Makes the server serve one write at a time, from now on. The writes of all connections wait
+    /// in one FIFO queue, and each reaches the server after `time` at its head. A write stays in
+    /// the queue if the client closes its connection. Zero ends the limit for new writes.
+    ///
+    /// The proxy knows no protocol: a write is the data of one read from the client's socket, at
+    /// most 64 KiB. So a batch of requests costs as much as one request, and so does each message
+    /// of a login.
+    pub fn set_service_time(&self, time: Duration) {
+        self.network.queue().service_time = time;
+    }
+
     /// Makes all current connections silent, as a firewall does that has forgotten them. They stay
     /// open, but nothing passes any more, not even their end. New connections work.
     pub fn silence(&self) {
@@ -159,6 +177,12 @@ impl TcpProxy {
     #[must_use]
     pub fn connections(&self) -> usize {
         self.relay.connections()
+    }
+
+    /// The number of the client's [writes](Self::set_service_time) since the start.
+    #[must_use]
+    pub fn writes(&self) -> usize {
+        self.network.queue().writes
     }
 
     /// How often the client has begun to send: first on a connection, or after data of the server.

@@ -8,9 +8,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Sleep, sleep};
 
 use super::late_copy::Trap;
+use super::queue::WriteQueue;
 use crate::relay::Link;
 
 /// The maximum number of bytes in one read from a socket.
@@ -23,6 +24,8 @@ const READS_IN_TRANSIT: usize = 4096;
 #[derive(Default)]
 pub(super) struct Network {
     delay: Mutex<Duration>,
+    handshake_time: Mutex<Duration>,
+    queue: Mutex<WriteQueue>,
     traps: Mutex<Vec<Trap>>,
     pub(super) round_trips: AtomicUsize,
 }
@@ -30,6 +33,16 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn delay(&self) -> MutexGuard<'_, Duration> {
         self.delay.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn handshake_time(&self) -> MutexGuard<'_, Duration> {
+        self.handshake_time
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn queue(&self) -> MutexGuard<'_, WriteQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn traps(&self) -> MutexGuard<'_, Vec<Trap>> {
@@ -44,13 +57,19 @@ impl Network {
         Some(traps.remove(index))
     }
 
-    /// Forwards data after the delay, until `from` ends or `intercept` returns a trap for a read.
-    /// The data before that read still arrives.
+    /// The timer for data that is sent now. `None` if there is no delay.
+    fn transit(&self) -> Option<Sleep> {
+        let delay = *self.delay();
+        (!delay.is_zero()).then(|| sleep(delay))
+    }
+
+    /// Forwards each read after its timer from `arrival`, until `from` ends or `intercept` returns
+    /// a trap for a read. The data before that read still arrives.
     async fn forward(
-        &self,
         mut from: ReadHalf<'_>,
         mut to: WriteHalf<'_>,
         intercept: impl Fn(&[u8]) -> Option<Trap>,
+        arrival: impl Fn() -> Option<Sleep>,
         on_arrival: impl Fn(),
     ) -> Option<(Trap, Vec<u8>)> {
         let (sender, mut in_transit) = mpsc::channel(READS_IN_TRANSIT);
@@ -61,9 +80,7 @@ impl Network {
                 if let Some(trap) = intercept(&data) {
                     return Some((trap, data));
                 }
-                let delay = *self.delay();
-                let arrival = (!delay.is_zero()).then(|| sleep(delay));
-                let _ = sender.send((arrival, data)).await;
+                let _ = sender.send((arrival(), data)).await;
             }
             None
         };
@@ -90,6 +107,10 @@ impl Network {
         client: &mut TcpStream,
         server: &mut TcpStream,
     ) -> Option<(Trap, Vec<u8>)> {
+        let handshake_time = *self.handshake_time();
+        if !handshake_time.is_zero() {
+            sleep(handshake_time).await;
+        }
         let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
         let is_answered = AtomicBool::new(true);
         let intercept = |data: &[u8]| {
@@ -99,9 +120,21 @@ impl Network {
             self.take_trap(data)
         };
         let answered = || is_answered.store(true, Ordering::SeqCst);
+        let served = || {
+            let transit = self.transit();
+            self.queue().push(transit)
+        };
+        let requests = Self::forward(from_client, to_server, intercept, served, || ());
+        let replies = Self::forward(
+            from_server,
+            to_client,
+            |_| None,
+            || self.transit(),
+            answered,
+        );
         tokio::select! {
-            Some(trapped) = self.forward(from_client, to_server, intercept, || ()) => Some(trapped),
-            _ = self.forward(from_server, to_client, |_| None, answered) => None,
+            Some(trapped) = requests => Some(trapped),
+            _ = replies => None,
         }
     }
 }

@@ -141,3 +141,47 @@ async fn requests_without_a_reply_between_them_are_one_round_trip() {
         assert_eq!(proxy.round_trips(), expected);
     }
 }
+
+#[tokio::test]
+async fn the_writes_of_all_connections_are_served_one_at_a_time() {
+    let (listener, proxy) = start().await;
+    proxy.set_service_time(MOMENT);
+    let (start, mut servers) = (Moment::now(), Vec::new());
+    for _ in 0..5 {
+        // The client closes its connection, and the write still takes its time.
+        let (mut client, server) = connect(&listener, &proxy).await;
+        client.write_all(b"write").await.unwrap();
+        servers.push(server);
+    }
+    for server in &mut servers {
+        receive(server, b"write").await;
+    }
+    assert!(start.elapsed() >= 5 * MOMENT);
+    assert_eq!(proxy.writes(), 5);
+}
+
+#[tokio::test]
+async fn a_service_time_delays_no_reply_and_no_write_after_its_end() {
+    let (listener, proxy) = start().await;
+    proxy.set_service_time(Duration::from_secs(3600));
+    let (mut client, mut server) = connect(&listener, &proxy).await;
+    client.write_all(b"queued").await.unwrap();
+    lock_testkit::eventually("the write is queued", async || proxy.writes() == 1).await;
+    pass(&mut server, &mut client, b"reply").await;
+    proxy.set_service_time(Duration::ZERO);
+    let (mut new_client, mut new_server) = connect(&listener, &proxy).await;
+    pass(&mut new_client, &mut new_server, b"passes").await;
+    assert!(is_silent(&mut server).await);
+}
+
+#[tokio::test]
+async fn a_handshake_delays_only_new_connections() {
+    let (listener, proxy) = start().await;
+    proxy.set_handshake_time(MOMENT);
+    let start = Moment::now();
+    let (mut client, mut server) = connect(&listener, &proxy).await;
+    pass(&mut client, &mut server, b"first").await;
+    assert!(start.elapsed() >= MOMENT);
+    proxy.set_handshake_time(Duration::from_secs(3600));
+    pass(&mut client, &mut server, b"second").await;
+}
