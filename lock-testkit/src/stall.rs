@@ -19,7 +19,7 @@ use std::panic::resume_unwind;
 use std::thread;
 use std::time::Duration;
 
-use lock_core::Moment;
+use lock_core::{LockBackend, LockKey, Moment};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -28,6 +28,9 @@ use crate::skip::skip;
 
 /// The pause between two measurements.
 const TICK: Duration = Duration::from_millis(20);
+
+/// The pause between two requests that measure a store. More would be load for a small server.
+const STORE_TICK: Duration = Duration::from_millis(250);
 
 /// Runs `work`, and returns its output and the longest delay of a timer meanwhile.
 ///
@@ -66,6 +69,37 @@ pub async fn measure_with<T, Probe: Future>(
         never = ticks => never,
     };
     (output, longest.max(tick.elapsed()).saturating_sub(TICK))
+}
+
+/// Like [`measure`], and the slowest answer of a store counts too. `control` inspects a key four
+/// times a second. It must be a client of its own, which the faults of the test do not reach.
+///
+/// # Cancel safety
+///
+/// Dropping the future drops `work` and the current request.
+pub async fn measure_store<T>(
+    control: &impl LockBackend,
+    work: impl Future<Output = T>,
+) -> (T, Duration) {
+    let key = LockKey::new("stall-probe").expect("a valid key");
+    // The first request may have to log in, which is no stall.
+    let _ = control.inspect(&key).await;
+    let (mut sent, mut slowest) = (None, Duration::ZERO);
+    let requests = async {
+        loop {
+            sleep(STORE_TICK).await;
+            let start = *sent.insert(Moment::now());
+            let _ = control.inspect(&key).await;
+            (sent, slowest) = (None, slowest.max(start.elapsed()));
+        }
+    };
+    let (output, stall) = tokio::select! {
+        biased;
+        measured = measure(work) => measured,
+        never = requests => never,
+    };
+    let unanswered = sent.map_or(Duration::ZERO, |sent| sent.elapsed());
+    (output, stall.max(slowest).max(unanswered))
 }
 
 /// Like [`measure_with`], for code that blocks. `work` runs on another thread.

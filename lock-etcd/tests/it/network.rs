@@ -24,6 +24,8 @@ struct OneMember;
 impl Deployment for OneMember {
     type Backend = EtcdBackend;
     const ROUND_TRIPS: u32 = 3;
+    // Three requests, and the control frames of HTTP/2.
+    const WRITES_PER_RENEWAL: u32 = 7;
 
     fn is_here() -> bool {
         EtcdServer::is_here()
@@ -119,7 +121,9 @@ impl Deployment for ThreeMembers {
 }
 
 mod one_member {
-    super::deployment_cases!(super::OneMember: connections, addresses, late_copies, distance, slowness);
+    super::deployment_cases!(
+        super::OneMember: connections, addresses, late_copies, distance, slowness, capacity, silence
+    );
 }
 
 mod with_users {

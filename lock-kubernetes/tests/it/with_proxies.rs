@@ -52,7 +52,9 @@ impl Deployment for OneServer {
 
 // A cluster has one address, and the cases with late copies cannot read TLS.
 mod deployment {
-    lock_testkit::deployment_cases!(super::OneServer: connections, distance, slowness, refusals);
+    lock_testkit::deployment_cases!(
+        super::OneServer: connections, distance, slowness, refusals, capacity, silence
+    );
 }
 
 #[tokio::test]

@@ -13,7 +13,9 @@ use lock_testkit::tcp_proxy::TcpProxy;
 
 use crate::support::{SHARED, start, url};
 
-deployment_cases!(OneServer: connections, late_copies, distance, slowness, passwords, refusals);
+deployment_cases!(
+    OneServer: connections, late_copies, distance, slowness, passwords, refusals, capacity, silence
+);
 
 /// The shared server, and the name of a user for this case.
 struct OneServer(String);

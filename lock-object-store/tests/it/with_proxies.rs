@@ -20,6 +20,8 @@ struct OneServer(String);
 impl Deployment for OneServer {
     type Backend = ObjectStoreBackend;
     const ROUND_TRIPS: u32 = 3;
+    // The headers and the body.
+    const WRITES_PER_RENEWAL: u32 = 2;
 
     fn is_here() -> bool {
         Kind::Minio.is_here()
@@ -133,7 +135,9 @@ async fn a_client_that_replaces_a_silent_one_needs_no_new_token() {
 
 // A bucket has one address.
 mod deployment {
-    lock_testkit::deployment_cases!(super::OneServer: connections, distance, slowness);
+    lock_testkit::deployment_cases!(
+        super::OneServer: connections, distance, slowness, capacity, silence
+    );
 
     /// Each case has many clients, so they run in turn.
     #[test]

@@ -72,7 +72,7 @@ impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
 mod one_server {
     super::deployment_cases!(
         super::Servers<false>: connections, addresses, passwords, late_copies, distance, slowness,
-        refusals
+        refusals, capacity, silence, latency
     );
 }
 

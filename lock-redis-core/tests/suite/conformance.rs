@@ -75,7 +75,9 @@ mod resp2 {
 }
 
 mod resp3 {
-    super::deployment_cases!(super::Defaults<3>: connections, passwords, slowness, refusals);
+    super::deployment_cases!(
+        super::Defaults<3>: connections, passwords, slowness, refusals, capacity, silence, latency
+    );
 }
 
 mod patient_resp2 {

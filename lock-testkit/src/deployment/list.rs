@@ -82,6 +82,21 @@ macro_rules! __deployment_topic {
             a_waiter_outlasts_refused_logins
         }
     };
+    ([$($callback:tt)+] capacity) => {
+        $($callback)+! { capacity:
+            many_locks_outlast_a_store_that_serves_one_write_at_a_time
+        }
+    };
+    ([$($callback:tt)+] silence) => {
+        $($callback)+! { silence:
+            locks_of_3_s_and_of_30_s_outlast_a_silent_connection
+        }
+    };
+    ([$($callback:tt)+] latency) => {
+        $($callback)+! { latency:
+            locks_outlast_a_round_trip_of_more_than_a_fifth_of_their_ttl
+        }
+    };
     ([$($callback:tt)+] $other:ident) => {
         compile_error!(concat!(
             "`", stringify!($other), "` is not a topic: see `lock_testkit::deployment`"
@@ -130,6 +145,13 @@ static OPT_IN_TOPICS: &[&[Case]] = &[
     __deployment_topic!([list] refusals),
 ];
 
+/// A program may also run [`Case::opt_in`] on its store, so only their names select these topics.
+static NAMED_TOPICS: &[&[Case]] = &[
+    __deployment_topic!([list] capacity),
+    __deployment_topic!([list] silence),
+    __deployment_topic!([list] latency),
+];
+
 /// One deployment case. It prints itself as `topic::name`.
 #[derive(Debug, Clone, Copy)]
 pub struct Case {
@@ -138,7 +160,8 @@ pub struct Case {
 }
 
 impl Case {
-    /// The cases of all topics, except for the [opt-in](Self::opt_in) ones.
+    /// The cases of the topics `connections`, `addresses`, `failover`, `passwords`, `late_copies`
+    /// and `distance`.
     pub fn all() -> impl Iterator<Item = Self> {
         TOPICS.iter().copied().flatten().copied()
     }
@@ -148,6 +171,14 @@ impl Case {
         OPT_IN_TOPICS.iter().copied().flatten().copied()
     }
 
+    /// The cases of every topic.
+    ///
+    /// **Warning:** a later version may add cases that your store fails.
+    pub fn of_every_topic() -> impl Iterator<Item = Self> {
+        let named = NAMED_TOPICS.iter().copied().flatten().copied();
+        Self::all().chain(Self::opt_in()).chain(named)
+    }
+
     /// The case `topic::name`.
     ///
     /// # Panics
@@ -155,9 +186,7 @@ impl Case {
     /// If there is none.
     #[must_use]
     pub fn named(name: &str) -> Self {
-        let case = Self::all()
-            .chain(Self::opt_in())
-            .find(|case| case.name == name);
+        let case = Self::of_every_topic().find(|case| case.name == name);
         case.unwrap_or_else(|| panic!("there is no deployment case {name}"))
     }
 

@@ -1,5 +1,6 @@
 //! Conformance cases for a store behind a network address: connections that fall silent, addresses
-//! that are dead, a change of the primary, a new password, late copies, distance, and slow answers.
+//! that are dead, a change of the primary, a new password, late copies, distance, slow answers, and
+//! limited capacity.
 //!
 //! These cases are optional. Write a [`Deployment`] that starts your server and connects to a port,
 //! and name the topics in [`deployment_cases!`](crate::deployment_cases):
@@ -41,7 +42,9 @@
 //!
 //! | Topic | The deployment needs |
 //! |---|---|
-//! | [`connections`], [`distance`], [`slowness`] | a client that sends all requests to the ports that it is given |
+//! | [`connections`], [`distance`], [`slowness`], [`silence`] | a client that sends all requests to the ports that it is given |
+//! | [`capacity`] | the same, and [`Deployment::WRITES_PER_RENEWAL`] if a renewal is not one write |
+//! | [`latency`] | the same, and renewals that take one round trip on a connection that is open |
 //! | [`late_copies`] | the same, and requests in which keys and owners are plain text or hex: no TLS |
 //! | [`addresses`] | a client that takes more ports than the deployment has |
 //! | [`failover`] | [`Deployment::demote`] |
@@ -52,7 +55,7 @@
 //! not declare is [skipped](crate::skip()).
 //!
 //! The cases put a [`TcpProxy`](crate::tcp_proxy::TcpProxy) between the client and each port. They
-//! run in real time, and mostly wait: up to half a minute each.
+//! run in real time, and mostly wait: up to a minute each.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -60,14 +63,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use lock_core::{BackendError, LockBackend};
 
 pub mod addresses;
+pub mod capacity;
 pub mod connections;
 pub mod distance;
 pub mod failover;
 pub mod late_copies;
+pub mod latency;
 mod list;
 pub mod passwords;
 pub mod refusals;
 mod servers;
+pub mod silence;
 pub mod slowness;
 mod steps;
 
@@ -85,6 +91,10 @@ pub trait Deployment: Sized + Send + Sync + 'static {
 
     /// How many round trips one operation takes, for the cases in [`slowness`]. Default: 1.
     const ROUND_TRIPS: u32 = 1;
+
+    /// How often the client writes to its sockets to renew one lock, for the case in [`capacity`].
+    /// [`TcpProxy::writes`](crate::tcp_proxy::TcpProxy::writes) counts that. Default: 1.
+    const WRITES_PER_RENEWAL: u32 = 1;
 
     /// Whether the servers are available here, as in [`Fixture::is_here`](crate::Fixture::is_here).
     fn is_here() -> bool {

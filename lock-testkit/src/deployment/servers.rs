@@ -96,6 +96,7 @@ pub(super) trait Hooks: Send + Sync {
         password: Option<Password>,
     ) -> Result<Arc<dyn LockBackend>, BackendError>;
     fn round_trips(&self) -> u32;
+    fn writes_per_renewal(&self) -> u32;
     async fn demote(&self);
     async fn set_password(&self, password: &str);
 }
@@ -119,6 +120,10 @@ impl<D: Deployment> Hooks for D {
 
     fn round_trips(&self) -> u32 {
         D::ROUND_TRIPS
+    }
+
+    fn writes_per_renewal(&self) -> u32 {
+        D::WRITES_PER_RENEWAL
     }
 
     async fn demote(&self) {

@@ -13,7 +13,9 @@ use tokio::time::timeout;
 use super::Servers;
 use crate::cases::steps::{SECOND, eventually_within, hold, owner, with_all};
 use crate::erased::Client;
-use crate::stall::fail_unless_stalled;
+use crate::held_locks::HeldLocks;
+use crate::stall::{fail_unless_stalled, measure_store};
+use crate::tcp_proxy::TcpProxy;
 
 /// How long a client may take to recover from a fault of its network or its server.
 pub(super) const RECOVERY: Duration = Duration::from_secs(30);
@@ -26,6 +28,14 @@ pub(super) const IDLE: Duration = Duration::from_secs(6);
 
 /// The longest unit in which a store may count time.
 pub(super) const ROUNDING: Duration = Duration::from_secs(2);
+
+/// A shorter stall of the machine excuses no loss of a lock with the default ttl. A renewal may
+/// take 9 s, and the cases use up to 7 s of that.
+pub(super) const STALL_WITH_DEFAULT_TTL: Duration = Duration::from_secs(2);
+
+/// The same for a ttl of a few seconds. The cases leave the machine less than half a second for a
+/// login or a renewal. Each passes several threads, and a busy machine delays it at every one.
+pub(super) const STALL_WITH_SHORT_TTL: Duration = Duration::from_millis(100);
 
 /// A key that no other part of the case uses.
 pub(super) fn new_key() -> LockKey {
@@ -105,6 +115,41 @@ pub(super) async fn assert_works_at_once<T>(
     };
     if let (Err(error), took) = tokio::join!(call, control) {
         fail_unless_stalled(took, SECOND / 2, format!("the first {what} fails: {error}"));
+    }
+}
+
+/// A client that holds locks through a fault of its network.
+pub(super) struct Trial {
+    pub(super) count: u32,
+    pub(super) ttl: Duration,
+    /// How long the locks are held after the fault has begun.
+    pub(super) lasts: Duration,
+    /// After such a stall of the machine, a loss shows nothing, and the test is skipped.
+    pub(super) tolerated_stall: Duration,
+}
+
+impl Trial {
+    /// Opens the connections of a new client, takes the locks, and applies `fault` to each proxy.
+    pub(super) async fn assert_no_loss(self, servers: &Servers, fault: impl Fn(&TcpProxy)) {
+        let ((client, network), other) = (servers.proxied().await, servers.direct().await);
+        let locks = Locks::new(client);
+        use_all_connections(&locks).await;
+        // Renewals may have a connection of their own, which stays open while a lock is held.
+        let first = hold(&new_lock(&locks).with_renewal(RenewalPolicy::per_ttl(100))).await;
+        let before = first.deadline();
+        let is_renewed = async || first.deadline() > before + SECOND / 10;
+        eventually_within(RECOVERY, "the lock is renewed", is_renewed).await;
+        let trial = async {
+            let held = HeldLocks::take(&locks.with_ttl(self.ttl), self.count, SECOND).await;
+            // Its frequent renewals would find the fault for the other locks.
+            let _ = first.release().await;
+            network.each(fault);
+            held.hold_for(self.lasts).await
+        };
+        if let (Err(losses), stall) = measure_store(&other, Box::pin(trial)).await {
+            let failure = format!("with a ttl of {:?}, {losses}", self.ttl);
+            fail_unless_stalled(stall, self.tolerated_stall, failure);
+        }
     }
 }
 

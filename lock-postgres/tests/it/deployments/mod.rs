@@ -25,7 +25,9 @@ mod sqlx_0_9 {
     mod tests;
 
     // A pool has one host, and the application changes its password.
-    lock_testkit::deployment_cases!(tests::OneServer: connections, late_copies, distance, slowness);
+    lock_testkit::deployment_cases!(
+        tests::OneServer: connections, late_copies, distance, slowness, capacity, silence, latency
+    );
 }
 
 use std::sync::Arc;

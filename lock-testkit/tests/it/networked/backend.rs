@@ -36,6 +36,13 @@ impl LockBackend for Client {
         &self,
         renewals: &'a [RenewRequest<'a>],
     ) -> Vec<Result<Ownership, BackendError>> {
+        if self.flaw == ClientFlaw::RenewsOneByOne && renewals.len() > 1 {
+            let mut answers = Vec::new();
+            for renewal in renewals.chunks(1) {
+                answers.extend(self.renew(renewal).await);
+            }
+            return answers;
+        }
         let named = renewals
             .iter()
             .map(|it| format!("renew {} {}", it.key, it.owner.expose()));
@@ -81,7 +88,8 @@ impl LockBackend for Client {
     }
 
     fn capabilities(&self) -> Capabilities {
-        self.store.backend.capabilities().with_any_runtime(false)
+        let of_store = self.store.backend.capabilities();
+        of_store.with_any_runtime(false).with_merged_renewals(true)
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {

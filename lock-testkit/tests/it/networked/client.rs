@@ -36,6 +36,8 @@ pub(super) enum ClientFlaw {
     WaitsForAnAbandonedLogin,
     ClosesAfterARefusal,
     CallsUnansweredRequestsUnapplied,
+    /// It still declares `merged_renewals`.
+    RenewsOneByOne,
 }
 use ClientFlaw::*;
 

@@ -69,7 +69,7 @@ impl Deployment for Tiny {
 mod no_flaw {
     lock_testkit::deployment_cases!(
         super::Tiny: connections, addresses, failover, passwords, late_copies, distance, slowness,
-        refusals
+        refusals, capacity, silence, latency
     );
 }
 
@@ -100,7 +100,7 @@ macro_rules! rejections {
 
         #[test]
         fn every_case_rejects_some_flaw() {
-            for case in Case::all().chain(Case::opt_in()).map(|case| case.to_string()) {
+            for case in Case::of_every_topic().map(|case| case.to_string()) {
                 assert!([$($case),+].contains(&case.as_str()), "{case}");
             }
         }
@@ -165,4 +165,12 @@ rejections! {
         "slowness::a_held_lock_outlasts_logins_that_hang", "too late";
     closing_after_a_refusal: Nothing ClosesAfterARefusal,
         "refusals::a_waiter_outlasts_refused_logins", "has ended the wait";
+    a_write_for_each_merged_renewal: Nothing RenewsOneByOne,
+        "capacity::many_locks_outlast_a_store_that_serves_one_write_at_a_time",
+        "of 300 locks are lost";
+    renewing_on_a_silent_connection: Nothing KeepsSilentConnections,
+        "silence::locks_of_3_s_and_of_30_s_outlast_a_silent_connection", "of 8 locks are lost";
+    giving_up_a_renewal_that_is_on_time: Nothing WaitsBrieflyForAnswers,
+        "latency::locks_outlast_a_round_trip_of_more_than_a_fifth_of_their_ttl",
+        "of 30 locks are lost";
 }
