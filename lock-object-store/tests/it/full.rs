@@ -1,4 +1,4 @@
-//! The conformance suite with its heavy cases.
+//! The conformance suite with its heavy cases, and many locks in a distant bucket.
 #![cfg(all(unix, feature = "azure", feature = "gcs", feature = "s3"))]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -9,6 +9,7 @@
     reason = "tests"
 )]
 
+mod capacity;
 mod conformance;
 mod server;
 

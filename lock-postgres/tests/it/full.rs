@@ -1,4 +1,4 @@
-//! The conformance suite on each deployment other than one plain server.
+//! The conformance suite on each deployment other than one plain server, and slow commits.
 #![cfg(unix)]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -9,6 +9,7 @@
     reason = "tests"
 )]
 
+mod capacity;
 mod fixture;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;

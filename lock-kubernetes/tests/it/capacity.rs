@@ -1,0 +1,66 @@
+//! More candidates than the client has connections, at a distance from the API server.
+
+use std::time::Duration;
+
+use lock_core::{Locks, Moment};
+use lock_kubernetes::KubernetesBackend;
+use lock_testkit::stall::{fail_unless_stalled, measure_store};
+use lock_testkit::tcp_proxy::TcpProxy;
+use tokio::time::sleep;
+
+use crate::server::{self, ApiServer};
+
+const ELECTIONS: usize = 200;
+const ROUND_TRIP: Duration = Duration::from_millis(300);
+const TTL: Duration = Duration::from_secs(15);
+
+/// The time within which all elections are won. The requests alone take 6 s, 32 at a time.
+const LIMIT: Duration = Duration::from_secs(20);
+
+/// An attempt takes three round trips, and its timeout is 2 s.
+const TOLERATED_STALL: Duration = Duration::from_secs(1);
+
+async fn win_and_lead(locks: Locks, proxy: &TcpProxy) -> Result<(), String> {
+    let start = Moment::now();
+    let stand = |number| locks.election(("leader", number)).with_ttl(TTL).spawn();
+    let candidates = Vec::from_iter((0..ELECTIONS).map(stand));
+    let terms = loop {
+        let terms = Vec::from_iter(candidates.iter().filter_map(|it| it.term()));
+        let (won, opened, took) = (terms.len(), proxy.connections(), start.elapsed());
+        let state = format!("{won} elections are won after {took:.1?}, with {opened} connections");
+        if won == ELECTIONS {
+            println!("{state}");
+            break terms;
+        } else if took > LIMIT {
+            return Err(format!("only {state}"));
+        }
+        sleep(ROUND_TRIP / 3).await;
+    };
+    let before = proxy.connections();
+    sleep(2 * TTL).await;
+    let lost = terms.iter().filter(|term| !term.is_held()).count();
+    match (lost, proxy.connections() - before) {
+        (0, 0) => Ok(()),
+        (lost, opened) => Err(format!(
+            "then {lost} terms end, and {opened} connections are opened"
+        )),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_hundred_distant_elections_are_won_and_then_need_no_new_connection() {
+    // The heavy cases of the suite would slow down the shared server.
+    let Some(server) = server::is_here().then(|| ApiServer::start("")) else {
+        return;
+    };
+    let (proxy, namespace) = (TcpProxy::start(server.port()), server.new_namespace());
+    proxy.set_delay(ROUND_TRIP / 2);
+    let [distant, near] = [proxy.port(), server.port()].map(|port| {
+        let builder = KubernetesBackend::builder(server.url("admin", port, &namespace));
+        builder.connect_lazy().unwrap()
+    });
+    let run = Box::pin(win_and_lead(Locks::new(distant), &proxy));
+    if let (Err(failure), stall) = measure_store(&near, run).await {
+        fail_unless_stalled(stall, TOLERATED_STALL, failure);
+    }
+}

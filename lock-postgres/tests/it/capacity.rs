@@ -1,0 +1,75 @@
+//! Many locks with the default settings, on a server whose commits are slow. A session commits one
+//! statement at a time, so the locks stay held only if their renewals share commits.
+
+use std::time::Duration;
+
+use lock_core::{Locks, Moment};
+use lock_postgres::PostgresBackend;
+use lock_testkit::HeldLocks;
+use lock_testkit::stall::{fail_unless_stalled, measure_store};
+
+use crate::support::*;
+
+/// Makes each commit that has written to the table take `time`. As in a wait for a synchronous
+/// standby, the session keeps its row locks meanwhile. The trigger runs for each row, and only the
+/// first run of a transaction sleeps.
+fn slow_commits(time: Duration) -> String {
+    format!(
+        "CREATE FUNCTION sleep_once() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           IF current_setting('test.has_slept', true) IS DISTINCT FROM 'yes' THEN
+             PERFORM set_config('test.has_slept', 'yes', true), pg_sleep({});
+           END IF;
+           RETURN NULL;
+         END $$;
+         CREATE CONSTRAINT TRIGGER slow_commit AFTER INSERT OR UPDATE ON fencelock
+           INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION sleep_once()",
+        time.as_secs_f64()
+    )
+}
+
+/// Holds `count` locks for two ttls. `client` makes their backend from a URL.
+async fn assert_no_loss(count: u32, commit: Duration, client: fn(&str) -> PostgresBackend) {
+    let (server, other) = server_and_client().await;
+    let held = HeldLocks::take(&Locks::new(client(&server.url())), count, 10 * SECOND).await;
+    let admin = connect(&server.url()).await;
+    admin.batch_execute(&slow_commits(commit)).await.unwrap();
+    let start = Moment::now();
+    take(&other, &key("k"), &owner()).await;
+    assert!(start.elapsed() >= commit, "commits are not slow");
+    if let (Err(losses), stall) = measure_store(&other, held.hold_for(60 * SECOND)).await {
+        // A renewal may take 9 s.
+        fail_unless_stalled(stall, (9 * SECOND - commit) / 2, losses);
+    }
+}
+
+macro_rules! tests {
+    ($client:expr) => {
+        #[tokio::test(flavor = "multi_thread")]
+        async fn three_hundred_locks_outlast_commits_of_1_s() {
+            assert_no_loss(300, SECOND, $client).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn three_hundred_locks_outlast_commits_of_3900_ms() {
+            assert_no_loss(300, 3900 * MS, $client).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn five_thousand_locks_outlast_commits_of_100_ms() {
+            assert_no_loss(5000, 100 * MS, $client).await;
+        }
+    };
+}
+
+tests!(|url| PostgresBackend::connect_lazy(url).unwrap());
+
+#[cfg(feature = "sqlx-0_9")]
+mod with_sqlx {
+    use super::*;
+
+    fn client(url: &str) -> PostgresBackend {
+        PostgresBackend::from_sqlx(&::sqlx_0_9::PgPool::connect_lazy(url).unwrap()).unwrap()
+    }
+
+    tests!(client);
+}
