@@ -16,6 +16,7 @@
 //! | a quiet period after each storm | each process is served on each kind of lock | `progress.rs` |
 //! | a late copy of each kind of request, also after an idle time | no lock has two holders | `late_copies.rs` |
 //! | slow phases, in which an operation takes up to 4 s | no lock is lost | `slow_phases.rs` |
+//! | capacity phases, in which the store serves one write at a time | none of many locks is lost | `capacity_phases.rs` |
 //! | the end | no lock stays busy | `last_locks.rs` |
 //!
 //! Of a store, the nemesis knows only its capabilities and the addresses in its URL (`links.rs`),
@@ -24,6 +25,7 @@
 //! Without a URL it starts Redis or etcd, and then the servers have faults too (`servers/`).
 
 mod broken;
+mod capacity_phases;
 mod first_lock;
 mod last_locks;
 mod late_copies;

@@ -13,6 +13,7 @@ use lock_testkit::{End, History};
 use tempfile::TempDir;
 
 use super::broken::Broken;
+use super::capacity_phases::{self, CAPACITY_PHASE};
 use super::late_copies::LateCopies;
 use super::link_faults::LATE_COPY;
 use super::links::{Links, has_address};
@@ -100,14 +101,17 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
         broken: options.broken,
     };
     let urls = servers.urls(0);
-    // Both mostly wait, and have clients and locks of their own.
-    let (copies, phases) = tokio::join!(
+    // These parts mostly wait, and have clients and locks of their own.
+    let (copies, slow, limited) = tokio::join!(
         Box::pin(late_copies.run(options.seed)),
-        Box::pin(slow_phases::run(&urls, &prefix, options))
+        Box::pin(slow_phases::run(&urls, &prefix, options)),
+        Box::pin(capacity_phases::run(&urls, &prefix, options))
     );
-    match phases {
-        Ok(count) => injected.kinds.extend(repeat_n(SLOW_PHASE, count)),
-        Err(error) => flaws.push(format!("in a slow phase: {error}")),
+    for (kind, phases) in [(SLOW_PHASE, slow), (CAPACITY_PHASE, limited)] {
+        match phases {
+            Ok(count) => injected.kinds.extend(repeat_n(kind, count)),
+            Err(error) => flaws.push(format!("in a {kind}: {error}")),
+        }
     }
     match copies {
         Ok(count) => injected.kinds.extend(repeat_n(LATE_COPY, count)),

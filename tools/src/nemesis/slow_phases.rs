@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use fencelock::{Moment, RenewalPolicy};
+use fencelock::{LockError, LockGuard, Locks, Moment, RenewalPolicy, Store};
 use tokio::time::sleep;
 
 use super::broken::Broken;
@@ -29,13 +29,7 @@ pub(super) async fn run(urls: &[String], prefix: &str, options: &Options) -> Res
     }
     let links = Links::start(urls)?;
     let store = connect(&links.urls).await?;
-    let mut locks = store
-        .locks()
-        .with_prefix(prefix)
-        .with_renewal(RenewalPolicy::per_ttl(10));
-    if options.broken == Some(Broken::Timeout) {
-        locks = locks.with_op_timeout(SECOND.mul_f64(0.5));
-    }
+    let locks = locks_of(&store, prefix, options);
     let has = store.backend().capabilities();
     let mut guards = vec![locks.lock("slow:exclusive").acquire().await?];
     if has.shared {
@@ -45,30 +39,15 @@ pub(super) async fn run(urls: &[String], prefix: &str, options: &Options) -> Res
     // `None` on a store without elections.
     let term = candidate.next_term().await;
 
-    let needs_several = |url: &String| SEVERAL_ROUND_TRIPS.iter().any(|it| url.starts_with(it));
-    let ways = if urls.iter().any(needs_several) {
-        6.0
-    } else {
-        2.0
-    };
+    let ways = 2.0 * round_trips(urls);
     let (start, mut rng, mut phases) = (Moment::now(), Rng::with_seed(options.seed), 0_usize);
     while phases == 0 || start.elapsed().as_secs() < u64::from(options.seconds / 2) {
         let latency = milliseconds(&mut rng, 2100, 4000);
         links
             .proxies(None)
             .for_each(|proxy| proxy.set_delay(latency.div_f64(ways)));
-        let (begun, lost) = (Moment::now(), |error| {
-            format!("at a latency of {latency:?}: {error}")
-        });
-        for guard in &guards {
-            // Until the deadline counts from a request that was sent in this phase.
-            while guard.remaining().saturating_add(begun.elapsed()) < guard.loss().ttl()
-                && guard.is_held()
-            {
-                sleep(SECOND.mul_f64(0.1)).await;
-            }
-            guard.check().map_err(lost)?;
-        }
+        let lost = |error| format!("at a latency of {latency:?}: {error}");
+        await_renewals(&guards).await.map_err(lost)?;
         term.iter()
             .try_for_each(|term| term.loss().check())
             .map_err(lost)?;
@@ -79,4 +58,38 @@ pub(super) async fn run(urls: &[String], prefix: &str, options: &Options) -> Res
         .for_each(|proxy| proxy.set_delay(Duration::ZERO));
     locks.shutdown().await;
     Ok(phases)
+}
+
+/// Locks with the default ttl. They are renewed often, so that a phase is short.
+pub(super) fn locks_of(store: &Store, prefix: &str, options: &Options) -> Locks {
+    let locks = store.locks().with_prefix(prefix);
+    let locks = locks.with_renewal(RenewalPolicy::per_ttl(10));
+    if options.broken == Some(Broken::Timeout) {
+        return locks.with_op_timeout(SECOND.mul_f64(0.5));
+    }
+    locks
+}
+
+/// How many round trips one operation can take.
+pub(super) fn round_trips(urls: &[String]) -> f64 {
+    let needs_several = |url: &String| SEVERAL_ROUND_TRIPS.iter().any(|it| url.starts_with(it));
+    if urls.iter().any(needs_several) {
+        3.0
+    } else {
+        1.0
+    }
+}
+
+/// Waits until the deadline of each guard counts from a request that is sent from now on. Fails if
+/// a lock is lost.
+pub(super) async fn await_renewals(guards: &[LockGuard]) -> std::result::Result<(), LockError> {
+    let begun = Moment::now();
+    for guard in guards {
+        while guard.remaining().saturating_add(begun.elapsed()) < guard.loss().ttl()
+            && guard.is_held()
+        {
+            sleep(SECOND.mul_f64(0.1)).await;
+        }
+    }
+    guards.iter().try_for_each(LockGuard::check)
 }

@@ -1,6 +1,6 @@
 //! The nemesis finds clients that break a rule.
 
-use lock_testkit::server::RedisServer;
+use lock_testkit::server::{PostgresServer, RedisServer};
 
 use crate::output::Output;
 use crate::runs::nemesis;
@@ -79,4 +79,11 @@ fn a_lock_that_is_left_behind_is_found() {
 #[test]
 fn a_lock_that_is_lost_on_a_slow_store_is_found() {
     find("timeout", &[]).assert(1, "in a slow phase: at a latency of");
+}
+
+/// On PostgreSQL, where each write of a capacity phase takes longer than these holders wait.
+#[test]
+fn a_lock_that_is_lost_on_a_store_at_its_capacity_is_found() {
+    let server = PostgresServer::start();
+    find("timeout", &[server.url()]).assert(1, "in a capacity phase: with 300 locks");
 }

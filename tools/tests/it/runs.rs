@@ -47,7 +47,12 @@ pub(crate) fn assert_sound(mut command: Command, kinds: &[&str]) -> Output {
     let faults: &[&str] = if is_local {
         &["process"]
     } else {
-        &["process silenced", "late copy", "slow phase"]
+        &[
+            "process silenced",
+            "late copy",
+            "slow phase",
+            "capacity phase",
+        ]
     };
     for fault in faults {
         assert!(output.after("\nfaults: ").contains(fault), "{output}");
