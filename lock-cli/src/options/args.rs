@@ -340,7 +340,8 @@ pub(crate) struct Hold {
     /// How long an attempt, a renewal or a release may take, for a high-latency store
     ///
     /// At most (ttl - grace) / 4. Default: a fifth of the ttl, at most 2s. With the default,
-    /// renewals get up to 10s, and so do attempts while the store is slow.
+    /// renewals get about a fifth of the ttl, at most 10s, and so do attempts while the store is
+    /// slow.
     #[arg(long, value_name = "TIME", value_parser = times::duration, hide_short_help = true)]
     pub(crate) op_timeout: Option<Duration>,
 

@@ -64,9 +64,16 @@ fn options(can: Capabilities, run: &Run) -> LockOptions {
     if let Some(limit) = hold.hold_at_most {
         renewal = renewal.hold_at_most(limit);
     }
+    // After two renewals over a dead connection, the third may need time for a login. With few
+    // renewals, that reserve would leave too little time for a slow answer.
+    let login = if saves_writes {
+        Duration::ZERO
+    } else {
+        divide(hold.ttl, 8)
+    };
     let options = LockOptions::default()
         .__as_candidate(run.leads)
-        .__with_grace(hold.grace())
+        .__with_grace(hold.grace().saturating_add(login))
         .with_ttl(hold.ttl)
         .with_renewal(renewal)
         // One process needs one fencing token, and `status` then shows exactly that one.
