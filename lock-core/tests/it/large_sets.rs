@@ -104,8 +104,10 @@ async fn after_the_wait_the_other_locks_get_one_attempt_in_batches() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_in_a_batch_is_retried_only_if_that_can_help() {
+    // A store that has granted the first lock may refuse the next ones for a moment.
     let denied = BackendError::permanent("no permission");
-    for (error, is_retried) in [(refused(), true), (denied, false)] {
+    let conflict = BackendError::new(lock_core::BackendErrorKind::Conflict, "a list");
+    for (error, is_retried) in [(refused(), true), (denied, true), (conflict, false)] {
         let backend = Scripted::honest();
         let attempts = backend.on(Op::Acquire).of(&name(50));
         attempts.next(Effect::FailBefore(error));

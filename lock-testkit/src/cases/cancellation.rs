@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     ANSWER, BOUND, HOLD, LEASE, MILLISECOND, TERM, assert_lasts, assert_outlives, beside,
-    comes_free, distant_locks, eager, eventually, hold, is_paused, key, owner, refused, release,
-    take, unrenewed,
+    comes_free, distant_locks, eager, eventually, hold, key, owner, refused, release, take,
+    unrenewed,
 };
 use crate::fixture::Fixture;
 use crate::leak::LeakCheck;
@@ -187,8 +187,8 @@ pub async fn a_cancelled_extension_leaves_a_deadline_that_is_safe<F: Fixture>(fi
             guard.release().await.expect("a release is answered");
             cuts
         };
-        // In real time, another thread may make the call. The caller then waits once for it.
-        with_cuts(if is_paused(&fixture) { 5 } else { 3 }, sweep).await;
+        // A task makes the call, and the caller waits once for it.
+        with_cuts(3, sweep).await;
     }
 }
 

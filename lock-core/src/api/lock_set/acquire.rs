@@ -104,8 +104,9 @@ impl<'a> SetAcquirer<'a> {
             let mut answers = answers.into_iter();
             size = match answers.try_for_each(|answer| answer.map(|guard| taken.add(guard))) {
                 Ok(()) => size.saturating_mul(GROWTH).min(BATCH_SIZE),
-                // The wait for this one lock decides whether its error ends the call.
-                Err(_) if !is_last_try => 1,
+                // The wait for this one lock decides how long a refusal may last.
+                Err(LockError::Backend { .. }) if !is_last_try => 1,
+                Err(error) if !is_last_try && error.is_retryable() => 1,
                 Err(mut error) => {
                     if let LockError::TimedOut { waited, .. } = &mut error {
                         *waited = self.start.elapsed();
