@@ -53,7 +53,7 @@ pub struct Capabilities {
     pub pause: Option<Duration>,
     /// One call of [`renew`](super::LockBackend::renew) for thousands of entries is no slower than
     /// concurrent calls for the same entries, as if it were one transaction. lock-core then sends
-    /// one call at a time, and renewals that fall due meanwhile share the next one.
+    /// one call at a time, and the renewals and extensions that come meanwhile share the next one.
     ///
     /// Do not declare it if a call is a request for each entry, or goes to several servers: one
     /// slow request would delay the renewals of all other locks.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{GuardPolicy, LocalHandoff, LockOptions, MAX_TTL, MIN_TTL};
+use super::{GuardPolicy, LocalHandoff, LockOptions, MAX_TTL, MIN_DELAY, MIN_TTL};
 use crate::runtime::duration::{divide, nanos, scale};
 use crate::types::error::LockError;
 use crate::types::owner::check_label;
@@ -130,6 +130,22 @@ impl ResolvedOptions {
             self.op_timeout()
         };
         scale(spare, 0.45).min(longest)
+    }
+
+    /// The class of a renewal's `timeout`: 10 s, 5 s, 2.5 s and so on, whichever is the next above.
+    ///
+    /// Merged renewals of one class share a call, which gets the longest of their timeouts. That is
+    /// less than twice the shortest, so each of them can still be repeated before its deadline. A
+    /// timeout that the user has set is a class of its own, because it must not rise.
+    pub(crate) fn renewal_class(&self, timeout: Duration) -> Duration {
+        if !self.has_default_timeout {
+            return timeout;
+        }
+        let mut class = MAX_EXTENDED_TIMEOUT;
+        while divide(class, 2) >= timeout.max(MIN_DELAY) {
+            class = divide(class, 2);
+        }
+        class
     }
 
     pub(crate) fn min_validity(&self) -> Duration {

@@ -169,3 +169,86 @@ async fn a_shutdown_does_not_wait_for_a_call_without_an_answer() {
     assert!(soon("the shutdown", locks.shutdown()).await);
     assert_quiet(&backend, &leaks, SLACK).await;
 }
+
+/// Checks that each call since the first `skipped` renewals has waited for the one before it.
+fn assert_one_call_at_a_time(backend: &Scripted, skipped: usize, latency: Duration) {
+    let mut calls = backend.calls_of(Op::Renew).split_off(skipped);
+    calls.dedup_by_key(|it| it.call);
+    assert!(calls.len() > 3);
+    assert!(calls.is_sorted_by(|one, next| one.at + latency <= next.at));
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_with_similar_ttls_share_a_call() {
+    let (backend, mut guards) = (merging(), Vec::new());
+    let locks = locks(&backend);
+    for index in 0..100 {
+        let lock = locks.lock(index.to_string());
+        let ttl = 20 * SECOND + index * 333 * MS;
+        guards.push(lock.with_ttl(ttl).acquire().await.unwrap());
+    }
+    backend.on(Op::Renew).always(Effect::DelayAfter(4 * SECOND));
+    sleep(3 * TTL).await;
+    assert_one_call_at_a_time(&backend, 0, 4 * SECOND);
+    assert!(guards.iter().all(LockGuard::is_held));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_call_of_a_longer_lock_costs_no_shorter_one() {
+    for seconds in [3, 9, 17, 18, 30] {
+        let backend = merging();
+        let locks = locks(&backend);
+        let long = locks.lock("long").with_ttl(HOUR).acquire().await.unwrap();
+        let short = locks.lock("k").with_ttl(seconds * SECOND);
+        let short = short.acquire().await.unwrap();
+        for _ in 0..20 {
+            backend.on(Op::Renew).of("long").next(Effect::HangBefore);
+            let _ = long.extend(SECOND).await;
+            sleep(TTL + 370 * MS).await;
+        }
+        assert!(short.is_held(), "a ttl of {seconds} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn updates_share_the_calls_of_the_renewals() {
+    for latency in [10, 450, 3_900].map(|it| it * MS) {
+        let backend = merging();
+        let locks = locks(&backend);
+        backend.on(Op::Renew).always(Effect::DelayAfter(latency));
+        let heartbeat = |index: u32| {
+            let lock = locks.lock(index.to_string());
+            spawn(async move {
+                let guard = lock.acquire().await.unwrap();
+                for _ in 0..30 {
+                    sleep(2 * SECOND + index * MS).await;
+                    let result = match index % 3 {
+                        0 => guard.renew_for(TTL).await,
+                        1 => guard.extend(MS).await,
+                        _ => Ok(()),
+                    };
+                    assert!(result.is_ok() || latency > OP, "{result:?}");
+                }
+                guard.is_held()
+            })
+        };
+        for holder in (0..60).map(heartbeat).collect::<Vec<_>>() {
+            assert!(holder.await.unwrap(), "{latency:?}");
+        }
+        assert_one_call_at_a_time(&backend, 0, latency);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shortening_that_has_waited_too_long_for_a_call_is_never_sent() {
+    let backend = merging();
+    let locks = locks(&backend);
+    let first = locks.lock("first").acquire().await.unwrap();
+    let guard = locks.lock("k").acquire().await.unwrap();
+    backend.on(Op::Renew).next(Effect::DelayAfter(LATENCY));
+    first.extend(SECOND).await.unwrap_err();
+    let (result, took) = timed(guard.renew_for(SECOND)).await;
+    assert!(result.is_err() && is_about(took, OP), "{took:?}");
+    sleep(2 * TTL).await;
+    assert!(guard.is_held());
+}

@@ -85,7 +85,7 @@ impl Lease {
         // Wait for a renewal in flight, because it could extend the entry after this request. After
         // its timeout, go on without its answer.
         let timeout = self.renewal_timeout();
-        let _permit = self.begin_update(timeout).await;
+        let _permit = self.begin_update(self.options.renewal_class(timeout)).await;
         // A late copy of an earlier shortening may still end the entry too soon.
         let is_capped = self.state().validity.is_capped();
         let update = Update {
@@ -95,6 +95,7 @@ impl Lease {
             // The wait for the permit may have used up the time.
             give_up: last_try.later(Moment::now().after(self.options.op_timeout())),
             for_holder: false,
+            is_merged: false,
         };
         self.send_update(update).await?;
         if is_capped {

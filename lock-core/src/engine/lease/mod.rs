@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::backend::Ownership;
+use crate::backend::{Ownership, RenewRequest};
 use crate::engine::client::{InFlightCall, Outcome, StoreClient};
 use crate::engine::context;
 use crate::engine::queue;
@@ -179,7 +179,7 @@ impl Lease {
         &self.context.store
     }
 
-    /// The longest time that a renewal of this lease is in flight.
+    /// The timeout of a renewal for the whole ttl.
     fn renewal_timeout(&self) -> Duration {
         self.options.renewal_timeout(self.options.ttl())
     }
@@ -306,6 +306,11 @@ impl Lease {
             };
             self.end(state, reason);
         }
+    }
+
+    /// The request that `sent` has recorded.
+    fn request(&self, sent: &Sent) -> RenewRequest<'_> {
+        RenewRequest::new(&self.key, &self.owner, sent.ttl(), sent.how())
     }
 
     /// Applies the outcome of a renewal or an update: the deadline rises, or the lease is lost.

@@ -147,16 +147,16 @@ impl Lease {
         // This expects a success, and so saves a second change of the schedule after the answer.
         let (due, slack) = self.renewal_delay(self.options.ttl(), MIN_PARTS, Duration::ZERO);
         self.schedule_at(state, now, due, slack);
-        // A shortened entry has less time. Its ttl is rounded to a half, a quarter and so on of the
-        // lock's own, because only renewals with the same timeout share a call.
-        let mut ttl = self.options.ttl();
-        while ttl.saturating_sub(divide(ttl, 3)) > state.validity.ttl() {
-            ttl = divide(ttl, 2);
-        }
         RenewalPlan {
-            timeout: self.options.renewal_timeout(ttl),
+            timeout: self.current_renewal_timeout(state),
             alone: state.route == Route::Alone,
         }
+    }
+
+    /// The timeout of the next renewal. An entry that was shortened has less time.
+    pub(super) fn current_renewal_timeout(&self, state: &StateGuard<'_>) -> Duration {
+        let ttl = state.validity.ttl().min(self.options.ttl());
+        self.options.renewal_timeout(ttl)
     }
 
     /// Whether a renewal is allowed and can raise the deadline. A checkpoint of a holder that is
@@ -168,12 +168,12 @@ impl Lease {
             && !state.is_stuck(&self.options, now)
     }
 
-    /// Records that the renewal of a queued lease is sent `now`. Returns `None` if nothing must be
-    /// sent, because the lease has changed while it waited.
+    /// Records that the renewal of a queued lease is sent `now`, and returns its route and its
+    /// timeout. Returns `None` if nothing must be sent, because the lease has changed meanwhile.
     ///
     /// After `Some`, the caller must call [`finish_renewal`](Self::finish_renewal) or
     /// [`abandon_renewal`](Self::abandon_renewal).
-    pub(super) fn start_renewal(&self, now: Moment) -> Option<(Sent, Route)> {
+    pub(super) fn start_renewal(&self, now: Moment) -> Option<(Sent, Route, Duration)> {
         let mut state = self.state();
         state.clear_renewal();
         self.check_deadline(&mut state, now);
@@ -184,7 +184,7 @@ impl Lease {
         // A renewal does not undo an extension.
         let ttl = self.options.ttl().max(state.validity.entry_time_left(now));
         let sent = state.validity.sending(now, ttl, Renew::AtLeast);
-        Some((sent, state.route))
+        Some((sent, state.route, self.current_renewal_timeout(&state)))
     }
 
     /// Applies the outcome of a renewal, and sets the `route` of the next one. `now` may be

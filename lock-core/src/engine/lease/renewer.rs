@@ -3,8 +3,9 @@
 //! Usually each batch of due leases gets its own renewer, so a slow request delays no other batch.
 //! That fails on a store that commits one call at a time: the calls come at the pace of the locks,
 //! queue at the store, and all time out. Such a store declares `Capabilities::merged_renewals`. It
-//! gets one renewer for each timeout, and the leases that fall due during a call wait in the
-//! schedule's backlog for the next one. The slower the store, the fewer and larger the calls.
+//! gets one renewer for each class of timeouts. The leases that fall due during a call, and the
+//! updates of their holders, wait in the schedule's backlog for the next one. The slower the store,
+//! the fewer and larger the calls.
 //!
 //! A lease never has two renewals in flight. A second request beside a slow one would take capacity
 //! from a store that is short of it, and would hide a silent connection from the backend.
@@ -15,23 +16,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use super::state::Route;
+use super::update::Update;
 use super::validity::Sent;
 use super::{Lease, Schedule};
-use crate::backend::{Ownership, Renew, RenewRequest};
+use crate::backend::Ownership;
 use crate::engine::client::{Budget, Outcome, StoreClient};
 use crate::engine::schedule::{DueBatch, MAX_BATCH, Scheduled};
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::runtime::threads;
+use crate::types::error::LockError;
+
+/// A request for the next call of a renewer.
+pub(crate) struct Queued {
+    lease: Arc<Lease>,
+    /// `None` for an automatic renewal. Boxed, because most requests are renewals.
+    update: Option<Box<(Update, UpdateReply)>>,
+}
+
+type UpdateReply = oneshot::Sender<Result<(), LockError>>;
 
 impl Scheduled for Lease {
+    type Queued = Queued;
+
     fn store(&self) -> &Arc<StoreClient> {
         &self.context.store
     }
 
-    /// Renews the leases that are due. Renewals with the same timeout share a call.
+    /// Renews the leases that are due. Renewals with the same timeout share a call, and merged ones
+    /// with the same class.
     fn handle_due(due: DueBatch<Self>) {
         let Some(call) = due.call else {
             return;
@@ -42,47 +58,66 @@ impl Scheduled for Lease {
             let Some(plan) = lease.reschedule(&call, || lease.plan_renewal(slot, due.now)) else {
                 continue;
             };
-            let batch = batches.entry((plan.timeout, plan.alone)).or_default();
-            batch.push(lease);
+            let mut class = plan.timeout;
+            if merges {
+                class = lease.options.renewal_class(class);
+            }
+            let batch = batches.entry((class, plan.alone)).or_default();
+            batch.push(Queued {
+                lease,
+                update: None,
+            });
             if plan.alone || !merges && batch.len() >= MAX_BATCH {
-                Renewer::start(std::mem::take(batch), plan.timeout, false);
+                Renewer::start(std::mem::take(batch), None);
             }
         }
-        for ((timeout, _), leases) in batches {
-            Renewer::start(leases, timeout, merges);
+        for ((class, _), batch) in batches {
+            Renewer::start(batch, merges.then_some(class));
         }
     }
 }
 
-/// Sends one call after the other, until it has no queued lease. If it is dropped before, its
-/// leases go back to their schedule.
-struct Renewer {
+/// Sends one call after the other, until nothing is queued. If it is dropped before, its leases go
+/// back to their schedule, and its updates fail.
+pub(super) struct Renewer {
     store: Arc<StoreClient>,
     schedule: Arc<Schedule>,
-    timeout: Duration,
-    /// Whether leases that fall due wait in the schedule's backlog for this renewer.
-    has_backlog: bool,
-    /// The leases of the next call.
-    queued: Vec<Arc<Lease>>,
-    in_flight: Vec<(Arc<Lease>, Sent)>,
+    /// The list of the schedule's backlog in which requests wait for this renewer.
+    class: Option<Duration>,
+    /// The requests of the next call.
+    queued: Vec<Queued>,
+    in_flight: Vec<(Queued, Sent)>,
 }
 
 impl Renewer {
-    /// Starts a renewer for `leases`. With `merges`, they wait for a running one instead, if any.
-    fn start(mut leases: Vec<Arc<Lease>>, timeout: Duration, merges: bool) {
-        let Some(first) = leases.first() else {
+    /// Queues an update for the next call of the lease's merged renewals. The caller has the
+    /// lease's update permit, and runs on the runtime of the schedule's task.
+    pub(super) fn queue_update(
+        lease: &Arc<Lease>,
+        update: Update,
+    ) -> oneshot::Receiver<Result<(), LockError>> {
+        let (reply, answer) = oneshot::channel();
+        let class = lease.options.renewal_class(lease.renewal_timeout());
+        let (lease, update) = (Arc::clone(lease), Some(Box::new((update, reply))));
+        Self::start(vec![Queued { lease, update }], Some(class));
+        answer
+    }
+
+    /// Starts a renewer for `queued`. With a `class`, the requests wait for the running renewer of
+    /// that class instead, if there is one.
+    fn start(mut queued: Vec<Queued>, class: Option<Duration>) {
+        let Some(Queued { lease, .. }) = queued.first() else {
             return;
         };
-        let (store, schedule) = (Arc::clone(first.store()), Arc::clone(&first.schedule));
-        if merges && schedule.backlog().join_or_open(timeout, &mut leases) {
+        let (store, schedule) = (Arc::clone(lease.store()), Arc::clone(&lease.schedule));
+        if class.is_some_and(|class| schedule.backlog().join_or_open(class, &mut queued)) {
             return;
         }
         let renewer = Self {
             store,
             schedule,
-            timeout,
-            has_backlog: merges,
-            queued: leases,
+            class,
+            queued,
             in_flight: Vec::new(),
         };
         // The current runtime is that of the schedule's task, which may be on the thread of the
@@ -95,35 +130,32 @@ impl Renewer {
         while !self.queued.is_empty() {
             // A shutdown releases the leases, and must not wait for a silent connection.
             if store
-                .unless_closed(pin!(self.renew_queued()))
+                .unless_closed(pin!(self.send_queued()))
                 .await
                 .is_none()
             {
                 return;
             }
-            if self.has_backlog {
-                let backlog = self.schedule.backlog();
-                self.has_backlog = backlog.take_or_close(self.timeout, &mut self.queued);
-            }
+            let backlog = self.schedule.backlog();
+            self.class = self
+                .class
+                .filter(|class| backlog.take_or_close(*class, &mut self.queued));
         }
     }
 
-    /// Sends one call for the queued leases. Those whose retry is due at once are queued again.
-    async fn renew_queued(&mut self) {
-        let (sent_at, mut via_application) = (Moment::now(), false);
-        for lease in std::mem::take(&mut self.queued) {
-            if let Some((sent, route)) = lease.start_renewal(sent_at) {
-                via_application |= route == Route::Application;
-                self.in_flight.push((lease, sent));
-            }
-        }
+    /// Sends one call for the queued requests. Renewals whose retry is due at once are queued
+    /// again.
+    async fn send_queued(&mut self) {
+        let sent_at = Moment::now();
+        let (via_application, timeout) = self.start_queued(sent_at);
         if self.in_flight.is_empty() {
             return;
         }
-        let requests = self.in_flight.iter().map(|(lease, sent)| {
-            RenewRequest::new(&lease.key, &lease.owner, sent.ttl(), Renew::AtLeast)
-        });
-        let budget = Budget::since(sent_at, self.timeout);
+        let requests = self
+            .in_flight
+            .iter()
+            .map(|(it, sent)| it.lease.request(sent));
+        let budget = Budget::since(sent_at, timeout);
         let outcomes = if via_application {
             let runtime = self.schedule.runtime();
             self.store
@@ -133,19 +165,48 @@ impl Renewer {
             self.store.renew(requests.collect(), budget).await
         };
         let now = Moment::now();
-        let may_switch = !via_application && threads::is_here();
-        for ((lease, sent), outcome) in self.in_flight.drain(..).zip(outcomes) {
-            let route =
-                if may_switch && lacks_connection(&outcome, sent_at.until(&now), self.timeout) {
-                    Route::Application
-                } else {
-                    Route::Usual
-                };
-            if lease.finish_renewal(sent, &outcome, route, now) {
-                self.queued.push(lease);
+        let (may_switch, took) = (!via_application && threads::is_here(), sent_at.until(&now));
+        for ((mut queued, sent), outcome) in self.in_flight.drain(..).zip(outcomes) {
+            if let Some((update, reply)) = queued.update.take().map(|it| *it) {
+                drop(reply.send(queued.lease.finish_update(&update, sent, outcome, now)));
+                continue;
+            }
+            let route = if may_switch && lacks_connection(&outcome, took, timeout) {
+                Route::Application
+            } else {
+                Route::Usual
+            };
+            if queued.lease.finish_renewal(sent, &outcome, route, now) {
+                self.queued.push(queued);
             }
         }
         self.store.losses.check();
+    }
+
+    /// Records that the queued requests are sent `now`, and leaves out those that are of no use any
+    /// more. Returns whether the call must use the application's runtime, and its timeout.
+    fn start_queued(&mut self, now: Moment) -> (bool, Duration) {
+        let (mut via_application, mut longest) = (false, Duration::ZERO);
+        for queued in std::mem::take(&mut self.queued) {
+            let lease = &queued.lease;
+            let (sent, route, timeout) = match queued.update.as_deref() {
+                None => match lease.start_renewal(now) {
+                    Some(started) => started,
+                    None => continue,
+                },
+                Some((update, _)) => match lease.start_update(update, now) {
+                    Ok(sent) => (sent, Route::Usual, lease.renewal_timeout()),
+                    Err(error) => {
+                        drop(queued.update.map(|it| it.1.send(Err(error))));
+                        continue;
+                    }
+                },
+            };
+            via_application |= route == Route::Application;
+            longest = longest.max(timeout);
+            self.in_flight.push((queued, sent));
+        }
+        (via_application, longest)
     }
 }
 
@@ -168,13 +229,14 @@ fn lacks_connection(outcome: &Outcome<Ownership>, took: Duration, timeout: Durat
 
 impl Drop for Renewer {
     fn drop(&mut self) {
-        if self.has_backlog {
-            self.queued
-                .extend(self.schedule.backlog().close(self.timeout));
+        if let Some(class) = self.class {
+            self.queued.extend(self.schedule.backlog().close(class));
         }
-        self.queued.iter().for_each(Lease::unqueue);
-        for (lease, _) in &self.in_flight {
-            lease.abandon_renewal();
+        for queued in self.queued.iter().filter(|it| it.update.is_none()) {
+            queued.lease.unqueue();
+        }
+        for (queued, _) in self.in_flight.iter().filter(|it| it.0.update.is_none()) {
+            queued.lease.abandon_renewal();
         }
     }
 }

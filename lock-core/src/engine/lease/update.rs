@@ -5,6 +5,9 @@
 //! loop, [`Lease::send_update`], which repeats the request until the store answers or the time is
 //! over.
 //!
+//! On a store that merges renewals, the updates of holders share their calls. A call for each
+//! update would fill the store's queue, and the renewals of all locks would time out behind it.
+//!
 //! An update first waits for its [`UpdatePermit`], because the store may apply two concurrent
 //! requests in either order. The deadline would stay correct, but the entry could end at another
 //! time than the holder has asked for.
@@ -14,9 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::permit::UpdatePermit;
+use super::renewer::Renewer;
+use super::validity::Sent;
 use super::{Lease, RETRY_PAUSE};
-use crate::backend::{Renew, RenewRequest};
-use crate::engine::client::Budget;
+use crate::backend::{Ownership, Renew};
+use crate::engine::client::{Budget, Outcome};
 use crate::policy::{MIN_TTL, check_ttl};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
@@ -35,6 +40,8 @@ pub(super) struct Update {
     /// Whether the update stops when the lease ends. `false` for `keep_for` and for a dropped
     /// guard, which change the entry of a lease that has ended already.
     pub(super) for_holder: bool,
+    /// Whether the update goes out with the next call of the merged renewals.
+    pub(super) is_merged: bool,
 }
 
 impl Lease {
@@ -106,18 +113,21 @@ impl Lease {
         how: Renew,
     ) -> Result<(), LockError> {
         let (lease, timeout) = (Arc::clone(self), self.options.op_timeout());
+        let thread = self.schedule.thread();
+        // The update may start the renewer, which must run where the schedule's task does.
+        let is_beside_renewals = thread.is_some() || self.schedule.spawner().is_here();
         let update = Update {
             end,
             how,
             timeout,
             give_up: Moment::now().after(timeout),
             for_holder: true,
+            is_merged: self.store().capabilities.merged_renewals && is_beside_renewals,
         };
         let call = async move {
             let _permit = permit;
             lease.send_update(update).await
         };
-        let thread = self.schedule.thread();
         let task = match &thread {
             Some(thread) => thread.runtime.spawn(call),
             None => self.context.schedule(&self.key)?.runtime().spawn(call),
@@ -147,6 +157,7 @@ impl Lease {
                     timeout,
                     give_up: Moment::now().after(timeout),
                     for_holder: false,
+                    is_merged: false,
                 };
                 // After a failure the entry ends with the ttl that it has.
                 drop(lease.send_update(update).await);
@@ -159,55 +170,80 @@ impl Lease {
     pub(super) async fn send_update(self: &Arc<Self>, update: Update) -> Result<(), LockError> {
         let _call = self.store().call();
         let pause = RETRY_PAUSE.max(divide(update.timeout, 16));
-        let mut last_error = self.update_in_progress();
-        while !update.give_up.left(&Moment::now()).is_zero() {
-            if update.for_holder {
-                // The update runs on after its caller has dropped the future, so the lease may have
-                // been released meanwhile.
-                self.check_held()?;
-            }
+        let mut unknown = None;
+        loop {
             let Err(error) = self.send_update_once(&update).await else {
                 return Ok(());
             };
-            let (now, may_retry) = (Moment::now(), error.is_retryable());
+            let now = Moment::now();
+            let is_last = !error.is_retryable() || update.give_up.left(&now) <= pause;
             // An earlier request may have been applied, whatever happened to this one. It may also
             // have ended the entry as intended, and a missing entry then proves no loss.
             let is_loss =
                 matches!(error, LockError::Lost { .. }) && !update.end.left(&now).is_zero();
-            if is_loss || !matches!(last_error, LockError::Unknown { .. }) {
-                last_error = error;
+            if is_last {
+                return Err(unknown.filter(|_| !is_loss).unwrap_or(error));
             }
-            if !may_retry || update.give_up.left(&now) <= pause {
-                break;
+            if matches!(error, LockError::Unknown { .. }) {
+                unknown = Some(error);
             }
             timer::sleep(pause).await;
         }
-        Err(last_error)
     }
 
-    /// Sends one request for the time that is left until the end of `update`.
+    /// Sends one request for `update`, alone or in the next call of the renewer.
     async fn send_update_once(self: &Arc<Self>, update: &Update) -> Result<(), LockError> {
+        if update.is_merged {
+            let answer = Renewer::queue_update(self, *update).await;
+            return answer.unwrap_or_else(|_| Err(self.unknown_outcome()));
+        }
         let now = Moment::now();
+        let sent = self.start_update(update, now)?;
+        let budget = Budget::since(now, update.timeout.min(update.give_up.left(&now)));
+        let outcome = self.store().renew_one(self.request(&sent), budget).await;
+        self.finish_update(update, sent, outcome, Moment::now())
+    }
+
+    /// Records that a request for the time until the end of `update` is sent `now`. Fails if it
+    /// must not be sent any more.
+    pub(super) fn start_update(
+        self: &Arc<Self>,
+        update: &Update,
+        now: Moment,
+    ) -> Result<Sent, LockError> {
+        let mut state = self.state();
+        self.check_deadline(&mut state, now);
+        // The update runs on without its caller, so the lease may have been released meanwhile.
+        if let Some(reason) = state.ended.filter(|_| update.for_holder) {
+            return Err(self.lost(reason));
+        }
+        if update.give_up.left(&now).is_zero() {
+            return Err(self.update_in_progress());
+        }
         let ttl = if self.store().capabilities.any_ttl {
             update.end.left(&now).max(MIN_TTL)
         } else {
             // The store accepts only the lock's own ttl, so a retry must not ask for less.
             self.options.ttl()
         };
-        let sent = {
-            let mut state = self.state();
-            let sent = state.validity.sending(now, ttl, update.how);
-            if update.how == Renew::Exactly {
-                // The lower deadline needs an earlier renewal, and an earlier signal of the loss.
-                self.schedule_renewal(&mut state, now);
-                state.notify();
-            }
-            sent
-        };
-        let request = RenewRequest::new(&self.key, &self.owner, ttl, update.how);
-        let budget = Budget::since(now, update.timeout.min(update.give_up.left(&now)));
-        let outcome = self.store().renew_one(request, budget).await;
-        let now = Moment::now();
+        let sent = state.validity.sending(now, ttl, update.how);
+        if update.how == Renew::Exactly {
+            // The lower deadline needs an earlier renewal, and an earlier signal of the loss.
+            self.schedule_renewal(&mut state, now);
+            state.notify();
+        }
+        Ok(sent)
+    }
+
+    /// Applies the outcome of a request for `update`.
+    pub(super) fn finish_update(
+        self: &Arc<Self>,
+        update: &Update,
+        sent: Sent,
+        outcome: Outcome<Ownership>,
+        now: Moment,
+    ) -> Result<(), LockError> {
+        let ttl = sent.ttl();
         let mut state = self.apply(sent, &outcome, now);
         if let Some(reason) = outcome.loss() {
             return Err(self.lost(reason));

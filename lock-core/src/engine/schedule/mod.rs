@@ -43,6 +43,9 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An item of a [`Schedule`].
 pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
+    /// What waits in the schedule's [`Backlog`].
+    type Queued: Send;
+
     /// The store of the item. A shutdown must wait while the item is handled.
     fn store(&self) -> &Arc<StoreClient>;
 
@@ -58,7 +61,7 @@ pub(crate) struct Schedule<T: Scheduled> {
     releases: Arc<ReleaseLimiter>,
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
-    backlog: Backlog<T>,
+    backlog: Backlog<T::Queued>,
     /// Wakes the task, and its stand-by, for an item that is due earlier than all others.
     earlier: watch::Sender<()>,
 }
@@ -212,8 +215,8 @@ impl<T: Scheduled> Schedule<T> {
         &self.owners
     }
 
-    /// The items that wait for a call in flight. They have a place in the schedule too.
-    pub(crate) fn backlog(&self) -> &Backlog<T> {
+    /// The requests that wait for a call in flight. Their items have a place in the schedule too.
+    pub(crate) fn backlog(&self) -> &Backlog<T::Queued> {
         &self.backlog
     }
 

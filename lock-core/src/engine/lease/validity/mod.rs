@@ -78,6 +78,10 @@ impl Sent {
     pub(super) const fn ttl(&self) -> Duration {
         self.ttl
     }
+
+    pub(super) const fn how(&self) -> Renew {
+        self.how
+    }
 }
 
 impl Validity {
