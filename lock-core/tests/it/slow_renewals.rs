@@ -144,3 +144,15 @@ async fn small_extensions_do_not_postpone_the_renewal() {
         assert!(guard.remaining() > 19 * SECOND, "{:?}", guard.remaining());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn renewals_that_take_a_whole_interval_do_not_starve_an_update() {
+    let backend = Scripted::honest();
+    let lock = lock(&backend).with_renewal(lock_core::RenewalPolicy::per_ttl(100));
+    let guard = lock.acquire().await.unwrap();
+    backend.on(Op::Renew).always(Effect::DelayAfter(500 * MS));
+    for _ in 0..10 {
+        sleep(1_234 * MS).await;
+        guard.extend(SECOND).await.unwrap();
+    }
+}

@@ -380,7 +380,12 @@ pub async fn extending_beside_renewals_keeps_the_longer_time<F: Fixture>(fixture
         let extended = if late_first {
             tokio::join!(biased; late.apply(), guard.extend(add)).1
         } else {
-            tokio::join!(biased; guard.extend(add), late.apply()).0
+            let late = async {
+                // The extension is sent by a task, which must run first.
+                tokio::task::yield_now().await;
+                late.apply().await
+            };
+            tokio::join!(biased; guard.extend(add), late).0
         };
         extended.expect("the lock is held");
         assert_outlives(&fixture, &oracle, &guard).await;

@@ -68,10 +68,19 @@ impl Lease {
     /// Schedules the next renewal after the entry has got a new end. The interval counts from the
     /// request, as the deadline does: counted from a slow answer, the renewal would come too late.
     pub(super) fn schedule_renewal(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
+        self.schedule_renewal_after(state, now, Duration::ZERO);
+    }
+
+    fn schedule_renewal_after(
+        self: &Arc<Self>,
+        state: &mut StateGuard<'_>,
+        now: Moment,
+        gap: Duration,
+    ) {
         let (ttl, age) = (state.validity.ttl(), state.validity.age(now));
         let (due, slack) = self.renewal_delay(ttl, MIN_PARTS, age);
         state.clear_renewal();
-        self.schedule_at(state, now, due, slack);
+        self.schedule_at(state, now, due.max(gap), slack);
     }
 
     /// Returns the time until the next renewal, and its slack: how much earlier the renewal may be
@@ -207,7 +216,8 @@ impl Lease {
             // Usually `plan_renewal` has scheduled the next renewal already. But if the old
             // deadline came first, it could only schedule a check at exactly that time.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
-                self.schedule_renewal(&mut state, now);
+                // If answers take a whole interval, updates can only go out in this gap.
+                self.schedule_renewal_after(&mut state, now, self.min_retry_pause());
             }
             return false;
         }
