@@ -48,7 +48,6 @@ impl HeldLocks {
     }
 
     /// The guards of the locks.
-    #[must_use]
     pub fn guards(&self) -> &[LockGuard] {
         &self.0
     }
