@@ -8,9 +8,9 @@
 //!    answer that nothing was sent. After that it is dropped.
 //! 4. The latency is recorded, with or without an answer, and the slot in the window is freed.
 //!
-//! A request is always dropped before it is repeated. Backends find a silent connection by that
-//! drop, and some can send only one request at a time. Nothing here repeats a request: only its
-//! caller knows whether a repetition is still useful.
+//! A request is dropped before it is repeated, except in [`StoreClient::renew_on`]. Backends find a
+//! silent connection by that drop, and some can send only one request at a time. Nothing here
+//! repeats a request: only its caller knows whether a repetition is still useful.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::{Either, select};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
 use super::{Outcome, Slot, StoreClient};
-use crate::backend::{AcquireRequest, Attempt, Ownership, Place, RenewRequest, Wakeup};
+use crate::backend::{AcquireRequest, Attempt, Ownership, Place, Renew, RenewRequest, Wakeup};
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::runtime::task::AbortOnDrop;
@@ -104,41 +104,57 @@ impl StoreClient {
         outcomes.collect()
     }
 
-    /// Like [`renew`](Self::renew), over the connections of another `runtime`. If that runtime is
-    /// blocked or has ended, sends the renewals from the current one.
+    /// Like [`renew`](Self::renew), for a caller whose own runtime has no connection yet: sends the
+    /// renewals over the connections of another `runtime`.
+    ///
+    /// That runtime may be blocked, and its connection may be dead. So this one goes on trying, and
+    /// the first answers count. It is the only request that may be in flight twice, which is
+    /// harmless unless it shortens an entry.
     pub(crate) async fn renew_on(
         self: &Arc<Self>,
         runtime: &Handle,
         requests: Vec<RenewRequest<'_>>,
         budget: Budget,
     ) -> Vec<Outcome<Ownership>> {
+        if requests.iter().any(|it| it.how == Renew::Exactly) {
+            return self.renew(requests, budget).await;
+        }
         let (store, since, timeout) = (Arc::clone(self), budget.since, budget.timeout);
         let owned = requests
             .iter()
-            .map(|it| (it.key.clone(), it.owner.clone(), it.ttl, it.how));
+            .map(|it| (it.key.clone(), it.owner.clone(), it.ttl));
         let owned: Vec<_> = owned.collect();
-        let (started, has_started) = oneshot::channel();
-        let task = AbortOnDrop(runtime.spawn(async move {
-            started.send(()).ok()?;
+        let there = AbortOnDrop(runtime.spawn(async move {
             let requests = owned.iter();
-            let requests =
-                requests.map(|(key, owner, ttl, how)| RenewRequest::new(key, owner, *ttl, *how));
-            Some(
-                store
-                    .renew(requests.collect(), Budget::since(since, timeout))
-                    .await,
-            )
+            let requests = requests
+                .map(|(key, owner, ttl)| RenewRequest::new(key, owner, *ttl, Renew::AtLeast));
+            store.renew(requests.collect(), budget).await
         }));
-        if timer::timeout(divide(timeout, 16), has_started).await != Some(Ok(())) {
-            drop(task);
-            return self.renew(requests, budget).await;
-        }
-        // The other runtime may get blocked, so its own timer is not enough. It then drops the
-        // request only when it runs again, which is harmless for a renewal that shortens nothing.
-        match timer::timeout(timeout.saturating_sub(since.elapsed()), task).await {
-            Some(Ok(Some(outcomes))) => outcomes,
-            _ => vec![Outcome::Unknown(BackendError::no_answer("renew", timeout)); requests.len()],
-        }
+        let pause = divide(timeout, 16);
+        let here = pin!(async {
+            loop {
+                timer::sleep(pause).await;
+                let left = timeout.saturating_sub(since.elapsed());
+                let outcomes = self.renew(requests.clone(), Budget::of(left)).await;
+                let is_answered = outcomes.iter().all(|it| matches!(it, Outcome::Answered(_)));
+                if is_answered || since.elapsed().saturating_add(pause) >= timeout {
+                    return outcomes;
+                }
+            }
+        });
+        let outcomes = match select(there, here).await {
+            Either::Left((Ok(outcomes), _)) | Either::Right((outcomes, _)) => outcomes,
+            // The other runtime has ended.
+            Either::Left((Err(_), here)) => here.await,
+        };
+        // The request of the other side may have been applied.
+        let outcomes = outcomes.into_iter().map(|outcome| match outcome {
+            Outcome::NotApplied(error) => {
+                Outcome::Unknown(error.with_kind(BackendErrorKind::Unknown))
+            }
+            outcome => outcome,
+        });
+        outcomes.collect()
     }
 
     /// Sends one renewal alone.

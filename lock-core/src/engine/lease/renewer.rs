@@ -7,8 +7,9 @@
 //! updates of their holders, wait in the schedule's backlog for the next one. The slower the store,
 //! the fewer and larger the calls.
 //!
-//! A lease never has two renewals in flight. A second request beside a slow one would take capacity
-//! from a store that is short of it, and would hide a silent connection from the backend.
+//! A slow renewal is not sent again before its timeout. A second request beside a slow one would
+//! take capacity from a store that is short of it, and would hide a silent connection from the
+//! backend.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -214,7 +215,7 @@ impl Renewer {
 ///
 /// A store may need a connection of its own on the renewal thread, and a login takes several round
 /// trips. On a distant store that can take longer than the lease has, while the application's
-/// connection is open. So the retry uses that one, and the retry after it this thread's again.
+/// connection is open. So the retry uses that one too.
 ///
 /// A quick failure is a refusal. An unknown outcome near the timeout is a silent connection, which
 /// the backend replaces. A quorum reports an unknown outcome sooner if only some of its members

@@ -58,7 +58,7 @@ pub(super) enum Route {
     /// In a call of its own. The backend has panicked, perhaps because of another lock in the
     /// batch.
     Alone,
-    /// From the runtime of the application, because the renewal thread has no connection yet.
+    /// Also from the runtime of the application, because the renewal thread has no connection yet.
     Application,
 }
 
