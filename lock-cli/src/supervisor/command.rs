@@ -11,6 +11,7 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use fencelock::Moment;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::ChildStdin;
@@ -30,6 +31,10 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long sending a message to the enforcer may take. If it takes longer, the enforcer acts on an
 /// earlier deadline.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The pause between two searches for the job's sessions is the job's age, within these bounds. If
+/// this process is killed, a command that is `su` ends before the enforcer can search.
+const SEARCH_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
 /// What to run, and how to end it.
 pub(crate) struct Plan<'a> {
@@ -58,6 +63,9 @@ pub(crate) struct Running {
     margin: Duration,
     signal_command_only: bool,
     deadline: u64,
+    started: Moment,
+    /// The age of the job at the next search for its sessions.
+    next_search: Duration,
     orphan: String,
 }
 
@@ -90,6 +98,8 @@ impl Running {
             margin: plan.margin,
             signal_command_only: plan.signal_command_only,
             deadline,
+            started: Moment::now(),
+            next_search: SEARCH_PAUSE.0,
             orphan: plan.orphan,
         };
         running.send_all().await;
@@ -124,6 +134,11 @@ impl Running {
         self.tree.has_ended()
     }
 
+    /// A warning if the job has a process that this user may not signal, as under sudo.
+    pub(crate) fn unkillable_warning(&mut self) -> Option<String> {
+        self.tree.unkillable_warning()
+    }
+
     /// Acts on a signal to this process. Most are forwarded to the command.
     pub(crate) fn receive(&mut self, signal: Signal) {
         match signal {
@@ -137,6 +152,7 @@ impl Running {
             Signal::CONT => self.resume(),
             _ => {
                 log::step(&format_args!("forwarding signal {}", signal.as_raw()));
+                self.tree.follow_sessions();
                 self.forward(signal);
                 if !matches!(signal, Signal::USR1 | Signal::USR2 | Signal::WINCH) {
                     // A stopped process handles the signal only after it continues.
@@ -201,7 +217,26 @@ impl Running {
         } else if deadline != self.deadline {
             self.update_deadline(deadline).await;
         }
+        self.send_sessions().await;
         Ok(())
+    }
+
+    /// How soon [`set_deadline`](Self::set_deadline) must be called again, for its next search.
+    pub(crate) fn until_search(&self) -> Duration {
+        self.next_search.saturating_sub(self.started.elapsed())
+    }
+
+    /// Tells the enforcer the sessions of the job. It looks for them itself only when it ends the
+    /// job. So it ends no process that [`has_ended`](Self::has_ended) has not waited for.
+    async fn send_sessions(&mut self) {
+        if self.until_search().is_zero() {
+            self.tree.follow_sessions();
+            let age = self.started.elapsed();
+            self.next_search = age.saturating_add(age.min(SEARCH_PAUSE.1));
+        }
+        for session in &self.tree.sessions {
+            self.enforcer.send(Message::Session(*session)).await;
+        }
     }
 
     /// As [`set_deadline`](Self::set_deadline), while the enforcer is ending the job.
@@ -212,6 +247,7 @@ impl Running {
 
     /// Begins to end all processes of the job.
     pub(crate) async fn end(&mut self) {
+        self.send_sessions().await;
         self.enforcer.send(Message::End).await;
     }
 

@@ -3,10 +3,10 @@
 //! It is separate from `fencelock run`, so that it works even if that process is stopped, killed or
 //! starved. Every command is ended here, but `run` decides when the lock is lost.
 //!
-//! It reads one message per line from standard input: `group ID [START]`, `deadline NANOSECONDS`
-//! (the lock's deadline on the clock of [`now`]) and `end`. The end of the input means `end` too,
-//! because the sender is gone. The enforcer then releases the locks of the message `orphan JSON`,
-//! once the job is gone too.
+//! It reads one message per line from standard input: `group ID [START]`, `session ID`,
+//! `deadline NANOSECONDS` (the lock's deadline on the clock of [`now`]) and `end`. The end of the
+//! input means `end` too, because the sender is gone. The enforcer then releases the locks of the
+//! message `orphan JSON`, once the job is gone too.
 
 use std::io::{self, BufRead as _};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use rustix::process::{self, Pid, Signal};
 
+use crate::log::print_error;
 use crate::options::args::Enforce;
 use crate::supervisor::exit_order::ExitOrder;
 use crate::supervisor::orphan;
@@ -56,6 +57,8 @@ const SEARCH_INTERVAL: u64 = 1_000_000_000;
 pub(crate) enum Message {
     /// The process group of the command, and [`Tree::started`].
     Group(i32, Option<u64>),
+    /// One of the [`Tree::sessions`].
+    Session(i32),
     /// The lock's deadline, on [`now`]'s clock.
     Deadline(u64),
     /// End the job now.
@@ -67,6 +70,7 @@ impl Message {
         match self {
             Self::Group(id, None) => format!("group {id}\n"),
             Self::Group(id, Some(started)) => format!("group {id} {started}\n"),
+            Self::Session(id) => format!("session {id}\n"),
             Self::Deadline(deadline) => format!("deadline {deadline}\n"),
             Self::End => "end\n".into(),
         }
@@ -78,6 +82,7 @@ impl Message {
         let (rest, started) = rest.split_once(' ').unwrap_or((rest, ""));
         match (word, rest.parse(), rest.parse()) {
             ("group", Ok(id), _) => Self::Group(id, started.parse().ok()),
+            ("session", Ok(id), _) => Self::Session(id),
             ("deadline", _, Ok(deadline)) => Self::Deadline(deadline),
             _ => Self::End,
         }
@@ -111,7 +116,7 @@ struct Watchdog {
 impl Watchdog {
     fn receive(&mut self, message: Message, now: u64) {
         match message {
-            Message::Group(..) => {}
+            Message::Group(..) | Message::Session(_) => {}
             Message::Deadline(deadline) => self.deadline = Some(deadline),
             Message::End => {
                 self.ending.get_or_insert(now);
@@ -175,6 +180,9 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
                     order.watch(command);
                     tree = Some(Tree::new(command, started, run));
                 }
+                if let (Message::Session(id), Some(tree)) = (message, &mut tree) {
+                    tree.sessions.insert(id);
+                }
                 watchdog.receive(message, now());
             }
             Err(RecvTimeoutError::Timeout) => {}
@@ -182,6 +190,9 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
                 // Before this process sends a signal.
                 outlived_run.get_or_insert_with(|| order.has_outlived_run());
                 if killed.is_some_and(|at| now() > KILL_TIMEOUT.saturating_add(at)) {
+                    if let Some(warning) = tree.as_mut().and_then(Tree::unkillable_warning) {
+                        print_error(&warning);
+                    }
                     return BY_DEADLINE;
                 }
                 if watchdog.ending.is_some() {
@@ -262,6 +273,7 @@ mod tests {
         for message in [
             Message::Group(7, None),
             Message::Group(7, Some(9)),
+            Message::Session(8),
             Message::Deadline(u64::MAX),
             Message::End,
         ] {

@@ -8,6 +8,7 @@
 //! | with a living parent | that parent |
 //! | that is an orphan | its new parent: `fencelock run` is a subreaper |
 //! | after `run` was killed | a variable in its environment, or an earlier search |
+//! | under `su -c` and the like | its session, which [`Tree::follow_sessions`] has found |
 
 use std::collections::HashSet;
 use std::fs;
@@ -15,6 +16,10 @@ use std::fs;
 use nix::unistd::{self, getpgid, getsid};
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
+
+/// The programs that run a step of another user in a new session, and wait for it. They do that to
+/// protect the terminal, so the step is no daemon.
+const USER_SWITCHERS: [&str; 3] = ["su", "runuser", "sudo"];
 
 /// The processes of one command.
 pub(crate) struct Tree {
@@ -24,6 +29,9 @@ pub(crate) struct Tree {
     pub(crate) started: Option<u64>,
     /// The process of `fencelock run`. `None` once it is gone.
     pub(crate) reaper: Option<Pid>,
+    /// The sessions that one of the [`USER_SWITCHERS`] has started for the job. A search forgets
+    /// those that are empty, because the system can then reuse their IDs.
+    pub(crate) sessions: HashSet<i32>,
     /// The members at the last search. Their start times tell them from a reused pid.
     known: HashSet<(i32, u64)>,
 }
@@ -33,7 +41,9 @@ struct Process {
     id: i32,
     parent: i32,
     group: i32,
+    session: i32,
     started: u64,
+    switches_user: bool,
     is_zombie: bool,
 }
 
@@ -73,6 +83,7 @@ impl Tree {
             root,
             started,
             reaper,
+            sessions: HashSet::new(),
             known: HashSet::new(),
         }
     }
@@ -96,8 +107,9 @@ impl Tree {
         let _ = process::kill_process(self.root, signal);
     }
 
-    /// Signals each process once. The group comes first, because the search takes time.
+    /// Signals each process once.
     pub(crate) fn signal_all(&mut self, signal: Signal) {
+        self.follow_sessions();
         self.signal_group(signal);
         let others = self
             .members()
@@ -120,9 +132,50 @@ impl Tree {
         })
     }
 
+    /// A warning if the job has a process that this user may not signal, as under sudo.
+    pub(crate) fn unkillable_warning(&mut self) -> Option<String> {
+        let members = self.members().into_iter().filter(|it| !it.is_zombie);
+        let mut members = members.filter_map(|it| Pid::from_raw(it.id));
+        let what = match members.rfind(|it| process::test_kill_process(*it) == Err(Errno::PERM)) {
+            Some(member) => format!("process {}", member.as_raw_nonzero()),
+            // `/proc` may be missing, or hide the processes of other users.
+            None if process::test_kill_process_group(self.root) == Err(Errno::PERM) => {
+                format!("process group {}", self.root.as_raw_nonzero())
+            }
+            None => return None,
+        };
+        Some(format!(
+            "cannot signal {what} of another user, so the job may run on without the lock: \
+             run fencelock as that user or as root"
+        ))
+    }
+
     /// Searches now, for the case that `run` is killed later.
     pub(crate) fn remember_members(&mut self) {
         self.members();
+    }
+
+    /// Adds the sessions that the [`USER_SWITCHERS`] among the members have started. Call it before
+    /// these get a signal: once they have ended, nothing tells their steps from daemons.
+    pub(crate) fn follow_sessions(&mut self) {
+        // A session that was added can have another `su` in it.
+        loop {
+            let members = self.members().into_iter();
+            let switchers: Vec<_> = members
+                .filter(|it| it.switches_user)
+                .map(|it| it.id)
+                .collect();
+            if switchers.is_empty() {
+                return;
+            }
+            let count = self.sessions.len();
+            let leaders = Process::all_where(|id, session| id == session);
+            let steps = leaders.filter(|it| switchers.contains(&it.parent));
+            self.sessions.extend(steps.map(|it| it.session));
+            if self.sessions.len() == count {
+                return;
+            }
+        }
     }
 
     fn has_in_group(&self, process: &Process) -> bool {
@@ -133,8 +186,9 @@ impl Tree {
         let Some(started) = self.started else {
             return Vec::new();
         };
-        let later =
-            Process::all_of_this_session().filter(|it| it.started >= started && !it.is_enforcer());
+        let own = getsid(None).map(unistd::Pid::as_raw);
+        let later = Process::all_where(|_, it| own == Ok(it) || self.sessions.contains(&it))
+            .filter(|it| it.started >= started && !it.is_enforcer());
         let (mut members, mut others): (Vec<_>, Vec<_>) = later.partition(|it| self.includes(it));
         let mut parents = 0..;
         while let Some(parent) = parents
@@ -144,6 +198,8 @@ impl Tree {
         {
             members.extend(others.extract_if(.., |it| it.parent == parent));
         }
+        self.sessions
+            .retain(|session| members.iter().any(|it| it.session == *session));
         self.known = members.iter().map(|it| (it.id, it.started)).collect();
         members
     }
@@ -154,7 +210,11 @@ impl Tree {
         let root = self
             .started
             .map(|started| (self.root.as_raw_nonzero().get(), started));
-        if self.has_in_group(process) || root == Some(identity) || self.known.contains(&identity) {
+        if self.has_in_group(process)
+            || self.sessions.contains(&process.session)
+            || root == Some(identity)
+            || self.known.contains(&identity)
+        {
             return true;
         }
         match self.reaper.map(|it| it.as_raw_nonzero().get()) {
@@ -176,26 +236,27 @@ impl Tree {
 }
 
 impl Process {
-    /// Each process of another session costs one quick system call.
-    fn all_of_this_session() -> impl Iterator<Item = Self> {
-        let (session, entries) = (
-            getsid(None),
-            fs::read_dir("/proc").into_iter().flatten().flatten(),
-        );
+    /// The processes whose ID and session are wanted. Each other one costs one quick system call.
+    fn all_where(is_wanted: impl Fn(i32, i32) -> bool) -> impl Iterator<Item = Self> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        ids.filter(move |id| getsid(Some(unistd::Pid::from_raw(*id))) == session)
+        let session = |id| getsid(Some(unistd::Pid::from_raw(id)));
+        ids.filter(move |id| session(*id).is_ok_and(|it| is_wanted(*id, it.as_raw())))
             .filter_map(Self::read)
     }
 
     fn read(id: i32) -> Option<Self> {
         let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
         let stat = String::from_utf8_lossy(&stat);
-        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
+        let fields: Vec<_> = fields.split_whitespace().collect();
         Some(Self {
             id,
             parent: fields.get(1)?.parse().ok()?,
             group: fields.get(2)?.parse().ok()?,
+            session: fields.get(3)?.parse().ok()?,
             started: fields.get(19)?.parse().ok()?,
+            switches_user: USER_SWITCHERS.contains(&name),
             // The first thread is a zombie too while other threads still run.
             is_zombie: *fields.first()? == "Z" && *fields.get(17)? == "1",
         })

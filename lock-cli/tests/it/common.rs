@@ -1,6 +1,7 @@
 //! Runs `fencelock` as a child process, with a Redis server and a directory for each test.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -75,6 +76,32 @@ impl Stage {
             head.chain(options.split_whitespace())
                 .chain(["--", "sh", "-c", script]),
         )
+    }
+
+    /// Another program, with the directory and the variables of [`tool`](Self::tool).
+    pub(crate) fn program(&self, name: &str) -> Command {
+        let (mut command, tool) = (Command::new(name), self.tool([]));
+        command
+            .envs(tool.get_envs().map(|(name, value)| (name, value.unwrap())))
+            .current_dir(&self.directory)
+            .stdin(Stdio::null());
+        command
+    }
+
+    /// Whether this machine can run `script`, which may need root or a program. If it cannot, the
+    /// test is marked as skipped.
+    pub(crate) fn can_run(&self, script: &str, needs: &str) -> bool {
+        let output = self.program("sh").args(["-c", script]).output();
+        let has_run = output.unwrap().status.success();
+        if !has_run {
+            lock_testkit::skip(format_args!("it needs {needs}"));
+        }
+        has_run
+    }
+
+    /// Lets steps of other users write to the directory.
+    pub(crate) fn open_to_all_users(&self) {
+        fs::set_permissions(&self.directory, fs::Permissions::from_mode(0o777)).unwrap();
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {

@@ -15,8 +15,10 @@ const STEP: &str = "echo > ready; while ! [ -e go ]; do sleep 0.02; done; echo s
 /// The exit status as a shell reports it, and the output of all processes.
 type Outcome = (i32, String);
 
-/// Each job, and its outcome after SIGTERM under fencelock if that differs.
-const JOBS: [(&str, Option<(i32, &str)>); 17] = [
+/// A job, and its outcome after SIGTERM under fencelock if that differs.
+type Job = (&'static str, Option<(i32, &'static str)>);
+
+const JOBS: [Job; 17] = [
     ("sh step; exit 3", None),
     ("sh step | tr a-z A-Z", None),
     ("set -o pipefail; sh step | grep other | cat", None),
@@ -45,6 +47,21 @@ const JOBS: [(&str, Option<(i32, &str)>); 17] = [
         "trap 'echo trapped; exit 9' TERM; sh step",
         Some((9, "trapped\n")),
     ),
+];
+
+/// Jobs with a step of another user. `su` and `runuser` pass a signal on to their shell only, so
+/// flock leaves the step below that shell running.
+const JOBS_OF_ROOT: [Job; 4] = [
+    ("su nobody -s /bin/sh -c 'sh step; exit 3'", Some((143, ""))),
+    (
+        "runuser nobody -s /bin/sh -c 'sh step; exit 3'; echo done",
+        Some((143, "")),
+    ),
+    (
+        "echo \"$(su nobody -s /bin/sh -c 'sh step; true' >late)\"",
+        Some((143, "")),
+    ),
+    ("sudo -u nobody sh step; echo done", None),
 ];
 
 /// The signal goes to the process group, as that of a shell's `kill %1` does.
@@ -83,20 +100,33 @@ fn outcome(stage: &Stage, mut locker: Command, job: &str, is_signalled: bool) ->
 
 #[test]
 fn shell_jobs_end_as_under_flock() {
+    assert_end_as_under_flock(&Stage::new(), &JOBS);
+}
+
+#[test]
+fn steps_of_other_users_end_as_under_flock() {
     let stage = Stage::new();
+    let probe = "runuser -u nobody true && sudo -n -u nobody true";
+    if stage.can_run(probe, "root, runuser and sudo") {
+        stage.open_to_all_users();
+        assert_end_as_under_flock(&stage, &JOBS_OF_ROOT);
+    }
+}
+
+fn assert_end_as_under_flock(stage: &Stage, jobs: &[Job]) {
     fs::write(stage.path("step"), STEP).unwrap();
     for ((job, difference), is_signalled) in
-        JOBS.into_iter().flat_map(|job| [(job, false), (job, true)])
+        jobs.iter().flat_map(|&job| [(job, false), (job, true)])
     {
         let mut flock = Command::new("flock");
         flock.arg("file");
-        let mut expected = outcome(&stage, flock, job, is_signalled);
+        let mut expected = outcome(stage, flock, job, is_signalled);
         if let Some((status, output)) = difference.filter(|_| is_signalled) {
             let theirs = std::mem::replace(&mut expected, (status, output.to_owned()));
             assert_ne!(theirs, expected, "{job}");
         }
         let ours = outcome(
-            &stage,
+            stage,
             stage.tool(["run", "--key", "k", "--"]),
             job,
             is_signalled,

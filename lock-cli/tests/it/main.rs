@@ -42,3 +42,5 @@ mod terminal;
 mod tree;
 mod typing;
 mod urls;
+#[cfg(target_os = "linux")]
+mod users;

@@ -203,7 +203,7 @@ async fn hold(
             biased;
             signal = signals.next() => running.receive(signal),
             reason = guard.lost() => break Outcome::Lost(reason.to_string()),
-            () = sleep(left.min(interval)) => {}
+            () = sleep(left.min(interval).min(running.until_search())) => {}
         }
     };
     // A service manager signals the command too, which may have ended before this process saw it.
@@ -215,8 +215,21 @@ async fn hold(
     // The store may recover while the command ends.
     let last_error = store.backend.last_error();
     running.end().await;
+    let mut is_loss_reported = false;
     // The lock is renewed until the whole job is gone.
     let in_time = loop {
+        // A job that cannot be ended may run for hours, so the report cannot wait for its end.
+        if !is_loss_reported
+            && let Some(reason) = match &outcome {
+                Outcome::Lost(reason) => Some(reason.clone()),
+                Outcome::Exited(_) if guard.check().is_ok() => None,
+                Outcome::Exited(_) => Some(loss_reason(run, &guard, &start)),
+            }
+            && let Some(warning) = running.unkillable_warning()
+        {
+            log::say(&format_args!("lost the lock: {reason}; {warning}"));
+            is_loss_reported = true;
+        }
         match running.ended() {
             Some(Some(in_time)) => break in_time,
             Some(None) => {
@@ -262,7 +275,11 @@ async fn hold(
         Outcome::Lost(reason) => (reason, "ended the command"),
     };
     // Printed only now, because a slow reader of standard error blocks this process.
-    print_error(&format_args!("lost the lock: {reason}; {result}"));
+    if is_loss_reported {
+        print_error(&"the job has ended now, but may have run without the lock");
+    } else {
+        print_error(&format_args!("lost the lock: {reason}; {result}"));
+    }
     if let Some(error) = last_error {
         print_error(&format_args!(
             "the store's last error: {}",
