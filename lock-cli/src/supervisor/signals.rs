@@ -14,7 +14,7 @@ use crate::supervisor::terminal::{Terminal, stop_this_process};
 use crate::supervisor::tree;
 
 /// The signals that `Running::receive` acts on. Signals that were ignored at the start, as with
-/// `nohup`, stay ignored by this process and by the command.
+/// `nohup`, stay ignored by this process and by the command, except for SIGTTIN in a terminal.
 pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// Whether a signal has told this process to end.
@@ -54,12 +54,19 @@ impl Signals {
         .filter(|signal| !is_in(ignored, *signal) || *signal == Signal::CHILD)
         .map(listen)
         .collect::<Result<_, Failure>>()?;
+        let terminal = Terminal::open(true);
+        if is_in(ignored, Signal::TTIN) && terminal.as_ref().is_some_and(Terminal::is_ours) {
+            // The command asks for the terminal by being stopped with SIGTTIN. If it ignored that
+            // signal, as tmux and `$(..)` in bash arrange, its read would fail instead. A handler
+            // is not inherited, and tokio keeps it installed after the stream is dropped.
+            drop(listen(Signal::TTIN)?);
+        }
         Ok(Self {
             streams,
             must_end: false,
             was_interrupted: false,
             ended_by: None,
-            had_terminal: Terminal::open(true).is_some(),
+            had_terminal: terminal.is_some(),
             leads,
         })
     }

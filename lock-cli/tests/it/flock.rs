@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Signal, kill_process_group};
 
-use crate::common::{Stage, Tool, eventually};
+use crate::common::{Stage, Tool, daily, eventually};
+use crate::terminal::Terminal;
 
 /// The step of each job at which the signal comes. Without a signal, the test lets it go on.
 const STEP: &str = "echo > ready; while ! [ -e go ]; do sleep 0.02; done; echo step";
@@ -133,5 +134,44 @@ fn assert_end_as_under_flock(stage: &Stage, jobs: &[Job]) {
         );
         assert_eq!(ours, expected, "{job}, with a signal: {is_signalled}");
         assert!(!stage.is_held(), "{job}");
+    }
+}
+
+/// Types `line` into an interactive bash, and answers the question of the job. `$LOCKED` runs a
+/// command under each of the lockers.
+fn assert_asks_as_under_flock(line: &str) {
+    let run = "$FENCELOCK run --key k";
+    for locker in [
+        "flock file".to_owned(),
+        format!("{run} --"),
+        format!("{run} {} --", daily()),
+    ] {
+        let stage = Stage::new();
+        let job = "echo > asks; read answer; echo \"answer: $answer\"";
+        fs::write(stage.path("ask"), job).unwrap();
+        let mut terminal = Terminal::start(&stage, "HISTFILE= TERM=xterm bash --norc -i");
+        terminal.press(&format!(
+            "export LOCKED=\"{locker}\"; {line}; echo > ended\n"
+        ));
+        stage.read("asks");
+        terminal.press("yes\n");
+        assert_eq!(stage.read("out"), "answer: yes", "{locker}");
+        stage.read("ended");
+        terminal.press("echo here > shell\n");
+        assert_eq!(stage.read("shell"), "here", "{locker}");
+    }
+}
+
+/// Bash ignores SIGTTIN there.
+#[test]
+fn a_job_asks_in_a_command_substitution() {
+    assert_asks_as_under_flock("out=$($LOCKED sh ask); echo \"$out\" > out");
+}
+
+/// So does tmux. Its server ends with the job.
+#[test]
+fn a_job_asks_in_tmux() {
+    if Stage::new().can_run("tmux -V", "tmux") {
+        assert_asks_as_under_flock("tmux -S ./socket -f /dev/null new '$LOCKED sh ask > out'");
     }
 }

@@ -2,28 +2,25 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::{Stage, code, daily, eventually, is_alive, is_stopped};
 
 /// A shell in a terminal of its own, and the keyboard of that terminal.
-struct Terminal {
+pub(crate) struct Terminal {
     script: Child,
     keyboard: ChildStdin,
 }
 
 impl Terminal {
     /// Runs `shell`, in which `$FENCELOCK` is the program.
-    fn start(stage: &Stage, shell: &str) -> Self {
-        let tool = stage.tool([]);
-        let mut script = Command::new("script");
+    pub(crate) fn start(stage: &Stage, shell: &str) -> Self {
+        let mut script = stage.program("script");
         script
             .args(["--quiet", "--flush", "--command", shell, "/dev/null"])
             .env("SHELL", "/bin/sh")
-            .envs(tool.get_envs().map(|(name, value)| (name, value.unwrap())))
-            .current_dir(tool.get_current_dir().unwrap())
             .stdin(Stdio::piped())
             .stdout(Stdio::null());
         let mut script = script.spawn().unwrap();
@@ -31,7 +28,7 @@ impl Terminal {
         Self { script, keyboard }
     }
 
-    fn press(&mut self, keys: &str) {
+    pub(crate) fn press(&mut self, keys: &str) {
         self.keyboard.write_all(keys.as_bytes()).unwrap();
     }
 
