@@ -45,7 +45,7 @@ const TABLE: &str = "";
 pub(crate) fn explain(text: &str, cause: Option<BackendErrorCause>) -> String {
     match (cause, PasswordFile::opened()) {
         (Some(BackendErrorCause::Credentials), Some(file)) => {
-            format!("{text}; the password is from {}", file.path.display())
+            format!("{text}; {}", file.describe())
         }
         (Some(BackendErrorCause::MissingTable), _) => {
             format!("{text}, or with this statement:\n{TABLE}")

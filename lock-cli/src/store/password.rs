@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use fencelock::backend::kit::read_credentials_file;
 
@@ -12,6 +13,9 @@ pub(crate) type Credentials = (String, String);
 
 /// The file of this process, once it was read.
 static OPENED: OnceLock<PasswordFile> = OnceLock::new();
+
+/// Whether the password that was read last ends in white space, which an editor does not show.
+static ENDS_IN_SPACE: AtomicBool = AtomicBool::new(false);
 
 /// It is read again for each connection.
 #[derive(Clone)]
@@ -43,6 +47,15 @@ impl PasswordFile {
         OPENED.get()
     }
 
+    /// What may explain why a store has refused the password.
+    pub(crate) fn describe(&self) -> String {
+        let space = match ENDS_IN_SPACE.load(Ordering::Relaxed) {
+            true => ", and ends in a space",
+            false => "",
+        };
+        format!("the password is from {}{space}", self.path.display())
+    }
+
     pub(crate) async fn read(self) -> io::Result<Credentials> {
         match self.piped {
             Some(credentials) => Ok(credentials),
@@ -58,7 +71,9 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
         io::Error::other(format!("cannot read a password from {file}: {why}"))
     };
     let bytes = read_credentials_file(file).map_err(|error| failed(&error))?;
-    parse(&bytes).map_err(|why| failed(&why))
+    let (user, password) = parse(&bytes).map_err(|why| failed(&why))?;
+    ENDS_IN_SPACE.store(password.ends_with(char::is_whitespace), Ordering::Relaxed);
+    Ok((user, password))
 }
 
 /// User and password, on a line each. One line is the password of the URL's user. Blank lines at

@@ -155,6 +155,8 @@ fn a_refused_password_names_its_file() {
             code == 69 && said.contains("the password is from secret"),
             "{said}"
         );
-        assert!(!said.contains("wrong"), "{said}");
+        assert!(!said.contains("wrong") && !said.contains("space"), "{said}");
+        let (_, said) = status(&url, "right \n");
+        assert_eq!(said.matches("ends in a space").count(), 1, "{said}");
     }
 }

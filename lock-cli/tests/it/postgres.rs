@@ -159,3 +159,23 @@ fn waiters_listen_at_the_url_for_wakeups() {
     server.sql("DELETE FROM fencelock");
     assert_eq!(waiter.code(), 5);
 }
+
+#[test]
+fn a_refused_password_names_pgpass_and_a_space_at_its_end() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    server.set_password("app", "right");
+    let (file, url) = (stage.path("pgpass"), server.url_for("app", "postgres"));
+    let name = file.to_str().unwrap();
+    for (password, has_space) in [("s3cret", false), ("s3cret ", true)] {
+        std::fs::write(&file, format!("*:*:*:*:{password}\n")).unwrap();
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
+        // The variable comes before the file.
+        for variable in ["", password] {
+            let variables = [("PGPASSFILE", name), ("PGPASSWORD", variable)];
+            let (code, text) = said(stage.tool(["status", "--key", "k"]), &url, &variables);
+            assert!(code == 69 && !text.contains("s3cret"), "{text}");
+            assert_eq!(text.contains(name), variable.is_empty(), "{text}");
+            assert_eq!(text.contains("ends in a space"), has_space, "{text}");
+        }
+    }
+}

@@ -12,6 +12,7 @@ use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use futures_util::stream::{self, StreamExt as _};
 use lock_core::__plaintext_password as plaintext_password;
 use lock_core::BackendError;
+use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Resolver, first_to_answer, warn};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
@@ -150,15 +151,31 @@ impl Connector {
     }
 
     async fn open_host(&self, host: &Config) -> Result<Opened, BackendError> {
-        let mut host = host.clone();
-        if let Some(password) = self
-            .password_file
-            .as_ref()
-            .and_then(|it| password_in(it, &host))
+        let (mut host, mut hints) = (host.clone(), Vec::new());
+        if let Some(file) = &self.password_file
+            && let Some(password) = password_in(file, &host)
         {
             host.password(password);
+            hints.push(format!("is from {}", file.0));
         }
-        let host = &host;
+        // An application that provides the password can describe it better.
+        let password = host.get_password().filter(|_| self.credentials.is_none());
+        if password
+            .and_then(<[u8]>::last)
+            .is_some_and(u8::is_ascii_whitespace)
+        {
+            hints.push("ends in a space".to_owned());
+        }
+        self.open_addresses(&host).await.map_err(|error| {
+            if hints.is_empty() || error.known_cause() != Some(BackendErrorCause::Credentials) {
+                return error;
+            }
+            error.with_advice(format!("check the password, which {}", hints.join(" and ")))
+        })
+    }
+
+    /// Logs in at the first address of `host` that answers.
+    async fn open_addresses(&self, host: &Config) -> Result<Opened, BackendError> {
         let Some(name) = hosts::name_to_look_up(host) else {
             return self.log_in(host.clone()).await;
         };

@@ -9,7 +9,7 @@ use lock_core::backend::kit::warn;
 use super::os_user;
 
 /// The name of such a file. It is read for each connection.
-pub(crate) struct PasswordFile(pub(super) String);
+pub(crate) struct PasswordFile(pub(crate) String);
 
 impl PasswordFile {
     /// The password of the first line that matches.
