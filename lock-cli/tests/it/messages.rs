@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use lock_testkit::server::{PostgresServer, RedisServer};
 use rustix::process::Signal;
 
-use crate::common::{Stage, TABLE, Tool, eventually, told};
+use crate::common::{Stage, TABLE, Tool, daily, eventually, told};
 
 /// Starts a candidate that writes its standard error to the file `log`.
 fn lead(stage: &Stage, url: &str) -> Tool {
@@ -158,5 +158,30 @@ fn a_refused_password_names_its_file() {
         assert!(!said.contains("wrong") && !said.contains("space"), "{said}");
         let (_, said) = status(&url, "right \n");
         assert_eq!(said.matches("ends in a space").count(), 1, "{said}");
+    }
+}
+
+#[test]
+fn a_success_after_a_signal_that_counts_as_a_failure_is_reported() {
+    let script = "trap 'exit 0' TERM; echo > started; while :; do sleep 0.02; done";
+    for (options, is_reported) in [
+        (daily(), true),
+        ("--every 1h --busy-code 0".to_owned(), true),
+        (format!("{} --signal-command-only", daily()), false),
+        (format!("{} --any-result", daily()), false),
+        (String::new(), false),
+    ] {
+        let stage = Stage::new();
+        let tool = Tool::start(stage.run(&options, script));
+        stage.read("started");
+        tool.signal(Signal::TERM);
+        let output = tool.output();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(0), "{options}: {said}");
+        assert_eq!(
+            said.contains("counts as failed"),
+            is_reported,
+            "{options}: {said}"
+        );
     }
 }

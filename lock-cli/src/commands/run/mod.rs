@@ -165,6 +165,7 @@ async fn hold(
     signals: &mut Signals,
 ) -> Result<Ended, Failure> {
     let (start, grace) = (Moment::now(), run.hold.grace());
+    let is_scheduled = run.once_per.is_some() || run.interval().is_some();
     let plan = Plan {
         command: &run.hold.command,
         environment: environment(run, &guard),
@@ -172,7 +173,7 @@ async fn hold(
         grace,
         margin: divide(grace, 4).clamp(MARGIN.0, MARGIN.1),
         signal_command_only: run.hold.signal_command_only,
-        keeps_terminal: run.once_per.is_some() || run.interval().is_some(),
+        keeps_terminal: is_scheduled,
     };
     let mut running = Running::start(plan, deadline(&guard)).await?;
     log::step(&"the command has started");
@@ -260,6 +261,13 @@ async fn hold(
                     "warning: ended the processes that the command left running, so their output \
                      may be incomplete: let the command wait for them, or raise --grace ({grace:?})"
                 ));
+            }
+            if code == 0 && was_stopped && is_scheduled && !run.any_result {
+                log::say(
+                    &"warning: the job has exited with 0 after a signal, so it counts as failed \
+                      and can run again: if it finishes its work after a signal, use \
+                      --signal-command-only",
+                );
             }
             let has_succeeded = code == 0 && !was_stopped;
             return Ok(Ended::Exited(
