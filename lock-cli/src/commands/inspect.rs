@@ -55,6 +55,7 @@ async fn status_of_all(status: &Status) -> Result<u8, Failure> {
     } else {
         [report.lines(), job.lines()].concat().join("\n") + "\n"
     })?;
+    job.suggest_prefix(&store.locks(), &key).await;
     Ok(if report.is_held() {
         status.busy_code
     } else {

@@ -1,11 +1,15 @@
 //! What `status --all` says about the scheduled job of a lock.
 
 use fencelock::backend::kit::Quoted;
-use fencelock::{DistributedLock, JobRun, JobState, LockError};
+use fencelock::{DistributedLock, JobRun, JobState, LockError, LockKey, Locks};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::log;
+
+/// The usual last characters of a prefix, and how many prefixes [`Job::suggest_prefix`] tries.
+const SEPARATORS: [char; 2] = [':', '/'];
+const MAX_PREFIXES: usize = 4;
 
 /// The notes about a job. Most locks have none.
 #[derive(Default)]
@@ -28,6 +32,27 @@ impl Job {
             log::say(&format_args!("the runs of a job are unknown: {cause}"));
             Self::default()
         })
+    }
+
+    /// If `key` has no runs, looks for them under its other prefixes, and names the right options.
+    /// The keys of the notes depend on where the prefix ends, but `list` prints whole keys.
+    pub(crate) async fn suggest_prefix(&self, locks: &Locks, key: &LockKey) {
+        if !self.runs.is_empty() || self.is_only_kept {
+            return;
+        }
+        let whole = key.as_str();
+        let ends = whole.match_indices(SEPARATORS).take(MAX_PREFIXES);
+        let splits = ends.map(|(at, separator)| whole.split_at(at.saturating_add(separator.len())));
+        for (prefix, name) in splits.filter(|(prefix, _)| *prefix != key.prefix()) {
+            let lock = locks.clone().with_prefix(prefix).lock(name);
+            if lock.job_runs().await.is_ok_and(|runs| !runs.is_empty()) {
+                let (prefix, name) = (Quoted(prefix), Quoted(name));
+                return log::say(&format_args!(
+                    "this job has another prefix: to see its runs, use \
+                     --prefix {prefix} --key {name}"
+                ));
+            }
+        }
     }
 
     pub(crate) fn lines(&self) -> Vec<String> {

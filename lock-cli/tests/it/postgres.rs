@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use lock_testkit::server::PostgresServer;
 
-use crate::common::{Stage, TABLE, Tool, eventually, output};
+use crate::common::{Stage, TABLE, Tool, daily, eventually, output};
 
 /// The exit code, and all that was printed.
 fn said(mut command: Command, url: &str, variables: &[(&str, &str)]) -> (i32, String) {
@@ -176,6 +176,31 @@ fn a_refused_password_names_pgpass_and_a_space_at_its_end() {
             assert!(code == 69 && !text.contains("s3cret"), "{text}");
             assert_eq!(text.contains(name), variable.is_empty(), "{text}");
             assert_eq!(text.contains("ends in a space"), has_space, "{text}");
+        }
+    }
+}
+
+#[test]
+fn status_names_the_prefix_of_a_job_that_it_is_given_by_its_whole_key() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    server.sql(TABLE);
+    for url in [server.url(), stage.server.url()] {
+        let job = stage.run(&format!("--prefix eu:shop: {}", daily()), "true");
+        assert_eq!(said(job, &url, &[]).0, 0);
+        let status = |options: &str| {
+            let words = ["status", "--all"].into_iter().chain(options.split(' '));
+            said(stage.tool(words), &url, &[])
+        };
+        for options in ["--key eu:shop:k", "--prefix eu: --key shop:k"] {
+            assert_said(status(options), 0, r#"--prefix "eu:shop:" --key "k""#);
+        }
+        for options in [
+            "--prefix eu:shop: --key k",
+            "--key eu:shop:other",
+            "--key eu:",
+        ] {
+            let (code, text) = status(options);
+            assert!(code == 0 && !text.contains("--prefix"), "{text}");
         }
     }
 }
