@@ -1,5 +1,5 @@
 //! A service of which one process leads: `cargo run --example leader`, then
-//! `curl -i localhost:3000/ready`. SIGTERM lets it finish its step, resign, and exit with 0.
+//! `curl -i localhost:3000/leader`. SIGTERM lets it finish its step, resign, and exit with 0.
 #![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
 use std::time::Duration;
@@ -8,9 +8,19 @@ use axum::{Router, extract::State, http::StatusCode, routing::get};
 use fencelock::{Candidate, CandidateObserver, LockError};
 use tokio::{signal, sync::watch};
 
-/// The readiness route: only the leader gets requests. An observer does not keep the candidacy
-/// alive, so the term ends when `lead` does.
-pub async fn ready(State(candidate): State<CandidateObserver>) -> StatusCode {
+/// `/leader` tells a load balancer or a monitor which process leads. `/ready` succeeds on all.
+///
+/// **Warning:** Do not use `/leader` as a readiness probe in Kubernetes. A standby would never be
+/// ready, and a rolling update of the Deployment would wait for it for ever.
+pub fn routes(candidate: CandidateObserver) -> Router {
+    Router::new()
+        .route("/leader", get(leader))
+        .route("/ready", get(StatusCode::OK))
+        .with_state(candidate)
+}
+
+/// An observer does not keep the candidacy alive, so the term ends when `lead` does.
+pub async fn leader(State(candidate): State<CandidateObserver>) -> StatusCode {
     match candidate.is_leader() {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
@@ -47,9 +57,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Or "redis://127.0.0.1:6379", for several processes.
     let locks = fencelock::connect("memory://").await?.with_process_label();
     let candidate = locks.election("scheduler").spawn();
-    let routes = Router::new().route("/ready", get(ready));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
-    tokio::spawn(axum::serve(listener, routes.with_state(candidate.observer())).into_future());
+    tokio::spawn(axum::serve(listener, routes(candidate.observer())).into_future());
 
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(async move {

@@ -144,7 +144,7 @@ async fn a_shutdown_leaves_no_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_is_ready_and_finishes_its_step_before_the_next_one_leads() {
+async fn a_leader_finishes_its_step_before_the_next_one_leads() {
     let store = MemoryBackend::new();
     let candidate = || Locks::new(store.client()).election("scheduler").spawn();
     let (stop, stopped) = tokio::sync::watch::channel(false);
@@ -152,16 +152,42 @@ async fn a_leader_is_ready_and_finishes_its_step_before_the_next_one_leads() {
     let observe = async {
         sleep(SECOND * 5 / 2).await;
         let mut second = candidate();
-        assert_eq!(leader::ready(State(first.observer())).await, 200);
-        assert_eq!(leader::ready(State(second.observer())).await, 503);
+        assert_eq!(leader::leader(State(first.observer())).await, 200);
+        assert_eq!(leader::leader(State(second.observer())).await, 503);
         stop.send_replace(true);
         let next = tokio::time::timeout(SECOND, second.next_term()).await;
         assert!(next.unwrap().is_some());
-        assert_eq!(leader::ready(State(first.observer())).await, 503);
+        assert_eq!(leader::leader(State(first.observer())).await, 503);
     };
     let (result, ()) = tokio::join!(leader::lead(first.clone(), stopped, &mut jobs), observe);
     result.unwrap();
     assert_eq!(jobs.len(), 3, "the third step was under way");
+}
+
+/// The status code of a GET request.
+async fn status_of(routes: axum::Router, path: &str) -> u16 {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::runtime::Handle::current().spawn(axum::serve(listener, routes).into_future());
+    let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
+    let (request, mut answer) = (format!("GET {path} HTTP/1.0\r\n\r\n"), String::new());
+    client.write_all(request.as_bytes()).await.unwrap();
+    client.read_to_string(&mut answer).await.unwrap();
+    answer.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn a_standby_is_ready_but_does_not_lead() {
+    let store = MemoryBackend::new();
+    let candidate = || Locks::new(store.client()).election("scheduler").spawn();
+    let mut first = candidate();
+    let _term = first.next_term().await.unwrap();
+    for (candidate, leads) in [(first.clone(), 200), (candidate(), 503)] {
+        let routes = leader::routes(candidate.observer());
+        assert_eq!(status_of(routes.clone(), "/ready").await, 200);
+        assert_eq!(status_of(routes, "/leader").await, leads);
+    }
 }
 
 #[tokio::test(start_paused = true)]
