@@ -138,3 +138,53 @@ fn several_servers_have_leaders_and_several_locks_too() {
     });
     assert_eq!(leader.code(), 5);
 }
+
+/// The unit file in the guide.
+fn documented_unit() -> &'static str {
+    let guide = include_str!("../../../src/guide/leader-election.md");
+    let (_, rest) = guide.split_once("```ini\n").unwrap();
+    rest.split_once("```").unwrap().0
+}
+
+/// With `KillMode=mixed`, systemd sends SIGTERM to the main process only.
+#[test]
+fn the_documented_unit_stops_a_leader_and_a_standby_with_a_success() {
+    let setting = |name| {
+        documented_unit()
+            .lines()
+            .find_map(|it| it.strip_prefix(name))
+    };
+    assert_eq!(setting("KillMode="), Some("mixed"));
+    let stage = Stage::new();
+    let leader = lead(&stage, LEADER);
+    wait_for_term(&stage, 1);
+    let standby = lead(&stage, LEADER);
+    eventually("it waits", || stage.waiters() == 1);
+    for tool in [standby, leader] {
+        tool.signal(Signal::TERM);
+        assert_eq!(
+            setting("SuccessExitStatus="),
+            Some(&*tool.code().to_string())
+        );
+    }
+    assert!(!stage.is_held());
+}
+
+#[test]
+fn systemd_accepts_the_documented_unit() {
+    let stage = Stage::new();
+    if !stage.can_run("systemd-analyze --version", "systemd-analyze") {
+        return;
+    }
+    let program = env!("CARGO_BIN_EXE_fencelock");
+    let unit = documented_unit().replace("/usr/local/bin/fencelock", program);
+    fs::write(stage.path("scheduler.service"), unit).unwrap();
+    let mut verify = stage.program("systemd-analyze");
+    let output = verify
+        .args(["verify", "./scheduler.service"])
+        .output()
+        .unwrap();
+    // An unknown setting is only a warning.
+    let has_warning = String::from_utf8_lossy(&output.stderr).contains("scheduler.service");
+    assert!(output.status.success() && !has_warning, "{output:?}");
+}
