@@ -91,7 +91,7 @@ impl Database {
                 let pipelines = self.pipelines();
                 let request = |session: Lent| async move {
                     match route {
-                        Route::Renewal if !pipelines => session.renew(&text, &arguments).await,
+                        Route::Renewal(_) if !pipelines => session.renew(&text, &arguments).await,
                         _ => session.run(&text, &arguments).await,
                     }
                 };

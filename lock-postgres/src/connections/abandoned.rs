@@ -11,12 +11,17 @@ use std::time::Duration;
 use lock_core::BackendError;
 use tokio::time::sleep;
 
+use super::FURTHER;
 use crate::driver::Connection;
 use crate::error::Failure;
 use crate::statement::PROCESS_TAG;
 
 /// With this many stuck sessions, a new connection is closed again.
-const MAX_STUCK: u64 = 4;
+pub(super) const MAX_STUCK: u64 = 4;
+
+/// The limit for the spare connection. It is one more than the other connections can reach: they
+/// may all be opened just below their limit, and then get stuck.
+pub(super) const MAX_STUCK_FOR_SPARE: u64 = MAX_STUCK + 1 + FURTHER as u64;
 
 /// The time between two logins that only count the stuck sessions.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,10 +35,15 @@ impl AbandonedSessions {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Fails if the new `connection` must not be used. Usually this needs no request.
-    pub(super) async fn admit(&self, connection: &dyn Connection) -> Result<(), Failure> {
+    /// Fails if `limit` sessions are stuck, so that the new `connection` must not be used. Usually
+    /// this needs no request.
+    pub(super) async fn admit(
+        &self,
+        connection: &dyn Connection,
+        limit: u64,
+    ) -> Result<(), Failure> {
         let suspected = self.0.load(Ordering::Relaxed);
-        if suspected < MAX_STUCK {
+        if suspected < limit {
             return Ok(());
         }
         let count = format!(
@@ -47,7 +57,7 @@ impl AbandonedSessions {
             Err(Failure::Refused(_)) => 0,
             rows => rows?.first().map_or(0, |row| row.unsigned(0)),
         };
-        if stuck < MAX_STUCK {
+        if stuck < limit {
             // If another session was abandoned meanwhile, the next login counts again.
             let _ = self
                 .0

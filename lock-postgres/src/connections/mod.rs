@@ -2,18 +2,22 @@
 //! while the application blocks its runtimes.
 //!
 //! One connection is enough. If requests have to wait for each other, further ones are opened in
-//! the background, and closed when they are idle. No request waits for them, or fails without them.
+//! the background, and closed when they are idle. No request fails without them.
+//!
+//! A session commits one statement at a time, so a renewal must not queue behind a burst of other
+//! requests. If the first connection has such a queue, renewals use a *spare* connection, which no
+//! other request uses.
 
 mod abandoned;
 mod session;
 mod turns;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{AbortOnDrop, Open, PendingReply, Reconnecting};
+use lock_core::backend::kit::{AbortOnDrop, Open, PendingReply, Reconnecting, lock};
 use lock_core::{BackendError, Moment};
 use tokio::time::sleep;
 
@@ -32,9 +36,9 @@ const IDLE: Duration = Duration::from_secs(5);
 pub(crate) enum Route {
     /// One without requests, or else the further one with the fewest.
     Any,
-    /// The first one. It has at most one other request while further ones are open, so renewals do
-    /// not wait behind many grants.
-    Renewal,
+    /// The first one, which has at most one other request while further ones are open. If it has
+    /// more, the spare one, provided that it opens within this time.
+    Renewal(Duration),
     /// A new one, if the server allows that: for a request that takes long.
     Own,
 }
@@ -48,6 +52,8 @@ pub(crate) struct Connections {
     runtime: SharedRuntime,
     first: Slot,
     further: [Slot; FURTHER],
+    /// A task owns it until it is idle.
+    spare: Mutex<Weak<Slot>>,
     /// Whether a connection is being opened in the background.
     is_growing: AtomicBool,
 }
@@ -64,14 +70,11 @@ struct Load<'a>(&'a Slot);
 
 impl Connections {
     pub(crate) fn new(server: Server, runtime: SharedRuntime) -> Arc<Self> {
-        let slot = || Slot {
-            connection: Reconnecting::on(runtime.clone(), server.clone()),
-            load: AtomicUsize::new(0),
-            was_used: AtomicBool::new(false),
-        };
+        let slot = || Slot::new(&runtime, server.clone());
         Arc::new(Self {
             first: slot(),
             further: std::array::from_fn(|_| slot()),
+            spare: Mutex::default(),
             is_growing: AtomicBool::new(false),
             server,
             runtime,
@@ -110,11 +113,13 @@ impl Connections {
                 return output(self.spawn(request(session))).await;
             }
         }
-        let load = Load::new(self.choose(route));
+        let spare = self.spare_for(route).await;
+        let load = Load::new(spare.as_deref().unwrap_or_else(|| self.choose(route)));
         let connection = &load.0.connection;
         let session = connection.get().await?;
         let _others = CloseOthers {
             all: self,
+            route,
             connection,
             session: &session,
         };
@@ -134,8 +139,35 @@ impl Connections {
         [&self.first].into_iter().chain(&self.further)
     }
 
+    /// The spare connection, for a renewal that would otherwise queue behind other requests.
+    async fn spare_for(&self, route: Route) -> Option<Arc<Slot>> {
+        let Route::Renewal(patience) = route else {
+            return None;
+        };
+        let is_crowded = if self.first.is_open() {
+            self.first.load() > 1
+        } else {
+            self.slots().any(|slot| slot.load() > 0)
+        };
+        let spare = is_crowded.then(|| self.spare())?;
+        spare.connection.get_within(patience).await.ok()??;
+        Some(spare)
+    }
+
+    fn spare(&self) -> Arc<Slot> {
+        let mut current = lock(&self.spare);
+        current.upgrade().unwrap_or_else(|| {
+            let spare = Arc::new(Slot::new(&self.runtime, self.server.for_spare()));
+            *current = Arc::downgrade(&spare);
+            self.runtime
+                .handle()
+                .spawn(keep_until_idle(Arc::clone(&spare)));
+            spare
+        })
+    }
+
     fn choose(self: &Arc<Self>, route: Route) -> &Slot {
-        if matches!(route, Route::Renewal) && self.first.is_open() {
+        if matches!(route, Route::Renewal(_)) && self.first.is_open() {
             return &self.first;
         }
         let open = || self.slots().filter(|slot| slot.is_open());
@@ -188,6 +220,13 @@ async fn close_when_idle(all: Weak<Connections>, index: usize, session: Weak<Ope
     }
 }
 
+async fn keep_until_idle(spare: Arc<Slot>) {
+    sleep(IDLE).await;
+    while spare.was_used.swap(false, Ordering::Relaxed) {
+        sleep(IDLE).await;
+    }
+}
+
 /// A request without an answer. Without pipelining, its caller may give up because of earlier
 /// requests, which does not make the connection silent.
 struct Waiting<'a> {
@@ -209,6 +248,7 @@ impl Drop for Waiting<'_> {
 /// They take the same way, and each would cost another request.
 struct CloseOthers<'a> {
     all: &'a Connections,
+    route: Route,
     connection: &'a Reconnecting<Server>,
     session: &'a Session,
 }
@@ -220,6 +260,9 @@ impl Drop for CloseOthers<'_> {
         }
         // A server that seems silent may only be overloaded, and renewals need a connection then.
         let keeps_first = !self.session.connection.is_closed();
+        if !keeps_first || matches!(self.route, Route::Renewal(_)) {
+            *lock(&self.all.spare) = Weak::new();
+        }
         for slot in self.all.slots().skip(usize::from(keeps_first)) {
             if let Some(session) = slot.connection.current() {
                 slot.connection.discard(&session);
@@ -229,6 +272,14 @@ impl Drop for CloseOthers<'_> {
 }
 
 impl Slot {
+    fn new(runtime: &SharedRuntime, server: Server) -> Self {
+        Self {
+            connection: Reconnecting::on(runtime.clone(), server),
+            load: AtomicUsize::new(0),
+            was_used: AtomicBool::new(false),
+        }
+    }
+
     fn is_open(&self) -> bool {
         self.connection.current().is_some()
     }

@@ -16,7 +16,7 @@ use lock_core::backend::kit::{Connect, keep_hedging, lock};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::abandoned::AbandonedSessions;
+use super::abandoned::{AbandonedSessions, MAX_STUCK, MAX_STUCK_FOR_SPARE};
 use super::turns::Turns;
 use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage, Row};
 use crate::error::{Failure, code};
@@ -27,7 +27,11 @@ pub(crate) type Epoch = u64;
 
 /// A database. Clones share what is known about it.
 #[derive(Clone)]
-pub(crate) struct Server(Arc<Shared>);
+pub(crate) struct Server {
+    shared: Arc<Shared>,
+    /// With this many stuck sessions, it opens no connection.
+    max_stuck: u64,
+}
 
 struct Shared {
     driver: Box<dyn Driver>,
@@ -56,42 +60,52 @@ struct Unanswered<'a>(&'a Session);
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         if !self.0.is_abandoned.swap(true, Ordering::Relaxed) {
-            self.0.server.0.abandoned.add();
+            self.0.server.shared.abandoned.add();
         }
     }
 }
 
 impl Server {
     pub(crate) fn new(driver: impl Driver) -> Self {
-        Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             driver: Box::new(driver),
             epoch: watch::Sender::new(0),
             accepts_prepare: OnceLock::new(),
             abandoned: AbandonedSessions::default(),
-        }))
+        });
+        let max_stuck = MAX_STUCK;
+        Self { shared, max_stuck }
+    }
+
+    /// The same database, for the spare connection.
+    pub(super) fn for_spare(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            max_stuck: MAX_STUCK_FOR_SPARE,
+        }
     }
 
     pub(crate) fn pipelines(&self) -> bool {
-        self.0.driver.pipelines()
+        self.shared.driver.pipelines()
     }
 
     pub(crate) async fn diagnose_hosts(&self) -> Vec<Finding> {
-        self.0.driver.diagnose_hosts().await
+        self.shared.driver.diagnose_hosts().await
     }
 
     pub(crate) fn diagnose_tls(&self) -> Finding {
-        self.0.driver.diagnose_tls()
+        self.shared.driver.diagnose_tls()
     }
 
     /// Opens a connection on the current runtime. If this fails, nothing was sent.
     async fn open(&self, on_message: OnMessage) -> Result<Session, BackendError> {
-        let epoch = *self.0.epoch.borrow();
+        let epoch = *self.shared.epoch.borrow();
         Ok(Session {
             epoch,
             turns: Turns::default(),
             used: Mutex::default(),
             is_abandoned: AtomicBool::new(false),
-            connection: self.0.driver.open(on_message).await?,
+            connection: self.shared.driver.open(on_message).await?,
             server: self.clone(),
         })
     }
@@ -102,7 +116,7 @@ impl Server {
         on_message: impl Fn() -> OnMessage,
     ) -> Result<Session, BackendError> {
         // Beside the first login, only one runs: waiters poll until the connection is open.
-        let pause = self.0.driver.connect_timeout();
+        let pause = self.shared.driver.connect_timeout();
         keep_hedging(pause, 2, || self.open(on_message())).await
     }
 
@@ -130,9 +144,13 @@ impl Connect for Server {
 
     async fn connect(&self) -> Result<Session, BackendError> {
         let session = self.open_for_requests().await?;
-        self.in_time(self.0.abandoned.admit(&*session.connection))
-            .await?;
-        let accepts_prepare = &self.0.accepts_prepare;
+        self.in_time(
+            self.shared
+                .abandoned
+                .admit(&*session.connection, self.max_stuck),
+        )
+        .await?;
+        let accepts_prepare = &self.shared.accepts_prepare;
         if session.connection.as_direct().is_some() || accepts_prepare.get().is_some() {
             return Ok(session);
         }
@@ -148,17 +166,17 @@ impl Connect for Server {
     }
 
     fn hedge_after(&self) -> Option<Duration> {
-        Some(self.0.driver.connect_timeout())
+        Some(self.shared.driver.connect_timeout())
     }
 
     fn is_usable(&self, session: &Session) -> bool {
-        !session.connection.is_closed() && session.epoch == *self.0.epoch.borrow()
+        !session.connection.is_closed() && session.epoch == *self.shared.epoch.borrow()
     }
 }
 
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.driver.fmt(f)
+        self.shared.driver.fmt(f)
     }
 }
 
@@ -198,7 +216,7 @@ impl Session {
             self.end_epoch();
         }
         // The new primary may lack the change.
-        if rows.is_ok() && self.epoch != *self.server.0.epoch.borrow() {
+        if rows.is_ok() && self.epoch != *self.server.shared.epoch.borrow() {
             return Err(
                 BackendError::unknown("the server was demoted before its answer came").into(),
             );
@@ -210,7 +228,7 @@ impl Session {
         let (connection, preamble) = (&self.connection, Preamble::LimitWaits);
         let whole = || tagged(&text.with_arguments(preamble, arguments));
         // The statements without arguments are rare.
-        if self.server.0.accepts_prepare.get() != Some(&true) || arguments.is_empty() {
+        if self.server.shared.accepts_prepare.get() != Some(&true) || arguments.is_empty() {
             return connection.query(&whole()).await;
         }
         let call = tagged(&text.execute(preamble, arguments));
@@ -241,7 +259,7 @@ impl Session {
 
     /// Notes that the server refuses writes. All connections of this epoch are replaced.
     pub(crate) fn end_epoch(&self) {
-        self.server.0.epoch.send_if_modified(|current| {
+        self.server.shared.epoch.send_if_modified(|current| {
             let is_current = *current == self.epoch;
             *current = current.wrapping_add(is_current.into());
             is_current
@@ -250,7 +268,7 @@ impl Session {
 
     /// Waits for the end of this connection's epoch.
     pub(crate) async fn epoch_ended(&self) {
-        let mut epoch = self.server.0.epoch.subscribe();
+        let mut epoch = self.server.shared.epoch.subscribe();
         // The server has the sender, so there is no error.
         let _ = epoch.wait_for(|current| *current != self.epoch).await;
     }

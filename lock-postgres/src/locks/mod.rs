@@ -62,6 +62,14 @@ impl Store {
         renewals: &[RenewRequest<'_>],
     ) -> Result<Vec<Result<Ownership, BackendError>>, Failure> {
         self.database.ready().await?;
+        // Most of the time is left for the statement, if the spare connection does not open.
+        let patience = renewals.first().and_then(|one| one.patience);
+        let route = Route::Renewal(
+            patience
+                .unwrap_or_default()
+                .checked_div(8)
+                .unwrap_or_default(),
+        );
         let renew = |statement| {
             let arguments = vec![
                 Argument::array(renewals, |one| one.key.into()),
@@ -69,7 +77,7 @@ impl Store {
                 Argument::array(renewals, |one| one.ttl.into()),
                 Argument::array(renewals, |one| Flag(one.how == Renew::Exactly)),
             ];
-            self.database.run(Route::Renewal, statement, arguments)
+            self.database.run(route, statement, arguments)
         };
         // Skipping locked rows at once would fail renewals that only meet another client's attempt.
         // So a row that stays locked delays the others once, by 50 ms.

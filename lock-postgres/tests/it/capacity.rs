@@ -7,6 +7,7 @@ use lock_core::{Locks, Moment};
 use lock_postgres::PostgresBackend;
 use lock_testkit::HeldLocks;
 use lock_testkit::stall::{fail_unless_stalled, measure_store};
+use tokio::task::JoinSet;
 
 use crate::support::*;
 
@@ -27,15 +28,32 @@ fn slow_commits(time: Duration) -> String {
     )
 }
 
-/// Holds `count` locks for two ttls. `client` makes their backend from a URL.
-async fn assert_no_loss(count: u32, commit: Duration, client: fn(&str) -> PostgresBackend) {
+/// Holds `count` locks for two ttls. `client` makes their backend from a URL. Meanwhile `callers`
+/// tasks ask for locks of their own, all at once and again after each result.
+async fn assert_no_loss(
+    count: u32,
+    callers: u32,
+    commit: Duration,
+    client: fn(&str) -> PostgresBackend,
+) {
     let (server, other) = server_and_client().await;
-    let held = HeldLocks::take(&Locks::new(client(&server.url())), count, 10 * SECOND).await;
+    let locks = Locks::new(client(&server.url()));
+    let held = HeldLocks::take(&locks, count, 10 * SECOND).await;
     let admin = connect(&server.url()).await;
     admin.batch_execute(&slow_commits(commit)).await.unwrap();
     let start = Moment::now();
     take(&other, &key("k"), &owner()).await;
     assert!(start.elapsed() >= commit, "commits are not slow");
+    let mut burst = JoinSet::new();
+    for number in 0..callers {
+        // Attempts for semaphores share no statement.
+        let lock = locks.lock(("burst", number)).at_most(1 + number % 2);
+        burst.spawn(async move {
+            loop {
+                drop(lock.acquire().await);
+            }
+        });
+    }
     if let (Err(losses), stall) = measure_store(&other, held.hold_for(60 * SECOND)).await {
         // A renewal may take 9 s.
         fail_unless_stalled(stall, (9 * SECOND - commit) / 2, losses);
@@ -46,17 +64,22 @@ macro_rules! tests {
     ($client:expr) => {
         #[tokio::test(flavor = "multi_thread")]
         async fn three_hundred_locks_outlast_commits_of_1_s() {
-            assert_no_loss(300, SECOND, $client).await;
+            assert_no_loss(300, 0, SECOND, $client).await;
         }
 
         #[tokio::test(flavor = "multi_thread")]
         async fn three_hundred_locks_outlast_commits_of_3900_ms() {
-            assert_no_loss(300, 3900 * MS, $client).await;
+            assert_no_loss(300, 0, 3900 * MS, $client).await;
         }
 
         #[tokio::test(flavor = "multi_thread")]
         async fn five_thousand_locks_outlast_commits_of_100_ms() {
-            assert_no_loss(5000, 100 * MS, $client).await;
+            assert_no_loss(5000, 0, 100 * MS, $client).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread")]
+        async fn a_burst_of_callers_costs_no_lock_at_commits_of_3900_ms() {
+            assert_no_loss(100, 200, 3900 * MS, $client).await;
         }
     };
 }
