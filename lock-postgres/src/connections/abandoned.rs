@@ -5,7 +5,7 @@
 //! no standby has. Instead, the client counts them, and keeps no new connection while there are
 //! too many.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use lock_core::BackendError;
@@ -26,13 +26,21 @@ pub(super) const MAX_STUCK_FOR_SPARE: u64 = MAX_STUCK + 1 + FURTHER as u64;
 /// The time between two logins that only count the stuck sessions.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How many sessions may still run a statement whose caller has given up.
+/// The sessions that may still run a statement whose caller has given up.
 #[derive(Default)]
-pub(super) struct AbandonedSessions(AtomicU64);
+pub(super) struct AbandonedSessions {
+    suspected: AtomicU64,
+    is_refusing: AtomicBool,
+}
 
 impl AbandonedSessions {
     pub(super) fn add(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.suspected.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Whether the server had [`MAX_STUCK`] stuck sessions when they were last counted.
+    pub(super) fn is_refusing(&self) -> bool {
+        self.is_refusing.load(Ordering::Relaxed)
     }
 
     /// Fails if `limit` sessions are stuck, so that the new `connection` must not be used. Usually
@@ -42,7 +50,7 @@ impl AbandonedSessions {
         connection: &dyn Connection,
         limit: u64,
     ) -> Result<(), Failure> {
-        let suspected = self.0.load(Ordering::Relaxed);
+        let suspected = self.suspected.load(Ordering::Relaxed);
         if suspected < limit {
             return Ok(());
         }
@@ -57,11 +65,16 @@ impl AbandonedSessions {
             Err(Failure::Refused(_)) => 0,
             rows => rows?.first().map_or(0, |row| row.unsigned(0)),
         };
+        self.is_refusing
+            .store(stuck >= MAX_STUCK, Ordering::Relaxed);
         if stuck < limit {
             // If another session was abandoned meanwhile, the next login counts again.
-            let _ = self
-                .0
-                .compare_exchange(suspected, stuck, Ordering::Relaxed, Ordering::Relaxed);
+            let _ = self.suspected.compare_exchange(
+                suspected,
+                stuck,
+                Ordering::Relaxed,
+                Ordering::Relaxed,
+            );
             return Ok(());
         }
         sleep(PAUSE).await;

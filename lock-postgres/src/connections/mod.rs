@@ -147,9 +147,10 @@ impl Connections {
         let is_crowded = if self.first.is_open() {
             self.first.load() > 1
         } else {
-            self.slots().any(|slot| slot.load() > 0)
+            self.server.has_stuck_sessions() || self.slots().any(|slot| slot.load() > 0)
         };
         let spare = is_crowded.then(|| self.spare())?;
+        spare.was_used.store(true, Ordering::Relaxed);
         spare.connection.get_within(patience).await.ok()??;
         Some(spare)
     }
@@ -220,10 +221,13 @@ async fn close_when_idle(all: Weak<Connections>, index: usize, session: Weak<Ope
     }
 }
 
+/// The pause outlasts a renewal on another connection, so that its retry finds the spare one open.
 async fn keep_until_idle(spare: Arc<Slot>) {
-    sleep(IDLE).await;
-    while spare.was_used.swap(false, Ordering::Relaxed) {
-        sleep(IDLE).await;
+    loop {
+        sleep(IDLE.saturating_mul(2)).await;
+        if !spare.was_used.swap(false, Ordering::Relaxed) {
+            return;
+        }
     }
 }
 

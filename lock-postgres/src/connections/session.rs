@@ -85,6 +85,11 @@ impl Server {
         }
     }
 
+    /// Whether only the spare connection may be opened.
+    pub(super) fn has_stuck_sessions(&self) -> bool {
+        self.shared.abandoned.is_refusing()
+    }
+
     pub(crate) fn pipelines(&self) -> bool {
         self.shared.driver.pipelines()
     }

@@ -61,7 +61,10 @@ impl Store {
         &self,
         renewals: &[RenewRequest<'_>],
     ) -> Result<Vec<Result<Ownership, BackendError>>, Failure> {
-        self.database.ready().await?;
+        // With a known table, a renewal must not wait for the first connection.
+        if self.database.known_layout().is_none() {
+            self.database.ready().await?;
+        }
         // Most of the time is left for the statement, if the spare connection does not open.
         let patience = renewals.first().and_then(|one| one.patience);
         let route = Route::Renewal(
