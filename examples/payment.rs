@@ -1,4 +1,4 @@
-//! Answers 409 while a payment is under way.
+//! Answers 409 while a payment is under way, and finishes each payment that has begun.
 //!
 //! ```sh
 //! cargo run --example payment
@@ -11,65 +11,58 @@ use std::time::Duration;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header::RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
-use fencelock::{LockError, Locks};
-use tokio::{signal, sync::RwLock};
+use fencelock::{Holder, LockError, Locks};
+use tokio::{net::TcpListener, signal};
 
 /// How long a payment usually takes.
 const USUAL_TIME: Duration = Duration::from_secs(2);
-
-/// Each payment is a reader, so that `main` can wait for all of them.
-static PAYMENTS: RwLock<()> = RwLock::const_new(());
 
 /// Pays an order, unless another request is paying it.
 pub async fn pay(State(locks): State<Locks>, Path(order): Path<u64>) -> Response {
     let guard = match locks.lock(("payment", order)).try_acquire().await {
         Ok(guard) => guard,
-        Err(LockError::Busy { holder, .. }) => {
-            // Not `remaining` alone: that is when the lock ends if its holder dies.
-            let wait = USUAL_TIME.min(holder.remaining.unwrap_or(USUAL_TIME));
-            let seconds = wait.as_secs().max(1).to_string();
-            return (StatusCode::CONFLICT, [(RETRY_AFTER, seconds)]).into_response();
-        }
+        Err(LockError::Busy { holder, .. }) => return conflict(&holder),
         Err(_) => return StatusCode::SERVICE_UNAVAILABLE.into_response(),
     };
-    // In a task of its own, because the server drops this handler if the client disconnects.
-    // `charge` is cancelled if the lock is lost.
-    let under_way = PAYMENTS.read().await;
-    let charging = tokio::spawn(async move {
-        let _under_way = under_way;
-        // `run` also fails if the lock is lost just as the charge ends. The order is paid then.
-        let mut is_paid = false;
-        let paying = async {
-            charge(order).await;
-            is_paid = true;
-        };
-        let _ = guard.run(paying).await;
-        is_paid
-    });
-    match charging.await {
-        Ok(true) => StatusCode::OK.into_response(),
-        _ => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    // The server drops this handler if the client disconnects. The charge goes on then.
+    match guard.spawn(async move |_guard| charge(order).await).await {
+        Ok(()) => StatusCode::OK.into_response(),
+        Err(_lost) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }
 
-/// Looks whether the order is paid already, charges the card, and records the payment.
-async fn charge(_order: u64) {
-    tokio::time::sleep(USUAL_TIME).await;
+fn conflict(holder: &Holder) -> Response {
+    // Not `remaining` alone: that is when the lock ends if its holder dies.
+    let wait = USUAL_TIME.min(holder.remaining.unwrap_or(USUAL_TIME));
+    let seconds = wait.as_secs().max(1).to_string();
+    (StatusCode::CONFLICT, [(RETRY_AFTER, seconds)]).into_response()
 }
 
-#[tokio::main]
-async fn main() -> std::io::Result<()> {
+/// Looks whether the order is paid already, charges the card, and records the payment.
+async fn charge(order: u64) {
+    println!("charging order {order}");
+    tokio::time::sleep(USUAL_TIME).await;
+    println!("order {order} is paid");
+}
+
+/// Serves payments until a signal, and then finishes those that have begun.
+pub async fn serve(listener: TcpListener) -> std::io::Result<()> {
     let locks = Locks::new(fencelock::MemoryBackend::new());
     let app = axum::Router::new()
         .route("/orders/{order}/payment", axum::routing::post(pay))
         .with_state(locks.clone());
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
     axum::serve(listener, app)
         .with_graceful_shutdown(stop_signal())
         .await?;
-    let _all_done = PAYMENTS.write().await;
+    // The server has not waited for the payments whose clients have gone.
+    locks.drain(Duration::from_secs(20)).await;
     locks.shutdown().await;
     Ok(())
+}
+
+#[tokio::main]
+async fn main() -> std::io::Result<()> {
+    serve(TcpListener::bind("127.0.0.1:3000").await?).await
 }
 
 /// Ready after Ctrl-C or SIGTERM, which systemd and Kubernetes send.

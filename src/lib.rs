@@ -16,7 +16,7 @@
 //! match locks.lock("invoice:7").try_with(async |_guard| Ok("charged")).await {
 //!     Ok(receipt) => println!("{receipt}"),
 //!     Err(LockError::Busy { holder, .. }) => println!("{holder}"),
-//!     // `Lost` can also follow finished work. The recipe for payments keeps its result then.
+//!     // `Lost` can also follow finished work. `guard.spawn` keeps its result then.
 //!     Err(error) => return Err(error.into()),
 //! }
 //! locks.shutdown().await; // releases every lock that is still held
@@ -139,7 +139,10 @@ pub use lock_core::blocking;
 
 #[cfg(feature = "calendar")]
 #[doc(inline)]
-pub use lock_core::{JobRun, JobState, OncePer, Per, Period, PeriodGuard};
+pub use lock_core::{
+    JobEvent, JobFailure, JobHistory, JobOutcome, JobRun, JobState, OncePer, Per, Period,
+    PeriodGuard,
+};
 
 // Inlining the module would bring back the hidden pages of mockall, which have dead links.
 #[cfg(feature = "mock")]

@@ -111,7 +111,10 @@ pub use api::lock_set::{LockSet, LockSetGuard};
 pub use api::locks::Locks;
 pub use api::loss_handle::LossHandle;
 #[cfg(feature = "calendar")]
-pub use api::once::{JobRun, JobState, OncePer, Per, Period, PeriodGuard};
+pub use api::once::{
+    JobEvent, JobFailure, JobHistory, JobOutcome, JobRun, JobState, OncePer, Per, Period,
+    PeriodGuard,
+};
 pub use api::ticket::Ticket;
 #[doc(inline)]
 pub use policy::{LockOptions, RenewalPolicy, RetryPolicy};

@@ -34,6 +34,7 @@ mod readme;
 mod recipes;
 #[cfg(all(feature = "redis", unix))]
 mod shop;
+mod spawned;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod stores;
 #[cfg(all(feature = "redis", unix))]

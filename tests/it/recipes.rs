@@ -26,7 +26,7 @@ mod leader;
 #[path = "../../examples/nightly.rs"]
 mod nightly;
 #[path = "../../examples/payment.rs"]
-mod payment;
+pub(crate) mod payment;
 #[path = "../../examples/readers.rs"]
 mod readers;
 #[path = "../../examples/refresh.rs"]
@@ -57,6 +57,21 @@ async fn a_second_payment_is_answered_with_409() {
 /// The calendar of a paused test begins at the real time, which may be shortly before midnight.
 async fn start_of_next_day() {
     sleep(Period::now(Per::Day).unwrap().remaining() + SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_services_run_one_job_each_night() {
+    start_of_next_day().await;
+    let (store, runs) = (MemoryBackend::new(), AtomicU32::new(0));
+    let service = async || {
+        let job = async || {
+            runs.fetch_add(1, Ordering::Relaxed);
+            Ok::<_, io::Error>(())
+        };
+        nightly::every_night(&Locks::new(store.client()), sleep(SECOND * 3600 * 60), job).await
+    };
+    tokio::try_join!(service(), service()).unwrap();
+    assert_eq!(runs.load(Ordering::Relaxed), 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,9 +1,9 @@
 //! The metrics of a job with a label.
 
-use fencelock::{LockError, Locks, MemoryBackend, Per, Period, locked};
+use fencelock::{BackendError, LockError, Locks, MemoryBackend, Per, Period, locked};
 use metrics_util::debugging::DebuggingRecorder;
 
-use crate::{ONE_AT_A_TIME, TTL};
+use crate::{Log, ONE_AT_A_TIME, TTL};
 
 #[locked("secret", once_per = "month", metric_label = "report", locks = locks)]
 async fn report(locks: &Locks, fails: bool) -> Result<Option<()>, LockError> {
@@ -49,4 +49,44 @@ async fn each_call_has_an_outcome_and_other_series_keep_their_labels() {
         "runs_total report skipped",
     ];
     assert_eq!(labelled, expected.map(|it| format!("fencelock_job_{it}")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_errors_of_a_repeated_job_reach_the_log_and_the_metrics() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, store, recorder) = (
+        Log::default(),
+        MemoryBackend::new(),
+        DebuggingRecorder::new(),
+    );
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let _metrics = metrics::set_default_local_recorder(&recorder);
+    let job = Locks::new(store.clone())
+        .lock("secret")
+        .once_per(Per::Minute);
+    let body = async |_: &_| {
+        store.fail_until_healed(BackendError::transient("down"));
+        Err::<(), _>("disk full")
+    };
+    let job = job.with_metric_label("report");
+    job.repeat(tokio::time::sleep(10 * TTL), body)
+        .await
+        .unwrap();
+    let text = log.text();
+    for event in [
+        "a job has failed job=\"report\"",
+        "error=\"disk full\"",
+        "a job could not start",
+    ] {
+        assert!(text.contains(event) && !text.contains("secret"), "{text}");
+    }
+    let series = format!("{:?}", recorder.snapshotter().snapshot().into_vec());
+    let runs = series
+        .split("CompositeKey")
+        .filter(|it| it.contains("fencelock_job_runs_total"));
+    let runs: String = runs.collect();
+    assert!(
+        runs.contains("\"failed\"") && runs.contains("\"backend\""),
+        "{runs}"
+    );
 }

@@ -48,7 +48,7 @@ const JOB_POLL_LIMIT: Duration = Duration::from_millis(500);
 /// ```
 #[derive(Debug, Clone)]
 pub struct Locks {
-    context: Arc<Context>,
+    pub(super) context: Arc<Context>,
     prefix: Arc<str>,
     options: LockOptions,
 }
@@ -250,7 +250,10 @@ impl Locks {
     ///    metrics count them as released, not as lost.
     /// 3. The call waits for all requests in flight, at most 5 s. It returns whether all were
     ///    answered. A job with `once_per` that has succeeded is recorded before its lock is
-    ///    released. If that fails, the result is `false`.
+    ///    released. If that fails, or if its body does not reach an await point within 0.5 s, the
+    ///    result is `false`.
+    ///
+    /// To let the work of [`LockGuard::spawn`] finish, call [`drain`](Self::drain) first.
     ///
     /// Before, drop each future of a lock that you no longer poll, as after a `select!` on
     /// `&mut future`. Its request cannot finish, so the shutdown would wait for it in vain.
@@ -271,10 +274,15 @@ impl Locks {
     pub async fn shutdown(&self) -> bool {
         let store = &self.context.store;
         let done = pin!(async {
-            timer::timeout(JOB_POLL_LIMIT, pin!(store.job_polls.idle())).await;
-            self.context.shut_down(Lease::shut_down).await;
+            let closing = CloseOnDrop(&self.context);
+            // No body is polled from now on, so none can succeed after its lock was released.
+            let polls = pin!(store.job_polls.shut_down(|| {}));
+            let have_ended = timer::timeout(JOB_POLL_LIMIT, polls).await.is_some();
+            drop(closing);
+            store.drained().await;
+            have_ended
         });
-        let is_done = timer::timeout(SHUTDOWN_LIMIT, done).await.is_some();
+        let is_done = timer::timeout(SHUTDOWN_LIMIT, done).await == Some(true);
         is_done && !store.has_unrecorded_job.load(Ordering::SeqCst)
     }
 
@@ -283,5 +291,15 @@ impl Locks {
     pub(crate) async fn idle_within(&self, limit: Duration) -> bool {
         let idle = pin!(self.context.store.idle());
         timer::timeout(limit, idle).await.is_some()
+    }
+}
+
+/// Releases all locks when it is dropped. So a shutdown that has stopped the bodies of jobs goes on
+/// even if its own future is dropped, as it is inside such a body.
+struct CloseOnDrop<'a>(&'a Context);
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.close(Lease::shut_down);
     }
 }

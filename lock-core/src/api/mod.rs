@@ -22,4 +22,5 @@ pub(crate) mod loss_handle;
 pub mod mock;
 #[cfg(feature = "calendar")]
 pub(crate) mod once;
+mod spawn;
 pub(crate) mod ticket;

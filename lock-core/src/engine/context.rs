@@ -86,14 +86,12 @@ impl<L: Holding + Scheduled> Context<L> {
         leases.collect()
     }
 
-    /// Rejects new requests, wakes all waiters, and calls `release` for each lease. Then waits
-    /// until no request is in flight.
-    pub(crate) async fn shut_down(&self, release: impl FnMut(&Arc<L>)) {
-        let release_all = || {
+    /// Rejects new requests, wakes all waiters, and calls `release` for each lease.
+    pub(crate) fn close(&self, release: impl FnMut(&Arc<L>)) {
+        self.store.close(|| {
             self.queues.close();
             self.leases().iter().for_each(release);
-        };
-        self.store.shut_down(release_all).await;
+        });
     }
 }
 

@@ -154,8 +154,9 @@ impl LockOptions {
         self
     }
 
-    /// Whether the log names the lock at level `info` if it is lost. Default: `false`, because keys
-    /// can be personal data, and appear only at the levels `debug` and `trace`.
+    /// Whether the log names the lock at level `info` if it is lost, and in the warnings of a job
+    /// that repeats itself. Default: `false`, because keys can be personal data, and appear only at
+    /// the levels `debug` and `trace`.
     #[must_use]
     pub const fn with_key_in_logs(mut self, allowed: bool) -> Self {
         self.names_key = allowed;
@@ -241,7 +242,7 @@ impl LockOptions {
         self.recheck == DEFAULT_RECHECK
     }
 
-    pub(super) const fn names_key(&self) -> bool {
+    pub(crate) const fn names_key(&self) -> bool {
         self.names_key
     }
 

@@ -44,7 +44,10 @@ impl Quorum {
             let errors = inspections.errors();
             let unknown = errors.len().saturating_add(inspections.pending());
             if most_entries(&inspections).saturating_add(unknown) < self.members.majority() {
-                return Ok(None);
+                // Members that were down keep older records of a job's history. Its next writer
+                // must see one of them to remove it.
+                let record = named(&inspections).next().filter(|_| key.is_record());
+                return Ok(record.map(|(_, record)| record.clone().with_fencing(None)));
             }
             let left = inspections.time_for_slow_members();
             if inspections.next_within(left).await.is_none() && left.is_zero() {

@@ -251,11 +251,16 @@ pub(crate) fn is_virtual() -> bool {
     !(before..=std::time::Instant::now()).contains(&now)
 }
 
-/// Moves `time` by as much as the paused clock of a test is ahead of the real one, or behind it.
+/// Moves `time` by as much as the paused clock of a test is ahead of the real one, or behind it,
+/// and by the time of `suspend`.
 #[cfg(feature = "calendar")]
 #[allow(clippy::disallowed_methods, reason = "this is the clock module")]
 pub(crate) fn in_virtual_time(time: std::time::SystemTime) -> std::time::SystemTime {
     let (real, paused) = (std::time::Instant::now(), tokio_now().into_std());
+    #[cfg(feature = "test-util")]
+    let time = time
+        .checked_add(Duration::from_nanos(SUSPENDED.get()))
+        .unwrap_or(time);
     let moved = match paused.checked_duration_since(real) {
         Some(ahead) => time.checked_add(ahead),
         None => time.checked_sub(real.saturating_duration_since(paused)),

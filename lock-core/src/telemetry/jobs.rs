@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::catch_panic;
-use crate::types::error::LossReason;
+use crate::types::error::{LockError, LossReason};
 
 /// A call of the job `name` has ended. `ran_for` is set if its body has started, and `succeeded_at`
 /// counts from 1970.
@@ -45,5 +45,40 @@ pub(crate) fn ended_without_lock(reason: LossReason) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         tracing::warn!(target: "fencelock", %reason, "a job has ended without its lock");
+    });
+}
+
+/// The body of a job that repeats itself has failed. No caller gets this error. `job` is a name
+/// that may stand in the log.
+pub(crate) fn failed(job: Option<&str>, period: &str, error: &str) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", job, period, error, "a job has failed");
+    });
+}
+
+/// A job that repeats itself has not got its lock. No caller gets this error.
+pub(crate) fn not_started(job: Option<&str>, period: &str, error: &LockError) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(
+            target: "fencelock",
+            job,
+            period,
+            reason = super::reason_of(error),
+            "a job could not start"
+        );
+    });
+}
+
+/// A record of a job's history is missing. The job itself is not affected.
+pub(crate) fn history_not_written(error: &LockError) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::debug!(
+            target: "fencelock",
+            outcome = super::outcome_of(error),
+            "the history of a job was not written"
+        );
     });
 }

@@ -1,7 +1,9 @@
 //! Jobs that run once for each period of the calendar, in virtual time.
 
 mod calendar;
+mod history;
 mod periods;
+mod repeat;
 mod shutdown;
 mod years;
 
@@ -73,7 +75,7 @@ async fn a_late_start_does_not_skip_the_next_period() {
         assert!(runs(clock.job(&store, Per::Minute)).await);
         sleep(60 * SECOND).await;
     }
-    assert!(store.len() <= 2, "old notes end");
+    assert!(store.len() <= 4, "two notes and two records are left");
 }
 
 #[tokio::test(start_paused = true)]
@@ -321,4 +323,46 @@ async fn a_quorum_knows_its_periods_while_one_store_after_the_other_is_down() {
         assert!(!runs(job(day + 1)).await);
         sleep(24 * HOUR).await;
     }
+}
+
+/// As on a full Redis, which refuses new entries, and renews the old ones.
+#[tokio::test(start_paused = true)]
+async fn a_job_keeps_its_lock_for_two_minutes_while_its_note_is_refused() {
+    for (refusal, is_recorded) in [(35 * SECOND, true), (110 * SECOND, true), (HOUR, false)] {
+        let (store, clock) = (Scripted::honest(), Clock::at("2027-03-01T02:00:00Z"));
+        let lock = || Locks::new(store.clone()).lock("job");
+        let job = lock().once_in(clock.period(Per::Day));
+        let guard = job.acquire().await.unwrap().unwrap();
+        let full = Effect::FailBefore(BackendError::transient("full"));
+        store.on(Op::Acquire).always(full);
+        let watch = async {
+            sleep(refusal.min(120 * SECOND)).await;
+            assert!(lock().status().await.unwrap().is_some(), "{refusal:?}");
+            if is_recorded {
+                store.on(Op::Acquire).clear();
+            }
+        };
+        let (done, ()) = tokio::join!(guard.done(), watch);
+        assert_eq!(done.is_ok(), is_recorded);
+        assert!(clock.1.elapsed() <= 150 * SECOND);
+        assert_eq!(lock().status().await.unwrap(), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_with_too_many_kinds_of_periods_names_its_limit() {
+    let (store, clock) = (crate::store(), Clock::at("2027-03-31T23:00:00Z"));
+    for _ in 0..200 {
+        for per in [Per::Month, Per::Week, Per::Day, Per::Hour] {
+            if let Err(error) = clock
+                .job(&store, per)
+                .with(async |_| Ok::<_, LockError>(()))
+                .await
+            {
+                return assert!(error.to_string().contains("at most two kinds of periods"));
+            }
+        }
+        sleep(HOUR).await;
+    }
+    panic!("six notes have served four kinds of periods");
 }

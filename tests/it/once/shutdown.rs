@@ -149,3 +149,95 @@ async fn a_success_is_recorded_if_its_future_is_neither_polled_nor_dropped() {
     assert!(locks.shutdown().await);
     assert!(!runs(job(&Locks::new(store), "job")).await);
 }
+
+/// Lets another thread poll a job at the moment at which a shutdown begins to release locks.
+struct PollsJob {
+    begin: std::sync::mpsc::Sender<()>,
+    has_begun: std::sync::Mutex<std::sync::mpsc::Receiver<()>>,
+}
+
+impl std::task::Wake for PollsJob {
+    fn wake(self: Arc<Self>) {
+        if self.begin.send(()).is_ok() {
+            let _ = self.has_begun.lock().unwrap().recv();
+        }
+    }
+}
+
+/// The shutdown wakes a waiter after its wait for the bodies of jobs, and before its releases.
+#[tokio::test]
+async fn no_body_succeeds_unrecorded_between_two_steps_of_a_shutdown() {
+    use std::sync::mpsc::channel;
+    use std::task::{Context, Waker};
+
+    let (store, runtime) = (MemoryBackend::new(), tokio::runtime::Handle::current());
+    let locks = Locks::new(store.client());
+    let ((begin, may_begin), (begun, has_begun)) = (channel(), channel());
+    let ((started, has_started), (stop, stopped)) = (oneshot::channel(), oneshot::channel());
+    let (shut_down, is_shut_down) = channel();
+    let (first, has_succeeded) = (job(&locks, "job"), Arc::new(std::sync::OnceLock::new()));
+    let (entered, succeeded) = (begun.clone(), Arc::clone(&has_succeeded));
+    let mut call = Box::pin(async move {
+        let body = async move |_: &_| {
+            started.send(()).unwrap();
+            stopped.await.unwrap();
+            entered.send(()).unwrap();
+            is_shut_down.recv().unwrap();
+            succeeded.set(())
+        };
+        first.run(body).await
+    });
+    tokio::select! {
+        _ = has_started => stop.send(()).unwrap(),
+        _ = &mut call => panic!("the body waits"),
+    }
+    let worker = std::thread::spawn(move || {
+        let (_runtime, ()) = (runtime.enter(), may_begin.recv().unwrap());
+        drop(may_begin);
+        let _ = call.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let _ = begun.send(());
+    });
+    let (other, has_begun) = (locks.lock("other"), has_begun.into());
+    let _held = other.acquire().await.unwrap();
+    let mut waiter = Box::pin(other.acquire());
+    let waker = Waker::from(Arc::new(PollsJob { begin, has_begun }));
+    assert!(
+        waiter
+            .as_mut()
+            .poll(&mut Context::from_waker(&waker))
+            .is_pending()
+    );
+
+    let is_done = locks.shutdown().await;
+    let _ = shut_down.send(());
+    worker.join().unwrap();
+    let runs_again = runs(job(&Locks::new(store), "job")).await;
+    assert!(!(has_succeeded.get().is_some() && is_done && runs_again));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_fails_if_a_body_computes_on() {
+    let (locks, (started, has_started)) = (Locks::new(crate::store()), oneshot::channel());
+    let (first, (end, may_end)) = (job(&locks, "job"), std::sync::mpsc::channel());
+    let runtime = tokio::runtime::Handle::current();
+    let call = std::thread::spawn(move || {
+        runtime.block_on(first.run(async move |_| {
+            started.send(()).unwrap();
+            may_end.recv()
+        }))
+    });
+    has_started.await.unwrap();
+    assert!(!locks.shutdown().await);
+    end.send(()).unwrap();
+    assert!(call.join().unwrap().unwrap_err().is_lost());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_inside_a_job_releases_all_locks() {
+    let locks = Locks::new(crate::store());
+    let other = locks.lock("other").acquire().await.unwrap();
+    let ended = job(&locks, "job")
+        .run(async |_| Ok::<_, ()>(locks.shutdown().await))
+        .await;
+    assert!(ended.unwrap_err().is_lost() && !other.is_held());
+}

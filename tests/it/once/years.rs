@@ -130,7 +130,7 @@ async fn each_day_has_one_success_unless_all_of_its_starts_fail() {
         }
         let done = ends.values().filter(|ends| ends.contains(&End::Recorded));
         assert!((DAYS * 3 / 4..DAYS).contains(&done.count()), "seed {seed}");
-        sleep(Duration::from_secs(3 * 24 * 3600)).await;
+        sleep(Duration::from_secs(31 * 24 * 3600)).await;
         assert!(world.store.is_empty());
     }
 }

@@ -84,6 +84,9 @@ impl DistributedLock {
     /// Like [`with`](Self::with), for a body that returns any value. The body counts as successful
     /// whatever it returns.
     ///
+    /// **Warning:** With [`keep_for`](Self::keep_for), an `Err` from the body uses up the period.
+    /// It does not in [`with`](Self::with), nor in `once_per(..).run`.
+    ///
     /// # Errors
     ///
     /// The errors of [`acquire`](Self::acquire), and [`LockError::Lost`] if the lock was lost

@@ -4,12 +4,15 @@ use std::future::poll_fn;
 use std::ops::Deref;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
+use super::event::{JobFailure, JobOutcome};
 use super::meter::Meter;
 use super::note_writer::NoteWriter;
 use super::notes::{FAILED, Found, JobState};
 use super::period::Period;
+use super::recorder::Recorder;
 use super::success::Success;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
@@ -35,6 +38,7 @@ pub struct PeriodGuard {
     /// The free key for the note of the success. `None` if the period is used up already.
     pub(super) room: Option<&'static str>,
     pub(super) meter: Meter,
+    pub(super) recorder: Recorder,
     /// Holds a shutdown back between the end of the body and the start of [`Success`].
     pub(super) last_poll: OnceLock<Call<Arc<InFlight>>>,
 }
@@ -50,7 +54,8 @@ impl PeriodGuard {
     }
 
     /// Records the success, and then releases the lock. If the store fails, the call tries again
-    /// until the lock's deadline. A release that fails is retried in the background.
+    /// for as long as the lock lasts, and renews the lock for up to two minutes. A release that
+    /// fails is retried in the background.
     ///
     /// # Errors
     ///
@@ -73,8 +78,20 @@ impl PeriodGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, the lock is released in the background, perhaps without the note.
-    pub async fn failed(mut self) {
+    pub async fn failed(self) {
+        self.failed_with(JobFailure::Error).await;
+    }
+
+    /// Like [`failed`](Self::failed), with a cause for the job's
+    /// [history](DistributedLock::job_history). If the lock is lost, that is the cause.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for `failed`.
+    pub async fn failed_with(mut self, cause: JobFailure) {
         self.last_poll.take();
+        let cause = self.recorder.loss_or(cause);
+        self.recorder.end(JobOutcome::Failed(cause));
         self.meter.end(if self.guard.is_held() {
             "failed"
         } else {
@@ -92,11 +109,13 @@ impl PeriodGuard {
         let _ = self.guard.release().await;
     }
 
-    /// Runs the job's body until it is done or the lock is lost.
+    /// Runs the job's body until it is done, the lock is lost, or a shutdown begins.
     pub(crate) async fn run_body<F: Future>(&self, body: F) -> Result<F::Output, LockError> {
         let mut body = pin!(self.run_until_lost(body));
         poll_fn(|context| {
-            let poll = Call::new(Arc::clone(&self.lock.store().job_polls));
+            let Some(poll) = Call::begin(Arc::clone(&self.lock.store().job_polls)) else {
+                return Poll::Ready(Err(LockError::lost(self.key(), LossReason::ShutDown)));
+            };
             let polled = body.as_mut().poll(context);
             if polled.is_ready() {
                 drop(self.last_poll.set(poll));
@@ -113,37 +132,35 @@ impl PeriodGuard {
             self.failed().await;
             return if has_failed { Ok(()) } else { held };
         }
-        if let Err(error) = self.done().await {
-            telemetry::not_kept(&error);
+        match self.done().await {
+            Err(lost @ LockError::Lost { .. }) => return Err(lost),
+            Err(error) => telemetry::not_kept(&error),
+            Ok(()) => {}
         }
         Ok(())
     }
 
-    /// Ends the leases, and returns the work that is left.
-    fn into_success(mut self) -> Result<Success, LockError> {
+    /// Ends the leases, and returns the work that is left. The success must be started first, so
+    /// that the history does not delay it on a store that serves one request at a time.
+    fn into_success(mut self) -> Result<(Success, Recorder), LockError> {
         let note = self
             .room
             .map(|key| NoteWriter::new(&self.lock, key, JobState::Done, &self.period));
         let (note, lease) = (note.transpose()?, self.guard.lease());
-        let closed = lease.check().and_then(|left| {
-            let lost = || lease.check().err().unwrap_or(LossReason::Released);
-            Ok((
-                Moment::now().after(left),
-                lease.close_for_later().ok_or_else(lost)?,
-            ))
-        });
-        let (last_try, lock) = closed.map_err(|reason| {
+        let lock = lease.close_for_later().map_err(|reason| {
             self.meter.end("lost");
             LockError::lost(lease.key(), reason)
         })?;
-        Ok(Success {
+        let success = Success {
             store: Arc::clone(lease.store()),
-            running: self.running.and_then(|it| it.lease().close_for_later()),
+            running: self
+                .running
+                .and_then(|it| it.lease().close_for_later().ok()),
             meter: self.meter,
             note,
-            last_try,
             lock,
-        })
+        };
+        Ok((success, self.recorder))
     }
 }
 
@@ -154,9 +171,11 @@ impl Succeeded {
         };
         let key = guard.key().clone();
         let schedule = guard.lock.context.schedule(&key)?;
-        let success = schedule.spawner().task(guard.into_success()?);
+        let (success, mut recorder) = guard.into_success()?;
         // In a task, because after a `select!` the caller may neither poll nor drop this future.
-        schedule.runtime().spawn(success).await.unwrap_or_else(|_| {
+        let task = schedule.runtime().spawn(schedule.spawner().task(success));
+        recorder.end(JobOutcome::Done);
+        task.await.unwrap_or_else(|_| {
             let error = BackendError::unknown("the task that records the success has ended");
             Err(LockError::from_backend(&key, error))
         })
@@ -170,7 +189,10 @@ impl Drop for Succeeded {
         };
         let lease = guard.lease();
         match guard.into_success() {
-            Ok(success) => lease.spawner().spawn(success),
+            Ok((success, mut recorder)) => {
+                lease.spawner().spawn(success);
+                recorder.end(JobOutcome::Done);
+            }
             Err(error) => telemetry::not_kept(&error),
         }
     }

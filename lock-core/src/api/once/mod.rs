@@ -4,38 +4,42 @@
 //! |---|---|
 //! | `per.rs`, `period.rs` | which period it is |
 //! | `notes.rs`, `note_writer.rs` | what the store keeps about the runs of a job |
+//! | `take.rs` | the steps before a run |
 //! | `guard.rs`, `success.rs` | a run, and its end |
+//! | `repeat.rs` | the timer of a job that repeats itself |
+//! | `event.rs`, `record.rs`, `recorder.rs`, `history.rs` | the history of a job, which is only for people |
 //! | `meter.rs` | the metrics of a job |
 
+mod event;
 mod guard;
+mod history;
 mod meter;
 mod note_writer;
 mod notes;
 mod per;
 mod period;
+mod record;
+mod recorder;
+mod repeat;
 mod success;
+mod take;
 
 use std::ops::AsyncFnOnce;
-use std::sync::OnceLock;
 use std::time::Duration;
 
+pub use self::event::{JobEvent, JobFailure, JobOutcome};
 pub use self::guard::PeriodGuard;
-use self::meter::Meter;
-use self::note_writer::NoteWriter;
-use self::notes::{Found, RUNNING, USED_UP};
+pub use self::history::JobHistory;
 pub use self::notes::{JobRun, JobState};
 pub use self::per::Per;
 pub use self::period::Period;
-use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
-use crate::engine::client::Refusal;
 use crate::policy::GuardPolicy;
-use crate::runtime::clock::Moment;
-use crate::telemetry;
 use crate::types::error::LockError;
 
 /// A job that succeeds once for each period of the calendar, on all machines together. Created by
-/// [`DistributedLock::once_per`], and cheap to clone.
+/// [`DistributedLock::once_per`], and cheap to clone. [`repeat`](Self::repeat) runs it in every
+/// period, and the other calls serve one period.
 ///
 /// The job holds its lock while it runs, so it excludes all other users of that lock, and runs of
 /// different periods never overlap. A success is recorded beside the lock, before that is released.
@@ -66,13 +70,16 @@ use crate::types::error::LockError;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "call with or acquire"]
+#[must_use = "call repeat, with or acquire"]
 #[doc(alias = "cron")]
 pub struct OncePer {
     lock: DistributedLock,
     when: When,
     any_result: bool,
     metric_label: Option<&'static str>,
+    time_zone: Option<String>,
+    offset: Duration,
+    max_retries: u32,
 }
 
 #[derive(Debug, Clone)]
@@ -103,6 +110,9 @@ impl OncePer {
             when,
             any_result: false,
             metric_label: None,
+            time_zone: None,
+            offset: Duration::ZERO,
+            max_retries: u32::MAX,
         }
     }
 
@@ -110,6 +120,13 @@ impl OncePer {
     /// its machine dies: for a job that sends mail, for example.
     pub fn any_result(mut self) -> Self {
         self.any_result = true;
+        self
+    }
+
+    /// Takes the periods of [`once_per`](DistributedLock::once_per) from a time zone such as
+    /// `Europe/Berlin` or `UTC`, and not from that of the system. All machines must use the same.
+    pub fn with_time_zone(mut self, zone: impl Into<String>) -> Self {
+        self.time_zone = Some(zone.into());
         self
     }
 
@@ -196,6 +213,9 @@ impl OncePer {
     /// Like [`with`](Self::with), for an error type without `From<LockError>`. The result
     /// of the body is inside the call's own. Only `Ok` uses up the period.
     ///
+    /// **Warning:** This differs from [`keep_for`](DistributedLock::keep_for), where `run` uses up
+    /// the period even if the body returns `Err`.
+    ///
     /// ```
     /// # use lock_core::{LockError, Locks, Per};
     /// # async fn report() -> Result<u64, std::fmt::Error> { Ok(7) }
@@ -237,152 +257,6 @@ impl OncePer {
     {
         run(self.try_acquire().await?, body).await
     }
-
-    async fn take(&self, waits: bool) -> Result<Option<PeriodGuard>, LockError> {
-        let mut meter = Meter::new(self.metric_label);
-        let result = self.take_unless_done(waits, &mut meter).await;
-        // If the job runs, its guard reports the outcome.
-        meter.end(
-            result
-                .as_ref()
-                .map_or_else(telemetry::outcome_of, |_| "skipped"),
-        );
-        result
-    }
-
-    async fn take_unless_done(
-        &self,
-        waits: bool,
-        meter: &mut Meter,
-    ) -> Result<Option<PeriodGuard>, LockError> {
-        let period = self.check()?;
-        let limit = self.lock.options().retry().wait_limit();
-        let wait = limit.unwrap_or(Duration::MAX).min(period.time_to_start());
-        let (start, lock) = (Moment::now(), self.lock.clone().with_wait(wait));
-        // If the store fails here, the attempt waits for it or reports it.
-        if self.is_used_up(&period).await {
-            return Ok(None);
-        }
-        let guard = if waits {
-            lock.acquire().await
-        } else {
-            lock.try_acquire().await
-        };
-        let guard = match guard {
-            Err(busy) if busy.is_busy() => return self.give_up(&period, busy).await,
-            guard => guard?,
-        };
-        // Only this reading counts: only the holder of the lock records a success.
-        let mut refusal = Refusal::default();
-        let found = loop {
-            match guard.run(lock.find_note(USED_UP, &period, waits)).await? {
-                Ok(found) => break found,
-                Err(error) => {
-                    let left = wait.saturating_sub(start.elapsed());
-                    let left = if waits { left } else { Duration::ZERO };
-                    refusal.wait_for_retry(error, left).await?;
-                }
-            }
-        };
-        match found {
-            Found::Noted => {
-                let _ = guard.release().await;
-                Ok(None)
-            }
-            Found::Room(key) => self.begin(guard, period, key, meter).await.map(Some),
-            Found::NoRoom if period.is_past => Err(LockError::invalid(
-                "period",
-                "a job can catch up on four periods that are over, until their notes end; \
-                 for more, put the period into the name of the lock",
-            )),
-            Found::NoRoom => Err(LockError::invalid(
-                "once_per",
-                "the lock has the notes of too many other periods; \
-                 check the clocks, and give each job its own lock",
-            )),
-        }
-    }
-
-    /// Checks everything that can be checked without I/O, and returns the period of this call.
-    fn check(&self) -> Result<Period, LockError> {
-        let lock = &self.lock;
-        lock.acquirer()?;
-        if lock.at_most != 1 || lock.period.is_some() {
-            let advice = "use it without shared, at_most and keep_for";
-            return Err(LockError::invalid("once_per", advice));
-        }
-        // No other note has a longer key.
-        lock.note(RUNNING)?;
-        lock.store().check_any_ttl(lock.key(), "once_per")?;
-        let period = match &self.when {
-            When::Present(per) => Period::now(*per)?,
-            When::In(period) => period.clone(),
-        };
-        check_not_over(&period).map(|()| period)
-    }
-
-    async fn is_used_up(&self, period: &Period) -> bool {
-        let found = self.lock.find_note(USED_UP, period, false).await;
-        matches!(found, Ok(Found::Noted))
-    }
-
-    /// Ends a call that has found the lock `busy`. Its holder may have come after the job.
-    async fn give_up(
-        &self,
-        period: &Period,
-        busy: LockError,
-    ) -> Result<Option<PeriodGuard>, LockError> {
-        if self.is_used_up(period).await {
-            return Ok(None);
-        }
-        if let Some(other) = self.lock.running_job().await.filter(|it| !it.is_of(period)) {
-            telemetry::jobs::overdue(&period.to_string(), &other.period);
-        }
-        Err(busy)
-    }
-
-    /// Begins the run of a period that is still to do. `room` is a free key for its note.
-    async fn begin(
-        &self,
-        guard: LockGuard,
-        period: Period,
-        room: &'static str,
-        meter: &mut Meter,
-    ) -> Result<PeriodGuard, LockError> {
-        // If this process was paused for long, the note of a success may have ended.
-        check_not_over(&period)?;
-        let lock = self.lock.clone();
-        let running = guard.run(lock.note_as_running(&period)).await?;
-        if self.any_result {
-            let mut note = NoteWriter::new(&lock, room, JobState::Started, &period)?;
-            let written = guard
-                .run(note.write(Moment::now().after(guard.remaining())))
-                .await;
-            // The job does not start, so it must not use up the period.
-            written
-                .and_then(|written| written)
-                .inspect_err(|_| note.take_back())?;
-        }
-        // The job gets the whole time between two checkpoints.
-        guard.checkpoint();
-        Ok(PeriodGuard {
-            running,
-            guard,
-            lock,
-            period,
-            room: (!self.any_result).then_some(room),
-            meter: meter.start_run(),
-            last_poll: OnceLock::new(),
-        })
-    }
-}
-
-fn check_not_over(period: &Period) -> Result<(), LockError> {
-    if period.time_to_start().is_zero() {
-        let advice = format!("{period} has ended too long ago to know whether it is done");
-        return Err(LockError::invalid("period", advice));
-    }
-    Ok(())
 }
 
 async fn run<T, E, F>(

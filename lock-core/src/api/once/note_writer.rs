@@ -30,6 +30,7 @@ pub(super) struct NoteWriter {
     /// The owner of the attempt that may have been applied.
     owner: Option<Owner>,
     is_granted: bool,
+    last_error: Option<LockError>,
 }
 
 impl NoteWriter {
@@ -46,6 +47,7 @@ impl NoteWriter {
             timeouts: ResolvedOptions::new(job.options())?.timeouts(),
             owner: None,
             is_granted: false,
+            last_error: None,
         })
     }
 
@@ -71,6 +73,22 @@ impl NoteWriter {
         Ok(())
     }
 
+    /// Ends a [`write`](Self::write) that was dropped, without another attempt. Succeeds if the
+    /// last one was applied.
+    pub(super) async fn give_up(&mut self) -> Result<(), LockError> {
+        if self.is_granted {
+            return self.write(Moment::now().after(Duration::ZERO)).await;
+        }
+        if self
+            .renew(self.period.time_to_remember().max(MIN_TTL))
+            .await?
+        {
+            return Ok(());
+        }
+        let late = || self.failed(BackendError::transient("the note of the job came too late"));
+        Err(self.last_error.clone().unwrap_or_else(late))
+    }
+
     /// Releases, in the background, an entry that an attempt without an answer may have created.
     pub(super) fn take_back(&mut self) {
         let (context, key) = (&self.note.context, &self.note.key);
@@ -91,6 +109,7 @@ impl NoteWriter {
     async fn repeat_steps(&mut self, last_try: Deadline) -> Result<(), LockError> {
         let mut refusal = Refusal::default();
         while let Err(error) = self.steps().await {
+            self.last_error = Some(error.clone());
             refusal
                 .wait_for_retry(error, last_try.left(&Moment::now()))
                 .await?;

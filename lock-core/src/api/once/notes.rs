@@ -85,7 +85,7 @@ pub struct JobRun {
 }
 
 impl JobRun {
-    fn parse(note: &Holder) -> Option<Self> {
+    pub(super) fn parse(note: &Holder) -> Option<Self> {
         let mut words = note.label.as_deref()?.splitn(5, ' ');
         let state = words.next()?;
         Some(Self {
@@ -198,7 +198,7 @@ impl DistributedLock {
         Ok(note.at_most(1).with_options(options))
     }
 
-    async fn read_notes(
+    pub(super) async fn read_notes(
         &self,
         keys: &[&str],
         waits: bool,

@@ -12,6 +12,9 @@ use crate::runtime::clock::{self, Moment};
 use crate::runtime::duration::divide;
 use crate::types::error::LockError;
 
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
 /// One period of the calendar, such as a certain day. It prints as `day 2027-03-28`.
 ///
 /// Machines agree on a period by its name. So the wall clock only names the period: the time that
@@ -27,6 +30,7 @@ pub struct Period {
     rest: Duration,
     /// Whether the period was over by the wall clock then: the caller catches up.
     pub(super) is_past: bool,
+    zone: TimeZone,
 }
 
 impl Period {
@@ -72,9 +76,9 @@ impl Period {
     }
 
     fn new(per: Per, now: SystemTime, zone: TimeZone) -> Result<Self, LockError> {
-        let invalid = |error: jiff::Error| LockError::invalid("time", error.to_string());
         let now = Timestamp::try_from(now).map_err(invalid)?;
-        let (name, start, end) = bounds(per, &now.to_zoned_datetime(zone)).map_err(invalid)?;
+        let (name, start, end) =
+            bounds(per, &now.to_zoned_datetime(zone.clone()), Duration::ZERO).map_err(invalid)?;
         let until_end = |from| Duration::try_from(end.duration_since(from)).unwrap_or_default();
         let present = Timestamp::try_from(wall_clock()).map_err(invalid)?;
         let is_past = present >= end;
@@ -87,6 +91,7 @@ impl Period {
             length: until_end(start).max(rest),
             created: (Moment::now(), now),
             rest,
+            zone,
         })
     }
 
@@ -102,6 +107,39 @@ impl Period {
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.time_until(Duration::ZERO)
+    }
+
+    pub(super) const fn length(&self) -> Duration {
+        self.length
+    }
+
+    /// The time until the local clock is `offset` past the start of the period.
+    pub(super) fn time_to_offset(&self, offset: Duration) -> Result<Duration, LockError> {
+        let shortest = match self.per {
+            Per::Week => DAY.saturating_mul(7),
+            Per::Month => DAY.saturating_mul(28),
+            per => MINUTE.saturating_mul(per.minutes().into()),
+        };
+        if offset >= shortest {
+            let advice = format!("use less than {shortest:?}, so that each period has this time");
+            return Err(LockError::invalid("offset", advice));
+        }
+        let (moment, now) = self.created;
+        let local = now.to_zoned_datetime(self.zone.clone());
+        let (_, due, end) = bounds(self.per, &local, offset).map_err(invalid)?;
+        let wait = Duration::try_from(due.duration_since(now)).unwrap_or_default();
+        // The begin of daylight saving time can skip the last hour of a period.
+        let wait = if due < end {
+            wait
+        } else {
+            self.rest.saturating_sub(MINUTE)
+        };
+        Ok(wait.saturating_sub(moment.elapsed()))
+    }
+
+    /// How long the history of a job is kept: for two periods, and for at least 30 days.
+    pub(super) fn retention(&self) -> Duration {
+        DAY.saturating_mul(if self.per == Per::Month { 62 } else { 30 })
     }
 
     /// How much longer a job of this period may start: until half a period after its end. The notes
@@ -133,8 +171,17 @@ impl fmt::Display for Period {
     }
 }
 
-/// The name, the start and the end of the period that contains `now`.
-fn bounds(per: Per, now: &ZonedDateTime) -> Result<(String, Timestamp, Timestamp), jiff::Error> {
+#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn invalid(error: jiff::Error) -> LockError {
+    LockError::invalid("time", error.to_string())
+}
+
+/// The name of the period that contains `now`, the instant `offset` after its start, and its end.
+fn bounds(
+    per: Per,
+    now: &ZonedDateTime,
+    offset: Duration,
+) -> Result<(String, Timestamp, Timestamp), jiff::Error> {
     let (today, minutes) = (now.date(), i64::from(per.minutes()));
     let minute = i64::from(now.hour())
         .saturating_mul(60)
@@ -160,13 +207,14 @@ fn bounds(per: Per, now: &ZonedDateTime) -> Result<(String, Timestamp, Timestamp
                 .timestamp()
                 .checked_sub(SignedDuration::new(seconds, now.subsec_nanosecond()))?;
             let end = start.checked_add(SignedDuration::from_mins(minutes))?;
-            return Ok((start.strftime("%Y-%m-%dT%H:%MZ").to_string(), start, end));
+            let name = start.strftime("%Y-%m-%dT%H:%MZ").to_string();
+            return Ok((name, start.checked_add(offset)?, end));
         }
     };
     let instant = |local| now.time_zone().to_timestamp(local);
     Ok((
         start.strftime(format).to_string(),
-        instant(start)?,
+        instant(start.checked_add(offset)?)?,
         instant(start.checked_add(length)?)?,
     ))
 }

@@ -1,14 +1,18 @@
 //! The end of a job that has succeeded: write the note, and then release the lock. This is one job
 //! in flight, so it outlasts a dropped future, a shutdown and the end of its runtime.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
 
 use super::meter::Meter;
 use super::note_writer::NoteWriter;
 use crate::engine::client::StoreClient;
 use crate::engine::lease::closed::ClosedLease;
-use crate::runtime::clock::Deadline;
+use crate::runtime::clock::Moment;
 use crate::runtime::spawner::{EndDelay, Job};
 use crate::telemetry;
 use crate::types::error::LockError;
@@ -17,8 +21,6 @@ pub(super) struct Success {
     pub(super) store: Arc<StoreClient>,
     /// `None` once the period is used up.
     pub(super) note: Option<NoteWriter>,
-    /// The lock's deadline. After it, another machine may run the job and write its own note.
-    pub(super) last_try: Deadline,
     pub(super) meter: Meter,
     pub(super) running: Option<ClosedLease>,
     pub(super) lock: ClosedLease,
@@ -29,7 +31,7 @@ impl Job for Success {
 
     async fn run(&mut self, delay: Option<EndDelay>) -> Self::Output {
         let recorded = match &mut self.note {
-            Some(note) => note.write(self.last_try).await,
+            Some(note) => write_while_held(note, &mut self.lock).await,
             None => Ok(()),
         };
         self.note = None;
@@ -56,4 +58,16 @@ impl Job for Success {
         }
         recorded
     }
+}
+
+/// Tries to write the note for as long as the lock lasts. After that, another machine may run the
+/// job, and need the same key for its own note.
+async fn write_while_held(note: &mut NoteWriter, lock: &mut ClosedLease) -> Result<(), LockError> {
+    let no_limit = Moment::now().after(Duration::MAX);
+    if let Either::Left((written, _)) =
+        select(pin!(note.write(no_limit)), pin!(lock.keep_alive())).await
+    {
+        return written;
+    }
+    note.give_up().await
 }

@@ -171,6 +171,25 @@ pub trait ForceRelease: LockBackend {
         let what = "listing locks";
         Err(BackendError::new(BackendErrorKind::Unsupported, what))
     }
+
+    /// Returns the keys of the scheduled jobs under `prefix`, sorted, and each with its own prefix.
+    /// If there are more than `at_most`, returns any `at_most` of them. It may include jobs whose
+    /// history has expired.
+    ///
+    /// A store passes the keys of its entries to [`JobKeys`](crate::backend::kit::JobKeys).
+    ///
+    /// # Errors
+    ///
+    /// As for [`list`](Self::list).
+    ///
+    /// # Cancel safety
+    ///
+    /// Reads only.
+    async fn list_jobs(&self, prefix: &str, at_most: usize) -> Result<Vec<LockKey>, BackendError> {
+        let _ = (prefix, at_most);
+        let what = "listing jobs";
+        Err(BackendError::new(BackendErrorKind::Unsupported, what))
+    }
 }
 
 /// The result of [`ForceRelease::force_release`].

@@ -17,6 +17,7 @@
 //! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
 //! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
 //! | [`Silence`] | decides when a connection that the application owns counts as lost |
+//! | [`JobKeys`] | finds the scheduled jobs among the keys of its entries |
 //! | [`AbortOnDrop`] | ends a task with its owner |
 //! | [`lock`] | locks a mutex, and ignores poisoning |
 //! | [`Quoted`] | prints a key or a label in a message |
@@ -31,6 +32,7 @@ mod combiner;
 mod credentials;
 mod files;
 mod hedging;
+mod jobs;
 mod login_timeout;
 mod operators;
 mod per_runtime;
@@ -48,6 +50,7 @@ pub use self::combiner::Combiner;
 pub use self::credentials::CredentialsSource;
 pub use self::files::read_credentials_file;
 pub use self::hedging::{hedged, keep_hedging};
+pub use self::jobs::JobKeys;
 pub use self::login_timeout::LoginTimeout;
 pub use self::operators::{OPERATOR_TIMEOUT, within};
 pub use self::per_runtime::{PerRuntime, current_runtime};

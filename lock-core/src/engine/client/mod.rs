@@ -39,6 +39,8 @@ mod slowness;
 mod window;
 
 pub(crate) use outcome::Outcome;
+#[cfg(feature = "calendar")]
+pub(crate) use refusal::LONGEST_REFUSAL;
 pub(crate) use refusal::Refusal;
 pub(crate) use requests::Budget;
 use slowness::Slowness;
@@ -64,8 +66,11 @@ pub(crate) struct StoreClient {
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
     window: Window,
-    /// The bodies of jobs that are being polled, or have just returned.
+    /// The bodies of jobs that are being polled, or have just returned. A shutdown closes this
+    /// first.
     pub(crate) job_polls: Arc<InFlight>,
+    /// The tasks of `LockGuard::spawn`.
+    pub(crate) spawned: Arc<InFlight>,
     /// The places that waiters have in the store's queue.
     pub(crate) places: Arc<InFlight>,
     /// Whether the store has failed to record the success of a job during the shutdown.
@@ -87,6 +92,7 @@ impl StoreClient {
             slowness: Slowness::default(),
             window: Window::new(),
             job_polls: Arc::default(),
+            spawned: Arc::default(),
             places: Arc::default(),
             has_unrecorded_job: AtomicBool::new(false),
             has_accepted: AtomicBool::new(false),
@@ -142,11 +148,15 @@ impl StoreClient {
         self.backend_idle().await;
     }
 
-    /// Rejects new requests from now on, and runs `release_scheduled`. Then waits until no request
-    /// is in flight, also in the background of the backend, and the waiters have left the store's
-    /// queue.
-    pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
-        self.in_flight.shut_down(release_scheduled).await;
+    /// Rejects new requests from now on, and runs `release_scheduled`.
+    pub(crate) fn close(&self, release_scheduled: impl FnOnce()) {
+        self.in_flight.close(release_scheduled);
+    }
+
+    /// After [`close`](Self::close), waits until no request is in flight, also in the background of
+    /// the backend, and the waiters have left the store's queue.
+    pub(crate) async fn drained(&self) {
+        self.in_flight.idle().await;
         timer::timeout(WAITER_POLL_LIMIT, pin!(self.places.idle())).await;
         self.in_flight.idle().await;
         self.backend_idle().await;

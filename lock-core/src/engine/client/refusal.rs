@@ -12,7 +12,7 @@ use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 
 /// A longer refusal ends a wait, so that the program can be restarted with a new password.
-const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
+pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
 
 /// The permanent errors that one waiting caller has got since the store last served it.
 #[derive(Default)]

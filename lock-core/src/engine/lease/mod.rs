@@ -37,6 +37,7 @@ use crate::engine::shutdown::InFlight;
 use crate::policy::ResolvedOptions;
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::{lock, unpoisoned};
+use crate::runtime::spawner::Spawner;
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{BackendError, LockError, LossReason};
@@ -177,6 +178,11 @@ impl Lease {
 
     pub(crate) fn store(&self) -> &Arc<StoreClient> {
         &self.context.store
+    }
+
+    /// For the runtime on which the lock was acquired.
+    pub(crate) fn spawner(&self) -> &Arc<Spawner> {
+        self.schedule.spawner()
     }
 
     /// The timeout of a renewal for the whole ttl.

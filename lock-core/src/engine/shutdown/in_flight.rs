@@ -57,11 +57,16 @@ impl InFlight {
         }
     }
 
-    /// Refuses new attempts, runs `release_scheduled`, and waits until no call is in flight.
-    pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
+    /// Refuses new attempts, and then runs `release_scheduled`.
+    pub(crate) fn close(&self, release_scheduled: impl FnOnce()) {
         self.state.fetch_or(CLOSED, SeqCst);
         catch_panic(|| self.closing.notify_waiters());
         release_scheduled();
+    }
+
+    /// Closes, and waits until no call is in flight.
+    pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
+        self.close(release_scheduled);
         self.idle().await;
     }
 }

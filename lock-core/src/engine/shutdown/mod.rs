@@ -11,7 +11,7 @@
 //! | send an attempt | [`Call::begin`] | count the call and check for a shutdown, in one step |
 //! | take a lease out of its schedule | [`Call::unschedule`] | count the call; remove the lease |
 //! | put a lease into a schedule | [`Call::reschedule`] | insert the lease; check for a shutdown; release the lease if one has begun; end the call |
-//! | shut down | [`InFlight::shut_down`] | refuse new attempts; release the leases in the schedules; wait for the calls |
+//! | shut down | [`InFlight::close`], then [`InFlight::idle`] | refuse new attempts; release the leases in the schedules; wait for the calls |
 //!
 //! A call that starts background work stays alive until that work has a call of its own. A lease
 //! that only changes its time in a schedule needs no call, because the schedule's mutex makes that

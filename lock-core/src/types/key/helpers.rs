@@ -6,7 +6,7 @@
 
 use super::{LockKey, MAX_KEY_BYTES, hash_of};
 
-const MARK: &str = ":fencelock:";
+pub(crate) const MARK: &str = ":fencelock:";
 const TAGGED: &str = "tag:";
 
 /// Which keys are reserved for a kind of helper.
@@ -18,7 +18,7 @@ enum Reserved {
 }
 
 /// All kinds of helpers. A new kind is [`Reserved::Name`].
-const KINDS: [(&str, Reserved); 15] = [
+const KINDS: [(&str, Reserved); 18] = [
     ("fence", Reserved::Ending),
     ("line", Reserved::Ending),
     ("wake", Reserved::Ending),
@@ -35,6 +35,10 @@ const KINDS: [(&str, Reserved); 15] = [
     ("done4", Reserved::Name),
     ("done5", Reserved::Name),
     ("done6", Reserved::Name),
+    // The records of its history.
+    ("success", Reserved::Name),
+    ("failure", Reserved::Name),
+    ("start", Reserved::Name),
 ];
 
 /// For the stores of this project. These methods are no part of the public API.
@@ -74,6 +78,28 @@ impl LockKey {
     #[must_use]
     pub fn __is_helper(&self) -> bool {
         reserved_ending(&self.full).is_some()
+    }
+
+    /// Whether this is the key of a record in the history of a job.
+    pub(crate) fn is_record(&self) -> bool {
+        let kind = self.full.rsplit(':').next();
+        matches!(kind, Some("success" | "failure" | "start")) && self.__is_helper()
+    }
+
+    /// The key of the job that has a note or a record under `key`.
+    pub(crate) fn job_of(key: &str) -> Option<Self> {
+        let ending = reserved_ending(key)?;
+        let kind = ending.rsplit(':').next()?;
+        let is_of_job = matches!(kind, "success" | "failure" | "start" | "running")
+            || kind.starts_with("done")
+            || kind.starts_with("failed");
+        let start = key.strip_suffix(ending).filter(|_| is_of_job)?;
+        if ending.contains(TAGGED) {
+            // The notes of such a key do not depend on its prefix.
+            return Self::new(start).ok();
+        }
+        let (prefix, full) = start.strip_suffix('}')?.split_once('{')?;
+        Self::with_prefix(prefix, full.strip_prefix(prefix)?).ok()
     }
 
     /// The part of `key` that a cluster hashes instead of all of it: the text between the first `{`

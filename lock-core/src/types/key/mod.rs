@@ -9,6 +9,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
 
+pub(crate) use self::helpers::MARK as HELPER_MARK;
 use crate::types::error::LockError;
 use crate::types::name::{LockName, NameWriter};
 use crate::types::quoted::Quoted;

@@ -1,0 +1,93 @@
+//! One call of a job, as its history shows it.
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+/// A run of a job, or a call that has skipped it. Part of a [`JobHistory`](super::JobHistory).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobEvent {
+    /// How it has ended.
+    pub outcome: JobOutcome,
+    /// Its period, as a [`Period`](super::Period) prints: `day 2027-03-28`.
+    pub period: String,
+    /// When it has ended, by the clock of its machine. Without a known end, when it has started.
+    pub time: SystemTime,
+    /// How long the body has run. `None` without a known end, and for runs of version 0.1.2.
+    pub duration: Option<Duration>,
+    /// The label of its lock, such as the host and the process. The end of a long one is missing.
+    pub label: Option<String>,
+}
+
+impl JobEvent {
+    /// When the call has started, as far as that is known.
+    pub(super) fn began(&self) -> SystemTime {
+        let began = self.time.checked_sub(self.duration.unwrap_or_default());
+        began.unwrap_or(self.time)
+    }
+}
+
+/// How a call of a job has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum JobOutcome {
+    /// The job still runs.
+    Running,
+    /// The job has succeeded.
+    Done,
+    /// The job has started, and has not succeeded.
+    Failed(JobFailure),
+    /// The job has not started, because its lock was busy: with the run of another period, or with
+    /// another user of the lock.
+    Skipped,
+    /// Version 0.1.2 has started the job with [`any_result`](super::OncePer::any_result), and so
+    /// has recorded no success.
+    Started,
+}
+
+/// Why a run of a job has not succeeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum JobFailure {
+    /// The body has returned an error. The store does not keep its text, which may have secrets.
+    Error,
+    /// The job's process has exited with this code.
+    ExitCode(i32),
+    /// The signal with this number has ended the job's process.
+    Signal(i32),
+    /// The lock was lost.
+    Lost,
+    /// The body has panicked.
+    Panic,
+    /// The call or its guard was dropped, or a shutdown has ended it.
+    Cancelled,
+    /// The run has recorded no result: its process was killed, its machine has died, or the store
+    /// was not reachable.
+    NoResult,
+}
+
+impl fmt::Display for JobOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Running => f.write_str("running"),
+            Self::Done => f.write_str("done"),
+            Self::Failed(cause) => write!(f, "failed ({cause})"),
+            Self::Skipped => f.write_str("skipped (busy lock)"),
+            Self::Started => f.write_str("started"),
+        }
+    }
+}
+
+impl fmt::Display for JobFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Error => f.write_str("error"),
+            Self::ExitCode(code) => write!(f, "exit code {code}"),
+            Self::Signal(number) => write!(f, "signal {number}"),
+            Self::Lost => f.write_str("lost lock"),
+            Self::Panic => f.write_str("panic"),
+            Self::Cancelled => f.write_str("cancelled"),
+            Self::NoResult => f.write_str("no result"),
+        }
+    }
+}

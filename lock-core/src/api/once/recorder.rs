@@ -1,0 +1,309 @@
+//! Writes the history of a job.
+//!
+//! The history is only for people, so each write runs in the background, beside the job's own
+//! requests. No job waits for it. A result that the store refuses is written again for as long
+//! as the note of a success is, because the old record may be gone already.
+//!
+//! A run that is killed leaves a start without a result. The next start replaces that record, so it
+//! first moves it to the last failure.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, select, try_join_all};
+
+use super::event::{JobEvent, JobFailure, JobOutcome};
+use super::notes::{JobRun, JobState, RUNNING, USED_UP};
+use super::period::{Period, wall_clock};
+use super::record::{FAILURE, Record, Records, START, SUCCESS, owner_with};
+use crate::api::lock::DistributedLock;
+use crate::api::locks::SHUTDOWN_LIMIT;
+use crate::backend::kit::Backoff;
+use crate::backend::{AcquireRequest, Attempt, Renew, RenewRequest};
+use crate::engine::client::{Budget, InFlightCall, LONGEST_REFUSAL};
+use crate::engine::lease::Lease;
+use crate::policy::{MAX_TTL, ResolvedOptions};
+use crate::runtime::clock::Moment;
+use crate::runtime::duration::divide;
+use crate::runtime::spawner::{EndDelay, Job};
+use crate::runtime::timer;
+use crate::telemetry;
+use crate::types::error::{LockError, LossReason};
+use crate::types::holder::Holder;
+
+/// How often a start is written while other writers come between.
+const ATTEMPTS: u32 = 3;
+
+/// Records the start of one run, and its end. Dropping it before [`end`](Self::end) records a
+/// panic, a loss or a cancellation.
+pub(super) struct Recorder {
+    /// `None` after the end.
+    start: Option<(Writer, Record)>,
+    started: Moment,
+    lease: Arc<Lease>,
+}
+
+impl Recorder {
+    pub(super) fn start(lock: &DistributedLock, lease: Arc<Lease>, period: &Period) -> Self {
+        let (writer, record) = Writer::new(lock, period, JobOutcome::Running);
+        lease.spawner().spawn(writer.clone().job(record.clone()));
+        Self {
+            start: Some((writer, record)),
+            started: Moment::now(),
+            lease,
+        }
+    }
+
+    pub(super) fn end(&mut self, outcome: JobOutcome) {
+        let Some((writer, start)) = self.start.take() else {
+            return;
+        };
+        let mut record = start.with_outcome(outcome);
+        (record.event.time, record.event.duration) = (wall_clock(), Some(self.started.elapsed()));
+        self.lease.spawner().spawn(writer.job(record));
+    }
+
+    /// Why the run has failed, if its lock has ended; otherwise `cause`.
+    pub(super) fn loss_or(&self, cause: JobFailure) -> JobFailure {
+        match self.lease.check() {
+            Ok(_) if self.lease.store().job_polls.is_closed() && cause != JobFailure::Panic => {
+                JobFailure::Cancelled
+            }
+            Ok(_) | Err(LossReason::Released) => cause,
+            Err(LossReason::ShutDown) => JobFailure::Cancelled,
+            Err(_) => JobFailure::Lost,
+        }
+    }
+}
+
+impl Drop for Recorder {
+    fn drop(&mut self) {
+        let cause = if std::thread::panicking() {
+            JobFailure::Panic
+        } else {
+            self.loss_or(JobFailure::Cancelled)
+        };
+        self.end(JobOutcome::Failed(cause));
+    }
+}
+
+impl std::fmt::Debug for Recorder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Recorder").finish_non_exhaustive()
+    }
+}
+
+/// Records that a call for `period` has given up, because the lock is busy.
+pub(super) fn record_skip(lock: &DistributedLock, period: &Period) {
+    let (writer, record) = Writer::new(lock, period, JobOutcome::Skipped);
+    if let Ok(schedule) = lock.context.schedule(lock.key()) {
+        schedule.spawner().spawn(writer.job(record));
+    }
+}
+
+#[derive(Clone)]
+struct Writer {
+    job: DistributedLock,
+    retention: Duration,
+}
+
+/// The background job for one record.
+struct Writing {
+    writer: Writer,
+    record: Record,
+    /// Makes a shutdown wait, because the process may exit afterwards.
+    _call: InFlightCall,
+}
+
+impl Job for Writing {
+    type Output = ();
+
+    async fn run(&mut self, delay: Option<EndDelay>) {
+        let (writer, record) = (&self.writer, &self.record);
+        // The end of a runtime waits for this job.
+        let patience = delay.as_ref().map_or(LONGEST_REFUSAL, |_| Duration::ZERO);
+        let write = pin!(async {
+            let written = match record.event.outcome {
+                JobOutcome::Done => writer.write_result(SUCCESS, record, patience).await,
+                JobOutcome::Failed(_) => writer.write_result(FAILURE, record, patience).await,
+                _ => writer.write_start(record).await,
+            };
+            if let Err(error) = written {
+                telemetry::jobs::history_not_written(&error);
+            }
+        });
+        // A slow store must not make a shutdown fail because of a record.
+        let out_of_time = pin!(async {
+            writer.job.store().closed().await;
+            timer::sleep(divide(SHUTDOWN_LIMIT, 2)).await;
+        });
+        select(write, out_of_time).await;
+    }
+}
+
+impl Writer {
+    /// The writer for a call of `period`, and the first record of that call.
+    fn new(job: &DistributedLock, period: &Period, outcome: JobOutcome) -> (Self, Record) {
+        let event = JobEvent {
+            outcome,
+            period: period.to_string(),
+            time: wall_clock(),
+            duration: None,
+            label: job.options().label().map(str::to_owned),
+        };
+        let (job, retention) = (job.clone(), period.retention());
+        (Self { job, retention }, Record::new(event))
+    }
+
+    fn job(self, record: Record) -> Writing {
+        Writing {
+            _call: self.job.context.store.owned_call(),
+            writer: self,
+            record,
+        }
+    }
+
+    /// Writes a start or a skip, and keeps the start before it if that has no result.
+    async fn write_start(&self, record: &Record) -> Result<(), LockError> {
+        let stored = try_join_all(Records::KEYS.map(|key| self.read(key))).await?;
+        let (records, period) = (Records::parse(&stored), &record.event.period);
+        let stored_at = |key| {
+            let mut all = Records::KEYS.iter().zip(&stored);
+            all.find(|(it, _)| **it == key)?.1.as_ref()
+        };
+        let is_skip = record.event.outcome == JobOutcome::Skipped;
+        let last = records.start.as_ref().map(|it| &it.event);
+        // Another machine has just started this period, or has recorded the skip.
+        if is_skip
+            && last.is_some_and(|it| it.period == *period)
+            && records.result_of_start().is_none()
+        {
+            return Ok(());
+        }
+        let write = async {
+            // A skip gives way to a start that comes between, and a start does not.
+            if self.swap(START, stored_at(START), record, 0).await? || is_skip {
+                return Ok(());
+            }
+            for attempt in 1..ATTEMPTS {
+                let stored = self.read(START).await?;
+                if self.swap(START, stored.as_ref(), record, attempt).await? {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        let keep_last = async {
+            // A short run may have recorded its own failure already.
+            let is_outdated = records
+                .failure
+                .as_ref()
+                .is_some_and(|it| it.run == record.run);
+            let open = records
+                .open_start()
+                .filter(|it| it.run != record.run && !is_outdated);
+            if let Some(open) = open
+                && self.has_died(open, record).await?
+            {
+                let died = open.with_outcome(JobOutcome::Failed(JobFailure::NoResult));
+                self.swap(FAILURE, stored_at(FAILURE), &died, 0).await?;
+            }
+            Ok(())
+        };
+        let (written, kept) = join(write, keep_last).await;
+        written.and(kept)
+    }
+
+    /// Whether the run of a `start` without a result has ended without a success. `next` is the
+    /// start or the skip that replaces it.
+    async fn has_died(&self, start: &Record, next: &Record) -> Result<bool, LockError> {
+        let is_skip = next.event.outcome == JobOutcome::Skipped;
+        if !is_skip && next.event.period == start.event.period {
+            return Ok(true);
+        }
+        let keys = USED_UP.iter().chain(is_skip.then_some(&RUNNING));
+        let notes = try_join_all(keys.map(|key| self.read(key))).await?;
+        let mut runs = notes.iter().flatten().filter_map(JobRun::parse);
+        Ok(!runs.any(|run| run.period == start.event.period && run.state != JobState::Started))
+    }
+
+    /// Puts `record` in the place of whatever is under `key`. Tries again for `patience`, and once
+    /// more when a shutdown begins.
+    async fn write_result(
+        &self,
+        key: &str,
+        record: &Record,
+        patience: Duration,
+    ) -> Result<(), LockError> {
+        let (store, start, mut backoff) = (self.job.store(), Moment::now(), Backoff::default());
+        let is_lost = record.event.outcome == JobOutcome::Failed(JobFailure::Lost);
+        let mut attempt = 0_u32;
+        loop {
+            let is_last = store.is_closed() || start.elapsed() >= patience;
+            let written = async {
+                let stored = self.read(key).await?;
+                // Other runs can come between only after a loss or a pause. Otherwise the clocks of
+                // two machines must not decide.
+                let is_late = is_lost || attempt > 0;
+                let other = stored.as_ref().and_then(Record::parse);
+                if is_late && other.is_some_and(|other| other.is_after(record)) {
+                    return Ok(true);
+                }
+                self.swap(key, stored.as_ref(), record, attempt).await
+            };
+            match written.await {
+                Ok(false) | Err(LockError::Backend { .. } | LockError::Unknown { .. })
+                    if !is_last => {}
+                written => return written.map(drop),
+            }
+            store
+                .unless_closed(pin!(timer::sleep(backoff.next_pause())))
+                .await;
+            attempt = attempt.saturating_add(1);
+        }
+    }
+
+    /// Puts `record` in the place of `old`. Returns `false` if another record is in the way.
+    async fn swap(
+        &self,
+        key: &str,
+        old: Option<&Holder>,
+        record: &Record,
+        attempt: u32,
+    ) -> Result<bool, LockError> {
+        let (store, job) = (self.job.store(), self.job.key());
+        let (key, owner) = (self.job.note(key)?.key, record.owner(attempt));
+        if let Some(label) = old.and_then(|old| old.label.as_deref()) {
+            let old = owner_with(label);
+            store
+                .release(&key, &old, self.budget()?)
+                .await
+                .into_result(job)?;
+        }
+        // An attempt creates the entry for at most a day, and a renewal gives it the rest.
+        let request = AcquireRequest::new(&key, &owner, MAX_TTL);
+        let answer = store.acquire(request, self.budget()?).await;
+        if let Attempt::Busy(_) = answer.into_result(job)? {
+            return Ok(false);
+        }
+        let request = RenewRequest::new(&key, &owner, self.retention, Renew::Exactly);
+        store
+            .renew_one(request, self.budget()?)
+            .await
+            .into_result(job)?;
+        Ok(true)
+    }
+
+    /// Unlike a call of the application, this also works during a shutdown.
+    async fn read(&self, key: &str) -> Result<Option<Holder>, LockError> {
+        let key = self.job.note(key)?.key;
+        let outcome = self.job.store().inspect(&key, self.budget()?).await;
+        outcome.into_result(self.job.key())
+    }
+
+    fn budget(&self) -> Result<Budget, LockError> {
+        let timeouts = ResolvedOptions::new(self.job.options())?.timeouts();
+        Ok(Budget::of(self.job.store().adaptive_timeout(timeouts)))
+    }
+}

@@ -1,0 +1,192 @@
+//! The steps before a run: check the job, take its lock, and see whether its period is done.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use super::guard::PeriodGuard;
+use super::meter::Meter;
+use super::note_writer::NoteWriter;
+use super::notes::{Found, JobState, RUNNING, USED_UP};
+use super::period::Period;
+use super::recorder::{Recorder, record_skip};
+use super::{OncePer, When};
+use crate::api::guard::LockGuard;
+use crate::engine::client::Refusal;
+use crate::runtime::clock::Moment;
+use crate::telemetry;
+use crate::types::error::LockError;
+
+impl OncePer {
+    pub(super) async fn take(&self, waits: bool) -> Result<Option<PeriodGuard>, LockError> {
+        let mut meter = Meter::new(self.metric_label);
+        let result = self.take_unless_done(waits, &mut meter).await;
+        // If the job runs, its guard reports the outcome.
+        meter.end(
+            result
+                .as_ref()
+                .map_or_else(telemetry::outcome_of, |_| "skipped"),
+        );
+        result
+    }
+
+    async fn take_unless_done(
+        &self,
+        waits: bool,
+        meter: &mut Meter,
+    ) -> Result<Option<PeriodGuard>, LockError> {
+        let period = self.check()?;
+        let limit = self.lock.options().retry().wait_limit();
+        let wait = limit.unwrap_or(Duration::MAX).min(period.time_to_start());
+        let Some((guard, room)) = self
+            .lock_unless_done(&period, waits.then_some(wait))
+            .await?
+        else {
+            return Ok(None);
+        };
+        self.begin(guard, period, room, meter).await.map(Some)
+    }
+
+    /// Takes the lock, and returns it with a free key for the note of `period`. Returns `None` if
+    /// the period is done. Without a `wait`, it makes one attempt.
+    pub(super) async fn lock_unless_done(
+        &self,
+        period: &Period,
+        wait: Option<Duration>,
+    ) -> Result<Option<(LockGuard, &'static str)>, LockError> {
+        let (waits, wait) = (wait.is_some(), wait.unwrap_or_default());
+        let (start, lock) = (Moment::now(), self.lock.clone().with_wait(wait));
+        // If the store fails here, the attempt waits for it or reports it.
+        if self.is_used_up(period).await {
+            return Ok(None);
+        }
+        let guard = if waits {
+            lock.acquire().await
+        } else {
+            lock.try_acquire().await
+        };
+        let guard = match guard {
+            Err(busy) if busy.is_busy() => return self.give_up(period, busy).await.map(|()| None),
+            guard => guard?,
+        };
+        // Only this reading counts: only the holder of the lock records a success.
+        let mut refusal = Refusal::default();
+        let found = loop {
+            match guard.run(lock.find_note(USED_UP, period, waits)).await? {
+                Ok(found) => break found,
+                Err(error) => {
+                    let left = wait.saturating_sub(start.elapsed());
+                    refusal.wait_for_retry(error, left).await?;
+                }
+            }
+        };
+        match found {
+            Found::Noted => {
+                let _ = guard.release().await;
+                Ok(None)
+            }
+            Found::Room(key) => Ok(Some((guard, key))),
+            Found::NoRoom if period.is_past => Err(LockError::invalid(
+                "period",
+                "a job can catch up on four periods that are over, until their notes end; \
+                 for more, put the period into the name of the lock",
+            )),
+            Found::NoRoom => Err(LockError::invalid(
+                "once_per",
+                "the lock has the notes of six other periods, and no room for more; one lock serves \
+                 at most two kinds of periods, so give each job its own lock, or check the clocks",
+            )),
+        }
+    }
+
+    /// Checks everything that can be checked without I/O, and returns the period of this call.
+    pub(super) fn check(&self) -> Result<Period, LockError> {
+        let lock = &self.lock;
+        lock.acquirer()?;
+        if lock.at_most != 1 || lock.period.is_some() {
+            let advice = "use it without shared, at_most and keep_for";
+            return Err(LockError::invalid("once_per", advice));
+        }
+        // No other note has a longer key.
+        lock.note(RUNNING)?;
+        lock.store().check_any_ttl(lock.key(), "once_per")?;
+        let period = self.period()?;
+        check_not_over(&period).map(|()| period)
+    }
+
+    /// The period of a call that starts now.
+    pub(super) fn period(&self) -> Result<Period, LockError> {
+        match (&self.when, &self.time_zone) {
+            (When::Present(per), None) => Period::now(*per),
+            (When::Present(per), Some(zone)) => Period::now_in(*per, zone),
+            (When::In(period), _) => Ok(period.clone()),
+        }
+    }
+
+    async fn is_used_up(&self, period: &Period) -> bool {
+        let found = self.lock.find_note(USED_UP, period, false).await;
+        matches!(found, Ok(Found::Noted))
+    }
+
+    /// Ends a call that has found the lock `busy`. That is no error if the period is done: the
+    /// holder may have come after the job.
+    async fn give_up(&self, period: &Period, busy: LockError) -> Result<(), LockError> {
+        if self.is_used_up(period).await {
+            return Ok(());
+        }
+        match self.lock.running_job().await {
+            Some(running) if running.is_of(period) => return Err(busy),
+            Some(other) => telemetry::jobs::overdue(&period.to_string(), &other.period),
+            None => {}
+        }
+        record_skip(&self.lock, period);
+        Err(busy)
+    }
+
+    /// Begins the run of a period that is still to do. `room` is a free key for its note.
+    pub(super) async fn begin(
+        &self,
+        guard: LockGuard,
+        period: Period,
+        room: &'static str,
+        meter: &mut Meter,
+    ) -> Result<PeriodGuard, LockError> {
+        // If this process was paused for long, the note of a success may have ended.
+        check_not_over(&period)?;
+        if self.lock.store().job_polls.is_closed() {
+            let key = self.lock.key().clone();
+            return Err(LockError::Closed { key });
+        }
+        let lock = self.lock.clone();
+        let running = guard.run(lock.note_as_running(&period)).await?;
+        if self.any_result {
+            let mut note = NoteWriter::new(&lock, room, JobState::Started, &period)?;
+            let written = guard
+                .run(note.write(Moment::now().after(guard.remaining())))
+                .await;
+            // The job does not start, so it must not use up the period.
+            written
+                .and_then(|written| written)
+                .inspect_err(|_| note.take_back())?;
+        }
+        // The job gets the whole time between two checkpoints.
+        guard.checkpoint();
+        Ok(PeriodGuard {
+            recorder: Recorder::start(&lock, guard.lease(), &period),
+            running,
+            guard,
+            lock,
+            period,
+            room: (!self.any_result).then_some(room),
+            meter: meter.start_run(),
+            last_poll: OnceLock::new(),
+        })
+    }
+}
+
+fn check_not_over(period: &Period) -> Result<(), LockError> {
+    if period.time_to_start().is_zero() {
+        let advice = format!("{period} has ended too long ago to know whether it is done");
+        return Err(LockError::invalid("period", advice));
+    }
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! Work that must finish: it runs under its lock in a task of its own.
+
+use std::ops::AsyncFnOnce;
+use std::panic::resume_unwind;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use crate::api::guard::LockGuard;
+use crate::api::locks::Locks;
+use crate::engine::shutdown::Call;
+use crate::runtime::timer;
+use crate::types::error::LockError;
+
+/// A closure whose future can move to another thread. Stable Rust cannot require that of an
+/// `AsyncFnOnce`, but each async closure is also an `FnOnce` that returns its future.
+pub trait SendBody<'a, T> {
+    type Future: Future<Output = T> + Send;
+
+    fn start(self, guard: &'a LockGuard) -> Self::Future;
+}
+
+impl<'a, T, F, Work> SendBody<'a, T> for F
+where
+    F: FnOnce(&'a LockGuard) -> Work,
+    Work: Future<Output = T> + Send,
+{
+    type Future = Work;
+
+    fn start(self, guard: &'a LockGuard) -> Work {
+        self(guard)
+    }
+}
+
+impl LockGuard {
+    /// Runs `body` under this lock in a task of its own, and then releases the lock or leaves it to
+    /// expire, as the [`GuardPolicy`](crate::GuardPolicy) says. Use it for work that must not stop
+    /// halfway, such as a payment in a handler that the server drops when its client disconnects.
+    ///
+    /// The task starts at once. Only the loss of the lock cancels the body, at its current await
+    /// point. A body that has finished keeps its result, even if the lock was lost at that moment.
+    ///
+    /// A [shutdown](Locks::shutdown) counts as a loss, so call [`Locks::drain`] before it.
+    ///
+    /// ```
+    /// # use lock_core::{FencingToken, LockError, Locks};
+    /// # async fn charge(order: u64, token: Option<FencingToken>) -> u32 { 100 }
+    /// # async fn doc(locks: Locks, order: u64) -> Result<(), LockError> {
+    /// let guard = locks.lock(("payment", order)).try_acquire().await?;
+    /// let work = guard.spawn(async move |guard| charge(order, guard.fencing_token()).await);
+    /// let cents = work.await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Lost`] if the lock was lost before the body was done.
+    /// - [`LockError::Closed`] if the runtime has ended before the task.
+    ///
+    /// # Panics
+    ///
+    /// If the body panics. The lock is released in the background then.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the body goes on, and its result is dropped.
+    pub fn spawn<T, F>(
+        self,
+        body: F,
+    ) -> impl Future<Output = Result<T, LockError>> + Send + use<T, F>
+    where
+        T: Send + 'static,
+        F: AsyncFnOnce(&Self) -> T + for<'a> SendBody<'a, T> + Send + 'static,
+    {
+        let (key, lease) = (self.key().clone(), self.lease());
+        let runtime = Handle::try_current().unwrap_or_else(|_| lease.spawner().runtime().clone());
+        let counted = Call::new(Arc::clone(&lease.store().spawned));
+        let task = runtime.spawn(async move {
+            let _counted = counted;
+            let output = self.run_until_lost(body.start(&self)).await?;
+            // A failed release is repeated in the background, and does not undo the work.
+            let _ = self.release_by_policy().await;
+            Ok(output)
+        });
+        async move {
+            task.await
+                .unwrap_or_else(|error| match error.try_into_panic() {
+                    Ok(panic) => resume_unwind(panic),
+                    Err(_) => Err(LockError::Closed { key }),
+                })
+        }
+    }
+}
+
+impl Locks {
+    /// Waits until all work of [`LockGuard::spawn`] has ended, at most for `limit`, and returns
+    /// whether it has. That is the work under the locks of this `Locks` and of its clones.
+    ///
+    /// New work can start meanwhile, and is waited for too. So first stop accepting requests, then
+    /// call this, and then [`shutdown`](Self::shutdown), which cancels the work that is left.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn doc(locks: lock_core::Locks) {
+    /// if !locks.drain(Duration::from_secs(20)).await {
+    ///     eprintln!("some work has not finished");
+    /// }
+    /// locks.shutdown().await;
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn drain(&self, limit: Duration) -> bool {
+        let idle = pin!(self.context.store.spawned.idle());
+        timer::timeout(limit, idle).await.is_some()
+    }
+}
