@@ -38,10 +38,15 @@ impl Folder {
 
     /// The lock that has `key` in its directory. `None` for helper keys too.
     pub(crate) fn lock_of(&self, key: &[u8]) -> Option<LockKey> {
+        LockKey::new(self.name_of(key)?).ok()
+    }
+
+    /// The name of the directory that has `key`, as the text of a lock's key.
+    pub(crate) fn name_of(&self, key: &[u8]) -> Option<String> {
         let (path, _) = str::from_utf8(key).ok()?.rsplit_once('/')?;
         let name = path.strip_prefix(&self.0)?;
-        let lock = LockKey::new(name.replace("%2F", "/").replace("%25", "%")).ok()?;
-        (self.beginning(lock.as_str()) == path).then_some(lock)
+        let name = name.replace("%2F", "/").replace("%25", "%");
+        (self.beginning(&name) == path).then_some(name)
     }
 }
 

@@ -1,13 +1,14 @@
 //! The traits of lock-core.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails, Verdict};
+use lock_core::backend::kit::JobKeys;
 use lock_core::backend::kit::warn;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
@@ -194,10 +195,40 @@ impl ForceRelease for FileBackend {
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
         let prefix = prefix.to_owned();
-        let list = (self.client).in_background(move |client| list(client, &prefix, at_most));
-        let failed = || BackendError::transient("no thread has read the directory");
-        list.ok_or_else(failed)?.await.map_err(|_| failed())?
+        self.search(move |client| list(client, &prefix, at_most))
+            .await
     }
+
+    async fn list_jobs(&self, prefix: &str, at_most: usize) -> Result<Vec<LockKey>, BackendError> {
+        let jobs = JobKeys::new(prefix, at_most);
+        self.search(move |client| list_jobs(client, jobs)).await
+    }
+}
+
+impl FileBackend {
+    /// Reads the directory on another thread.
+    async fn search<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Client) -> Result<T, BackendError> + Send + 'static,
+    ) -> Result<T, BackendError> {
+        let failed = || BackendError::transient("no thread has read the directory");
+        let found = self.client.in_background(read).ok_or_else(failed)?;
+        found.await.map_err(|_| failed())?
+    }
+}
+
+fn list_jobs(client: &Client, mut jobs: JobKeys) -> Result<Vec<LockKey>, BackendError> {
+    if client.directory.warn_if_missing() {
+        return Ok(Vec::new());
+    }
+    client.directory.prepare_once()?;
+    let key_in = |path: PathBuf| {
+        Content::parse(&read(&path).ok()?, &Reading::now())
+            .ok()?
+            .key
+    };
+    jobs.extend(client.directory.lock_files()?.filter_map(key_in));
+    Ok(jobs.finish())
 }
 
 fn list(

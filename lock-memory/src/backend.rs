@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lock_core::backend::Role;
 use lock_core::backend::force::{ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::kit::JobKeys;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
     LockError, LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -355,5 +356,12 @@ impl ForceRelease for MemoryBackend {
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
         self.network.call(|| self.store.list(prefix, at_most)).await
+    }
+
+    async fn list_jobs(&self, prefix: &str, at_most: usize) -> Result<Vec<LockKey>, BackendError> {
+        let entries = self.list(prefix, usize::MAX).await?;
+        let mut jobs = JobKeys::new(prefix, at_most);
+        jobs.extend(entries.iter().map(|(key, _)| key.as_str()));
+        Ok(jobs.finish())
     }
 }

@@ -162,4 +162,8 @@ impl ForceRelease for PostgresBackend {
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
         within(OPERATOR_TIMEOUT, self.store.list(prefix, at_most)).await
     }
+
+    async fn list_jobs(&self, prefix: &str, at_most: usize) -> Result<Vec<LockKey>, BackendError> {
+        within(OPERATOR_TIMEOUT, self.store.list_jobs(prefix, at_most)).await
+    }
 }

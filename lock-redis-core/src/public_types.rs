@@ -451,6 +451,14 @@ macro_rules! public_types {
             > {
                 self.0.list(prefix, at_most).await
             }
+
+            async fn list_jobs(
+                &self,
+                prefix: &str,
+                at_most: usize,
+            ) -> Result<Vec<::lock_core::LockKey>, ::lock_core::BackendError> {
+                self.0.list_jobs(prefix, at_most).await
+            }
         }
     };
 }

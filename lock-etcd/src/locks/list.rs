@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
+use lock_core::backend::kit::JobKeys;
 use lock_core::{BackendError, Holder, LockKey};
 
 use super::Store;
@@ -34,17 +35,39 @@ impl Store {
         Ok(locks)
     }
 
+    pub(crate) async fn list_jobs(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<LockKey>, BackendError> {
+        let (mut page, mut jobs) = (self.first_page(prefix), JobKeys::new(prefix, at_most));
+        loop {
+            let found = self.client.call(page.clone(), Effect::None).await?;
+            for stored in found.kvs {
+                page.key = [stored.key.as_slice(), &[0]].concat();
+                jobs.extend(self.folder.name_of(&stored.key));
+            }
+            if !found.more || jobs.is_full() {
+                return Ok(jobs.finish());
+            }
+        }
+    }
+
+    fn first_page(&self, prefix: &str) -> Range {
+        let keys = Keys::beginning_with(self.folder.beginning(prefix).as_bytes());
+        Range {
+            limit: PAGE,
+            ..keys.range()
+        }
+    }
+
     /// The entries of `at_most` locks that begin with `prefix`, by their names.
     async fn find(
         &self,
         prefix: &str,
         at_most: usize,
     ) -> Result<BTreeMap<String, (LockKey, Vec<KeyValue>)>, BackendError> {
-        let keys = Keys::beginning_with(self.folder.beginning(prefix).as_bytes());
-        let mut page = Range {
-            limit: PAGE,
-            ..keys.range()
-        };
+        let mut page = self.first_page(prefix);
         let mut locks = BTreeMap::new();
         loop {
             let found = self.client.call(page.clone(), Effect::None).await?;

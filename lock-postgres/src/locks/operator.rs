@@ -5,6 +5,7 @@ use std::time::Duration;
 use lock_core::backend::force::{
     Age, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, WaiterDetails,
 };
+use lock_core::backend::kit::JobKeys;
 use lock_core::{BackendError, FencingToken, Forced, Holder, LockKey};
 
 use super::{Found, Store};
@@ -131,5 +132,18 @@ impl Store {
             Some((key.ok()?, Found::read(row).holder()?))
         };
         Ok(rows.await?.iter().filter_map(lock).collect())
+    }
+
+    pub(crate) async fn list_jobs(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<LockKey>, BackendError> {
+        self.database.examine().await?;
+        let arguments = vec![Bytes(prefix.to_owned()), Bytes(JobKeys::MARK.to_owned())];
+        let rows = self.database.run(Route::Own, &statement::NOTES, arguments);
+        let mut jobs = JobKeys::new(prefix, at_most);
+        jobs.extend(rows.await?.iter().filter_map(|row| row.text(0)));
+        Ok(jobs.finish())
     }
 }

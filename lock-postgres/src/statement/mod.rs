@@ -88,6 +88,7 @@ pub(crate) static DETAILS: Statement = statement!("details", &[BYTES]);
 pub(crate) static RIGHTS: Statement = statement!("rights", &[]);
 pub(crate) static DURABILITY: Statement = statement!("durability", &[]);
 pub(crate) static LIST: Statement = statement!("list", &[BYTES, NUMBER]);
+pub(crate) static NOTES: Statement = statement!("notes", &[BYTES, BYTES]);
 pub(crate) static BLOCKERS: Statement = statement!("blockers", &[BYTES]);
 pub(crate) static TERMINATE: Statement = statement!("terminate", &[NUMBER, Type::TEXT]);
 pub(crate) static TABLES: Statement = statement!("tables", &[]);

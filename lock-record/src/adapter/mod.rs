@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::kit::JobKeys;
 use lock_core::backend::kit::lock;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
@@ -271,5 +272,15 @@ impl<S: RecordStore> ForceRelease for RecordBackend<S> {
         held.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
         held.truncate(at_most);
         Ok(held)
+    }
+
+    async fn list_jobs(&self, prefix: &str, at_most: usize) -> Result<Vec<LockKey>, BackendError> {
+        let all = self.store.list(prefix).await.map_err(not_applied)?;
+        let mut jobs = JobKeys::new(prefix, at_most);
+        jobs.extend(
+            all.iter()
+                .filter_map(|stored| Some(record_of(stored).ok()?.key)),
+        );
+        Ok(jobs.finish())
     }
 }

@@ -83,6 +83,14 @@ macro_rules! forward_backend {
                 ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
                     self.0.list(prefix, at_most).await
                 }
+
+                async fn list_jobs(
+                    &self,
+                    prefix: &str,
+                    at_most: usize,
+                ) -> Result<Vec<LockKey>, BackendError> {
+                    self.0.list_jobs(prefix, at_most).await
+                }
             }
         };
     };

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use lock_core::backend::kit::JobKeys;
 use lock_core::{BackendError, BackendErrorKind, Holder, LockKey};
 
 use crate::driver::Client;
@@ -39,12 +40,9 @@ impl<C: Client> Backend<C> {
             for kind in ["string", SHARED] {
                 let mut cursor = "0".to_owned();
                 while keys.len() < at_most {
-                    let step = ["SCAN", &cursor, "MATCH", &pattern, "COUNT", KEYS_PER_STEP];
-                    let step = [&step[..], &["TYPE", kind]].concat();
-                    let reply = server.send_plain(&[step]).await?.pop();
-                    let reply = reply.ok_or_else(unexpected_reply)?;
-                    let reply = reply.map_err(|failure| self.request_failed(&failure))?;
-                    let (next, names) = parse_step(&reply)?;
+                    let (next, mut names) = server.scan(&cursor, &pattern, kind).await?;
+                    // A helper entry is no lock, and the user may have no permission to read it.
+                    names.retain(|key| LockKey::new(key).is_ok());
                     keys.extend(server.locks_in(names, kind).await?);
                     cursor = next;
                     if cursor == "0" {
@@ -61,6 +59,50 @@ impl<C: Client> Backend<C> {
             }
         }
         Ok(locks)
+    }
+
+    /// See [`ForceRelease::list_jobs`](lock_core::ForceRelease::list_jobs).
+    pub async fn list_jobs(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<LockKey>, BackendError> {
+        let pattern = format!("{}{}*", pattern(prefix), JobKeys::MARK);
+        let mut jobs = JobKeys::new(prefix, at_most);
+        for server in self.servers().await? {
+            let mut cursor = "0".to_owned();
+            while !jobs.is_full() {
+                let (next, names) = server.scan(&cursor, &pattern, "string").await?;
+                jobs.extend(names);
+                cursor = next;
+                if cursor == "0" {
+                    break;
+                }
+            }
+        }
+        Ok(jobs.finish())
+    }
+
+    /// One step of a search for keys of the type `kind`. Returns the next cursor, and the keys.
+    async fn scan(
+        &self,
+        cursor: &str,
+        pattern: &str,
+        kind: &str,
+    ) -> Result<(String, Vec<String>), BackendError> {
+        let step = vec![
+            "SCAN",
+            cursor,
+            "MATCH",
+            pattern,
+            "COUNT",
+            KEYS_PER_STEP,
+            "TYPE",
+            kind,
+        ];
+        let reply = self.send_plain(&[step]).await?.pop();
+        let reply = reply.ok_or_else(unexpected_reply)?;
+        parse_step(&reply.map_err(|failure| self.request_failed(&failure))?)
     }
 
     /// Those of `names`, which have this type, that are locks.
@@ -158,14 +200,10 @@ fn parse_step(reply: &Reply) -> Result<(String, Vec<String>), BackendError> {
     };
     match reply {
         Reply::List(parts) => match parts.as_slice() {
-            // Keys that are not UTF-8 are not ours. A helper entry is no lock, and the user may
-            // have no permission to read it.
+            // Keys that are not UTF-8 are not ours.
             [cursor, Reply::List(keys)] => Ok((
                 text(cursor).ok_or_else(unexpected_reply)?,
-                keys.iter()
-                    .filter_map(text)
-                    .filter(|key| LockKey::new(key).is_ok())
-                    .collect(),
+                keys.iter().filter_map(text).collect(),
             )),
             _ => Err(unexpected_reply()),
         },
