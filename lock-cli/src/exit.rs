@@ -1,5 +1,8 @@
 //! The exit codes of `fencelock` itself. Scripts can tell them apart from those of the command.
 
+/// `jobs --max-age` has found a job without a recent success.
+pub(crate) const OVERDUE: u8 = 1;
+
 /// The arguments are invalid (`EX_USAGE` of sysexits).
 pub(crate) const USAGE: u8 = 64;
 

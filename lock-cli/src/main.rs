@@ -25,7 +25,7 @@ mod supervisor;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
-use commands::{check, init, inspect, manual, release, watch};
+use commands::{check, init, inspect, jobs, manual, release, watch};
 use failure::Failure;
 use log::print_error;
 use options::args::{Arguments, Task};
@@ -102,6 +102,7 @@ fn start(Arguments { task, verbose }: Arguments) -> Result<u8, Failure> {
             Task::Status(status) => inspect::status(&status).await,
             Task::Watch(watch) => watch::watch(&watch).await,
             Task::List(list) => inspect::list(&list).await,
+            Task::Jobs(args) => jobs::jobs(&args).await,
             Task::Check(check) => check::check(&check).await,
             Task::Init(store) => init::init(&store).await,
             Task::Release(release) => release::release(&release).await,

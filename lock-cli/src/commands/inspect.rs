@@ -14,7 +14,7 @@ use crate::store::local;
 use crate::store::{Connecting, Store, connect_to_one, open};
 
 /// How many locks `list` prints at most.
-const MAX_LISTED: usize = 10_000;
+pub(super) const MAX_LISTED: usize = 10_000;
 
 /// Prints the state of the lock.
 pub(crate) async fn status(status: &Status) -> Result<u8, Failure> {
@@ -126,7 +126,7 @@ pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
 }
 
 /// Returns `false` if the reader wants no more lines, such as `head`.
-fn print_lines(text: &str) -> Result<bool, Failure> {
+pub(super) fn print_lines(text: &str) -> Result<bool, Failure> {
     match print(text) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),

@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod init;
 pub(crate) mod inspect;
 mod job;
+pub(crate) mod jobs;
 pub(crate) mod manual;
 pub(crate) mod release;
 mod report;

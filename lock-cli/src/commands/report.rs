@@ -220,7 +220,7 @@ fn milliseconds(time: Option<Duration>) -> Option<u64> {
 }
 
 /// The date and the time in UTC.
-fn date(since_1970: Duration) -> Option<String> {
+pub(super) fn date(since_1970: Duration) -> Option<String> {
     let time = UNIX_EPOCH.checked_add(since_1970);
     let time = time.filter(|_| since_1970 < END_OF_DATES)?;
     Some(humantime::format_rfc3339_seconds(time).to_string())

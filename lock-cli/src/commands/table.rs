@@ -1,11 +1,12 @@
 //! `fencelock list --table`: the locks that are held, with a row for each holder.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use fencelock::backend::HolderDetails;
 use fencelock::backend::kit::Quoted;
-use fencelock::{BackendError, BackendErrorKind, LockKey, Store};
+use fencelock::{BackendError, BackendErrorKind, ForceRelease, LockKey, Store};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use unicode_width::UnicodeWidthStr as _;
@@ -56,13 +57,34 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// The keys of the locks with `prefix`, sorted. Each server names at most `at_most`.
-///
-/// A lock of a quorum has an entry in every majority, so the other servers may fail.
 pub(crate) async fn keys(
     store: &Store,
     prefix: &str,
     at_most: usize,
 ) -> Result<Vec<LockKey>, Failure> {
+    let keys = keys_of_majority(store, |member| {
+        let prefix = prefix.to_owned();
+        async move {
+            let locks = member.list(&prefix, at_most).await?;
+            Ok(locks.into_iter().map(|(key, _)| key).collect())
+        }
+    });
+    let mut keys = keys.await?;
+    // Servers may guess different prefixes for one lock.
+    keys.dedup();
+    Ok(keys)
+}
+
+/// The keys that `list` finds on the servers of `store`, sorted.
+///
+/// A lock of a quorum has an entry in every majority, so the other servers may fail.
+pub(super) async fn keys_of_majority<F>(
+    store: &Store,
+    list: impl Fn(Arc<dyn ForceRelease>) -> F,
+) -> Result<Vec<LockKey>, Failure>
+where
+    F: Future<Output = Result<Vec<LockKey>, BackendError>> + Send + 'static,
+{
     let members = store.members();
     let (majority, mut may_fail) = (members.len().div_ceil(2), members.len() / 2);
     let limit = if majority > 1 {
@@ -72,12 +94,10 @@ pub(crate) async fn keys(
     };
     let mut lists = JoinSet::new();
     for member in members {
-        let prefix = prefix.to_owned();
+        let keys = list(member);
         lists.spawn(async move {
             let silent = |_| BackendError::transient("a server has not listed its locks in time");
-            timeout(limit, member.list(&prefix, at_most))
-                .await
-                .map_err(silent)?
+            timeout(limit, keys).await.map_err(silent)?
         });
     }
     let (mut keys, mut answers) = (BTreeMap::new(), 0_usize);
@@ -85,12 +105,9 @@ pub(crate) async fn keys(
         && let Some(list) = lists.join_next().await
     {
         match list.unwrap_or_else(|error| Err(BackendError::transient(error.to_string()))) {
-            Ok(locks) => {
-                keys.extend(
-                    locks
-                        .into_iter()
-                        .map(|(key, _)| (key.as_str().to_owned(), key)),
-                );
+            Ok(found) => {
+                let order = |key: &LockKey| (key.as_str().to_owned(), key.prefix().len());
+                keys.extend(found.into_iter().map(|key| (order(&key), key)));
                 answers = answers.saturating_add(1);
             }
             Err(error) if may_fail == 0 => return Err(error.into()),
@@ -146,8 +163,8 @@ pub(crate) async fn table(store: &Store, keys: &[LockKey]) -> Result<String, Fai
 }
 
 /// The rows as lines, with each cell padded to the width of its column in a terminal.
-fn aligned(rows: &[Vec<String>]) -> String {
-    let mut widths = [0; COLUMNS.len()];
+pub(super) fn aligned(rows: &[Vec<String>]) -> String {
+    let mut widths = vec![0; rows.first().map_or(0, Vec::len)];
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = cell.width().max(*width);
@@ -157,7 +174,7 @@ fn aligned(rows: &[Vec<String>]) -> String {
         let mut cells = rows.iter().skip(1).filter_map(|row| row.get(*column));
         cells.any(|cell| !cell.is_empty())
     };
-    let shown: Vec<_> = (0..COLUMNS.len()).filter(has_text).collect();
+    let shown: Vec<_> = (0..widths.len()).filter(has_text).collect();
     let line = |row: &Vec<String>| {
         let pad = |(cell, width): (&String, usize)| {
             format!("{cell}{}", " ".repeat(width.saturating_sub(cell.width())))

@@ -38,11 +38,15 @@ pub(crate) enum Task {
     #[command(after_long_help = help::LEAD)]
     Lead(Lead),
     /// Print the state of a lock: `free`, or `held` with label, remaining time and fencing token
+    #[command(after_long_help = help::STATUS)]
     Status(Status),
     /// Print the state of a lock now and when it changes, until interrupted
     Watch(Watch),
     /// Print the locks that are held, with label, remaining time and fencing token
     List(List),
+    /// Print how the jobs of --once-per have ended, and whether one is overdue
+    #[command(after_long_help = help::JOBS)]
+    Jobs(Jobs),
     /// Take a lock from its holder, for operators: needs --force
     #[command(after_long_help = help::RELEASE)]
     Release(Release),
@@ -180,6 +184,24 @@ pub(crate) struct List {
     /// A ? stands for what the store does not know.
     #[arg(long, conflicts_with = "json")]
     pub(crate) table: bool,
+
+    /// Print a JSON object on each line
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Jobs {
+    /// The name of one job. Default: all jobs of the prefix
+    #[arg(short, long, value_name = "KEY")]
+    pub(crate) key: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+
+    /// Exit with 1 if a job has not succeeded within this time, such as 26h
+    #[arg(long, value_name = "TIME", value_parser = times::duration)]
+    pub(crate) max_age: Option<Duration>,
 
     /// Print a JSON object on each line
     #[arg(long)]

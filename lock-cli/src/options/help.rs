@@ -18,7 +18,7 @@ Examples:
     fencelock run --key nightly --once-per day --wait 1h --busy-code 0 -- ./backup.sh /srv
 
   See whether that job is running, is done or has failed, and where:
-    fencelock status --all --key nightly
+    fencelock jobs --key nightly
 
   Keep a service running on one of several machines, whichever of them fails:
     fencelock lead --key scheduler -- ./scheduler
@@ -117,10 +117,11 @@ If the lock is lost:
   fencelock is killed, the second process releases the lock when the command is gone, unless the
   command may have used up a period of --once-per or --every.
 
-  fencelock does not end daemons (setsid), and cannot end processes of another user, as with sudo.
-  They may outlive the lock. Only on Linux does it find steps with a process group of their own:
-  elsewhere, write `timeout --foreground`. If fencelock is killed, such a step escapes if it has
-  cleared its environment and is less than two seconds old.
+  fencelock does not end daemons (setsid), which may outlive the lock. Unless it runs as root, it
+  cannot end processes of another user, as with sudo: it then reports a loss at once, and waits for
+  them. Only on Linux does it find steps under `su -c` or `runuser -c`, and steps with a process
+  group of their own: elsewhere, write `timeout --foreground`. If fencelock is killed, a step that
+  is less than two seconds old can escape if it runs under su or has cleared its environment.
 
 Waiting for the lock:
   Commands get the lock in FIFO order. So a command with --shared also waits while an earlier
@@ -139,7 +140,7 @@ Scheduled jobs:
 
   If the period is done, fencelock exits at once. Otherwise it waits for the lock, in case the job
   fails on another machine. If a job of another period or another client still has the lock then,
-  fencelock says so, even with --busy-code 0. `fencelock status --all` shows the last runs.
+  fencelock says so, even with --busy-code 0. `fencelock jobs` shows how the last runs have ended.
 
   The exit code 0 uses up the period, but not after SIGTERM, SIGINT, SIGQUIT or SIGHUP, except with
   --signal-command-only. Once a job has read from the terminal, only the job sees Ctrl-C, so its
@@ -155,8 +156,8 @@ Quorum (Redlock):
 Signals and input:
   SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are forwarded to the command's
   group, or with --signal-command-only to the command. On Linux, signals that were ignored when
-  fencelock started, as with nohup, stay ignored. SIGWINCH does not end the wait for the lock,
-  because a terminal also sends it when its size changes.
+  fencelock started, as with nohup, stay ignored, except for SIGTTIN in a terminal. SIGWINCH does
+  not end the wait for the lock, because a terminal also sends it when its size changes.
 
   The command reads the standard input of fencelock. In a terminal it can ask questions, and Ctrl-C
   and Ctrl-Z work as without fencelock. A suspended command loses its lock, and is ended, unless it
@@ -200,12 +201,32 @@ How it works:
 
   When the command exits by itself, fencelock releases the lock and exits with the same code, and
   another machine leads at once. To lead again, start fencelock again, for example by systemd.
+  In its unit, set KillMode=mixed, so that the command gets SIGTERM only once, and
+  SuccessExitStatus=143, which is the exit code after SIGTERM.
 
   FENCELOCK_TOKEN is the number of the term, which grows with each leader. A paused leader can
   write after its term has ended. So send the number with every write, and let the resource refuse
   smaller ones. With several --url, terms have no numbers.
 
 `fencelock run --help` describes signals, the environment and the exit codes, which are the same.";
+
+pub(crate) const STATUS: &str = "\
+`fencing token N at most` is an upper bound of the holder's token, a number that grows with each
+grant: a service can reserve up to 64 at once. The token of `fencelock run` and `lead` is N.";
+
+pub(crate) const JOBS: &str = "\
+Prints a row for each job that has started or was skipped in the last 30 days, or 62 days for a
+monthly job. That includes the jobs of programs that use the library. STATE to WHERE describe the
+latest call:
+  running               the job holds its lock. If its machine has died, until the ttl ends
+  done                  the job has succeeded
+  failed (exit code N)  also with a signal, a lost lock, or the error or panic of a program
+  failed (cancelled)    the job was stopped: it has exited with 0 after a signal, or was dropped
+  failed (no result)    fencelock was killed, its machine has died, or the store was not reachable
+  skipped (busy lock)   the job of another period, or another client, had the lock
+
+With --max-age, the exit code is 1 if a job has no success within that time, or if the store has no
+record of the job of --key. A job that has never run is not listed, so give a monitor its --key.";
 
 pub(crate) const COMPLETIONS: &str = "\
 Examples:

@@ -56,6 +56,10 @@ impl LockBackend for Recorder {
         &self,
         renewals: &'a [RenewRequest<'a>],
     ) -> Vec<Result<Ownership, BackendError>> {
+        // The notes and records of a job say nothing about its lock.
+        if renewals.iter().all(|renewal| renewal.key.__is_helper()) {
+            return self.backend.renew(renewals).await;
+        }
         let earlier = self.last_error();
         // This stays if the call is dropped at its time limit. An earlier error says more.
         let silence = || BackendError::unknown("no answer to a renewal");

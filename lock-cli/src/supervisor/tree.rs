@@ -109,7 +109,10 @@ impl Tree {
 
     /// Signals each process once.
     pub(crate) fn signal_all(&mut self, signal: Signal) {
-        self.follow_sessions();
+        // A search takes time, which the last signal before the deadline does not have.
+        if signal != Signal::KILL {
+            self.follow_sessions();
+        }
         self.signal_group(signal);
         let others = self
             .members()

@@ -19,6 +19,7 @@ mod flock;
 #[cfg(all(feature = "fred", feature = "redis"))]
 mod fred;
 mod inspect;
+mod jobs;
 mod killed;
 mod lead;
 mod loss;

@@ -55,6 +55,7 @@ fn use_command(variables: &[(&str, &str)]) {
         printed(tool("run --key job:7 --wait 1m -- echo next")),
         "next\n"
     );
+    crate::jobs::assert_ends_are_told_apart(variables);
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use fencelock::backend::Capabilities;
 use fencelock::{
-    DistributedLock, Holder, JobState, LocalHandoff, LockBackend as _, LockError, LockGuard,
-    LockOptions, LockSetGuard, LossReason, Period, PeriodGuard, Released, RenewalPolicy,
+    DistributedLock, Holder, JobFailure, JobState, LocalHandoff, LockBackend as _, LockError,
+    LockGuard, LockOptions, LockSetGuard, LossReason, Period, PeriodGuard, Released, RenewalPolicy,
 };
 use tokio::time::timeout;
 
@@ -283,8 +283,9 @@ impl Held {
         self,
         store: &Store,
         run: &Run,
-        has_succeeded: bool,
+        failure: Option<JobFailure>,
     ) -> Result<(), LockError> {
+        let has_succeeded = failure.is_none();
         let interval = run.interval().filter(|_| has_succeeded || run.any_result);
         let used_up = match (self, interval) {
             (Self::Locks(locks), None) => {
@@ -295,17 +296,17 @@ impl Held {
                 return Ok(());
             }
             (Self::Locks(locks), Some(interval)) => keep(store, run, locks, interval).await,
-            (Self::Job(job), _) if has_succeeded => {
+            (Self::Job(job), _) => {
+                if let Some(cause) = failure {
+                    log::step(&"recording the failure, and releasing the lock");
+                    job.failed_with(cause).await;
+                    return Ok(());
+                }
                 let period = job.period();
                 log::step(&format_args!(
                     "recording {period} as done, and releasing the lock"
                 ));
                 job.done().await
-            }
-            (Self::Job(job), _) => {
-                log::step(&"recording the failure, and releasing the lock");
-                job.failed().await;
-                Ok(())
             }
         };
         if let Err(error) = used_up {

@@ -9,7 +9,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use fencelock::{LockError, LockKey, Moment, Owner};
+use fencelock::{JobFailure, LockError, LockKey, Moment, Owner};
 use rustix::process::Signal;
 use tokio::select;
 use tokio::time::{sleep, timeout};
@@ -269,11 +269,8 @@ async fn hold(
                       --signal-command-only",
                 );
             }
-            let has_succeeded = code == 0 && !was_stopped;
-            return Ok(Ended::Exited(
-                code,
-                guard.end(store, run, has_succeeded).await,
-            ));
+            let failure = failure_of(status, was_stopped);
+            return Ok(Ended::Exited(code, guard.end(store, run, failure).await));
         }
         Outcome::Exited(_) if in_time => (
             loss_reason(run, &guard, &start),
@@ -294,12 +291,14 @@ async fn hold(
             Failure::from(error)
         ));
     }
-    // The store may still have the entry. Dropping the guard releases it. If the store works, the
-    // loss of a job is noted.
-    if let Held::Job(job) = guard
-        && store.backend.last_error().is_none()
-    {
-        job.failed().await;
+    // The store may still have the entry, which is released in the background. A store that fails
+    // is not waited for.
+    if let Held::Job(job) = guard {
+        let limit = store
+            .backend
+            .last_error()
+            .map_or(Duration::MAX, |_| Duration::ZERO);
+        let _ = timeout(limit, job.failed_with(JobFailure::Lost)).await;
     }
     Ok(Ended::Lost)
 }
@@ -326,6 +325,15 @@ fn deadline(guard: &Held) -> u64 {
     let now = enforcer::now();
     let remaining = u64::try_from(guard.remaining().as_nanos()).unwrap_or(u64::MAX);
     now.saturating_add(remaining)
+}
+
+/// Why a command has not succeeded. After SIGTERM, the exit code 0 proves nothing.
+fn failure_of(status: ExitStatus, was_stopped: bool) -> Option<JobFailure> {
+    match (status.signal(), status.code()) {
+        (Some(number), _) => Some(JobFailure::Signal(number)),
+        (None, Some(0)) => was_stopped.then_some(JobFailure::Cancelled),
+        (None, code) => Some(JobFailure::ExitCode(code.unwrap_or_default())),
+    }
 }
 
 fn code_of(status: ExitStatus) -> u8 {

@@ -1,0 +1,238 @@
+//! `fencelock jobs`: how the scheduled jobs have ended, and whether one is overdue.
+
+use std::time::{Duration, SystemTime};
+
+use fencelock::backend::kit::Quoted;
+use fencelock::{JobEvent, JobFailure, JobHistory, JobOutcome, LockKey, Store};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::commands::inspect::{MAX_LISTED, print_lines};
+use crate::commands::job::Job;
+use crate::commands::report::date;
+use crate::commands::table::{aligned, keys_of_majority};
+use crate::duration::for_people;
+use crate::exit;
+use crate::failure::Failure;
+use crate::log::print_error;
+use crate::options::args::Jobs;
+use crate::store::{Connecting, local, open};
+
+/// How many jobs are read at the same time. Each takes about a dozen requests.
+const AT_ONCE: usize = 8;
+
+const HEADINGS: [&str; 9] = [
+    "PREFIX",
+    "KEY",
+    "STATE",
+    "PERIOD",
+    "WHEN",
+    "TOOK",
+    "WHERE",
+    "LAST SUCCESS",
+    "LAST FAILURE",
+];
+
+/// A job of which the store knows a call.
+struct Row {
+    key: LockKey,
+    latest: JobEvent,
+    history: JobHistory,
+}
+
+/// Prints the jobs, and returns the exit code for a monitor.
+pub(crate) async fn jobs(args: &Jobs) -> Result<u8, Failure> {
+    let prefix = &args.store.prefix;
+    let named = args
+        .key
+        .as_ref()
+        .map(|name| LockKey::with_prefix(prefix, name));
+    let named = named.transpose()?;
+    let store = open(&args.store, Connecting::ToLook).await?;
+    local::name_directory(&args.store)?;
+    let keys = match &named {
+        Some(key) => vec![key.clone()],
+        None => list(&store, prefix).await?,
+    };
+    let rows = read(&store, &keys).await?;
+    print_lines(&if args.json {
+        let lines = rows
+            .iter()
+            .map(|row| format!("{}\n", row.json(args.max_age)));
+        lines.collect()
+    } else {
+        table(&rows)
+    })?;
+    let mut is_overdue = false;
+    if let Some(key) = named.filter(|_| rows.is_empty()) {
+        print_error(&format_args!("the store has no record of the job {key}"));
+        Job::default().suggest_prefix(&store.locks(), &key).await;
+        is_overdue = args.max_age.is_some();
+    }
+    for row in rows.iter().filter(|row| row.is_overdue(args.max_age)) {
+        let why = match &row.history.last_success {
+            Some(success) => format!("its last success was {}", ago(success)),
+            None => "the store knows of no success".to_owned(),
+        };
+        print_error(&format_args!("the job {} is overdue: {why}", row.key));
+        is_overdue = true;
+    }
+    Ok(if is_overdue { exit::OVERDUE } else { 0 })
+}
+
+async fn list(store: &Store, prefix: &str) -> Result<Vec<LockKey>, Failure> {
+    let at_most = MAX_LISTED.saturating_add(1);
+    let keys = keys_of_majority(store, |member| {
+        let prefix = prefix.to_owned();
+        async move { member.list_jobs(&prefix, at_most).await }
+    });
+    let keys = keys.await?;
+    if keys.len() > MAX_LISTED {
+        return Err(Failure::usage(format!(
+            "there are more than {MAX_LISTED} jobs: use a longer --prefix, or --key"
+        )));
+    }
+    Ok(keys)
+}
+
+/// The rows of those `keys` that have a history, in their order.
+async fn read(store: &Store, keys: &[LockKey]) -> Result<Vec<Row>, Failure> {
+    let (locks, mut rows) = (store.locks(), Vec::new());
+    for keys in keys.chunks(AT_ONCE) {
+        let read = |(index, key): (usize, &LockKey)| {
+            let lock = locks.clone().with_prefix(key.prefix()).lock(key.name());
+            async move { (index, lock.job_history().await) }
+        };
+        let histories: JoinSet<_> = keys.iter().enumerate().map(read).collect();
+        let mut histories = histories.join_all().await;
+        histories.sort_by_key(|(index, _)| *index);
+        for (key, (_, history)) in keys.iter().cloned().zip(histories) {
+            let history = history?;
+            if let Some(latest) = history.latest().cloned() {
+                rows.push(Row {
+                    key,
+                    latest,
+                    history,
+                });
+            }
+        }
+    }
+    Ok(rows)
+}
+
+fn table(rows: &[Row]) -> String {
+    if rows.is_empty() {
+        return "no job was found\n".to_owned();
+    }
+    let headings = HEADINGS.map(str::to_owned).to_vec();
+    let cells: Vec<_> = [headings]
+        .into_iter()
+        .chain(rows.iter().map(Row::cells))
+        .collect();
+    aligned(&cells)
+}
+
+impl Row {
+    fn is_overdue(&self, max_age: Option<Duration>) -> bool {
+        let success = self.history.last_success.as_ref();
+        max_age.is_some_and(|limit| success.is_none_or(|it| age(it) > limit))
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let (latest, none) = (&self.latest, || "-".to_owned());
+        let quoted = |text: &str| Quoted(text).to_string();
+        let failure = |event: &JobEvent| match event.outcome {
+            JobOutcome::Failed(cause) => format!("{} ({cause})", ago(event)),
+            _ => ago(event),
+        };
+        vec![
+            Some(self.key.prefix())
+                .filter(|it| !it.is_empty())
+                .map(quoted)
+                .unwrap_or_default(),
+            quoted(self.key.name()),
+            latest.outcome.to_string(),
+            latest.period.clone(),
+            date(since_1970(latest)).unwrap_or_else(none),
+            latest.duration.map_or_else(none, for_people),
+            latest.label.as_deref().map_or_else(none, quoted),
+            self.history.last_success.as_ref().map_or_else(none, ago),
+            self.history
+                .last_failure
+                .as_ref()
+                .map_or_else(none, failure),
+        ]
+    }
+
+    fn json(&self, max_age: Option<Duration>) -> Value {
+        let history = &self.history;
+        json!({
+            "key": self.key.as_str(),
+            "prefix": self.key.prefix(),
+            "latest": event_json(&self.latest),
+            "running": history.running.as_ref().map(event_json),
+            "last_success": history.last_success.as_ref().map(event_json),
+            "last_failure": history.last_failure.as_ref().map(event_json),
+            "last_start": history.last_start.as_ref().map(event_json),
+            "overdue": max_age.map(|_| self.is_overdue(max_age)),
+        })
+    }
+}
+
+fn event_json(event: &JobEvent) -> Value {
+    let (mut exit_code, mut signal) = (None, None);
+    let (state, cause) = match event.outcome {
+        JobOutcome::Failed(failure) => {
+            match failure {
+                JobFailure::ExitCode(code) => exit_code = Some(code),
+                JobFailure::Signal(number) => signal = Some(number),
+                _ => {}
+            }
+            ("failed".to_owned(), Some(cause_name(failure)))
+        }
+        JobOutcome::Skipped => ("skipped".to_owned(), Some("busy")),
+        other => (other.to_string(), None),
+    };
+    json!({
+        "state": state,
+        "cause": cause,
+        "exit_code": exit_code,
+        "signal": signal,
+        "period": event.period,
+        "time": date(since_1970(event)),
+        "duration_ms": event.duration.and_then(|it| u64::try_from(it.as_millis()).ok()),
+        "label": event.label,
+    })
+}
+
+const fn cause_name(failure: JobFailure) -> &'static str {
+    match failure {
+        JobFailure::ExitCode(_) => "exit_code",
+        JobFailure::Signal(_) => "signal",
+        JobFailure::Lost => "lost",
+        JobFailure::Panic => "panic",
+        JobFailure::Cancelled => "cancelled",
+        JobFailure::NoResult => "no_result",
+        _ => "error",
+    }
+}
+
+fn since_1970(event: &JobEvent) -> Duration {
+    let time = event.time.duration_since(SystemTime::UNIX_EPOCH);
+    time.unwrap_or_default()
+}
+
+/// Zero if the clock of the job's machine is ahead of ours.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "it is compared with another machine's wall clock"
+)]
+fn age(event: &JobEvent) -> Duration {
+    SystemTime::now()
+        .duration_since(event.time)
+        .unwrap_or_default()
+}
+
+fn ago(event: &JobEvent) -> String {
+    format!("{} ago", for_people(age(event)))
+}
