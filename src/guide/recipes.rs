@@ -13,6 +13,10 @@
 //! charging again afterwards. So `charge` must look first whether the order is paid, and record the
 //! payment at the end.
 //!
+//! The server drops a handler whose client disconnects.
+//! [`LockGuard::spawn`](crate::LockGuard::spawn) lets the charge go on then, and
+//! [`Locks::drain`](crate::Locks::drain) waits for it at the end.
+//!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/payment.rs")]
 #![doc = "```"]
