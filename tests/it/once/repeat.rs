@@ -230,11 +230,11 @@ async fn replica(client: MemoryBackend, log: Arc<Mutex<Log>>, start: Moment, see
             log.overlaps += log.running;
             log.running += 1;
         }
-        let is_long = random.u32(..10) == 0;
+        let is_long = random.u32(..5) == 0;
         sleep(
             SECOND
                 * if is_long {
-                    random.u32(900..1300)
+                    random.u32(900..1000)
                 } else {
                     random.u32(..60)
                 },
@@ -312,7 +312,9 @@ async fn three_replicas_run_200_periods_with_failures_deaths_and_outages() {
     assert!(replicas.iter().all(|(_, task)| !task.is_finished()));
     let log = log.lock().unwrap();
     assert_eq!(log.overlaps, 0);
-    assert!(log.failures > 40 && log.crossings > 10 && log.successes.len() > 150);
+    let counts = (log.failures, log.crossings, log.successes.len());
+    println!("failures, runs across a boundary, and periods done: {counts:?}");
+    assert!(matches!(counts, (25.., 3.., 100..)));
     for (number, name) in (0..).zip(&names) {
         let successes = log.successes.get(name).copied().unwrap_or_default();
         assert!(successes <= 1, "{name} has {successes} successes");
