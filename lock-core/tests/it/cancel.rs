@@ -521,3 +521,16 @@ async fn a_thousand_cycles_of_each_leave_nothing_behind() {
     }
     assert_quiet(&backend, &leaks, CLEAN).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shortening_lowers_the_deadline_before_its_future_can_be_dropped() {
+    use futures_util::FutureExt as _;
+
+    let locks = lock_core::Locks::new(lock_testkit::Scripted::honest());
+    let (guard, short) = (
+        locks.lock("k").acquire().await.unwrap(),
+        Duration::from_secs(5),
+    );
+    assert!(guard.renew_for(short).now_or_never().is_none());
+    assert!(guard.remaining() <= short);
+}

@@ -77,6 +77,12 @@ impl Lease {
         }
         // Only a request that must shorten the entry may do so, because it caps the deadline.
         let how = if target < left {
+            // A task sends the request. The caller may drop this future before that, and must not
+            // read a deadline then that the task takes back.
+            let mut state = self.state();
+            state.validity.shorten(now, target);
+            self.schedule_renewal(&mut state, now);
+            state.notify();
             Renew::Exactly
         } else {
             Renew::AtLeast

@@ -106,10 +106,7 @@ impl Validity {
         self.latest_expiry = self.latest_expiry.later(now.after(ttl));
         if how == Renew::Exactly {
             self.doubts.is_capped = true;
-            self.lower_deadline(now.after(validity(ttl)));
-            if ttl < self.entry_time_left(now) {
-                (self.since, self.ttl) = (now, nanos(ttl));
-            }
+            self.shorten(now, ttl);
         }
         Sent {
             at: now,
@@ -117,6 +114,15 @@ impl Validity {
             how,
             number: self.requests,
             doubts_before,
+        }
+    }
+
+    /// Lets the entry count as ending `ttl` after `now`, unless it ends earlier. That is always
+    /// safe, also if no request follows.
+    pub(super) fn shorten(&mut self, now: Moment, ttl: Duration) {
+        self.lower_deadline(now.after(validity(ttl)));
+        if ttl < self.entry_time_left(now) {
+            (self.since, self.ttl) = (now, nanos(ttl));
         }
     }
 
