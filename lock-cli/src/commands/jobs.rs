@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use fencelock::backend::kit::Quoted;
-use fencelock::{JobEvent, JobFailure, JobHistory, JobOutcome, LockKey, Store};
+use fencelock::backend::kit::{OPERATOR_TIMEOUT, Quoted};
+use fencelock::{JobEvent, JobFailure, JobHistory, JobOutcome, LockKey, MAX_TTL, Store};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -19,7 +19,7 @@ use crate::options::args::Jobs;
 use crate::store::{Connecting, local, open};
 
 /// How many jobs are read at the same time. Each takes about a dozen requests.
-const AT_ONCE: usize = 8;
+const AT_ONCE: usize = 32;
 
 const HEADINGS: [&str; 9] = [
     "PREFIX",
@@ -63,11 +63,10 @@ pub(crate) async fn jobs(args: &Jobs) -> Result<u8, Failure> {
     } else {
         table(&rows)
     })?;
-    let mut is_overdue = false;
+    let mut is_overdue = rows.is_empty() && args.max_age.is_some();
     if let Some(key) = named.filter(|_| rows.is_empty()) {
         print_error(&format_args!("the store has no record of the job {key}"));
         Job::default().suggest_prefix(&store.locks(), &key).await;
-        is_overdue = args.max_age.is_some();
     }
     for row in rows.iter().filter(|row| row.is_overdue(args.max_age)) {
         let why = match &row.history.last_success {
@@ -97,7 +96,12 @@ async fn list(store: &Store, prefix: &str) -> Result<Vec<LockKey>, Failure> {
 
 /// The rows of those `keys` that have a history, in their order.
 async fn read(store: &Store, keys: &[LockKey]) -> Result<Vec<Row>, Failure> {
-    let (locks, mut rows) = (store.locks(), Vec::new());
+    // The ttl only has to allow this timeout, because nothing is locked.
+    let locks = store
+        .locks()
+        .with_ttl(MAX_TTL)
+        .with_op_timeout(OPERATOR_TIMEOUT);
+    let mut rows = Vec::new();
     for keys in keys.chunks(AT_ONCE) {
         let read = |(index, key): (usize, &LockKey)| {
             let lock = locks.clone().with_prefix(key.prefix()).lock(key.name());

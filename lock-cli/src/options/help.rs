@@ -225,8 +225,8 @@ latest call:
   failed (no result)    fencelock was killed, its machine has died, or the store was not reachable
   skipped (busy lock)   the job of another period, or another client, had the lock
 
-With --max-age, the exit code is 1 if a job has no success within that time, or if the store has no
-record of the job of --key. A job that has never run is not listed, so give a monitor its --key.";
+With --max-age, the exit code is 1 if a job has no success within that time, or if no job is found.
+A job that has never run is not listed, so give a monitor its --key.";
 
 pub(crate) const COMPLETIONS: &str = "\
 Examples:

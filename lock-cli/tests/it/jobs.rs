@@ -156,7 +156,7 @@ fn jobs(stage: &Stage, options: &str) -> Command {
 #[test]
 fn the_exit_code_tells_a_monitor_of_a_job_that_is_overdue_or_unknown() {
     let stage = Stage::new();
-    assert_eq!(code(jobs(&stage, "--max-age 26h")), 0);
+    assert_eq!(code(jobs(&stage, "--max-age 26h")), 1);
     assert_eq!(code(jobs(&stage, "--key k")), 0);
     let (unknown, said) = told(jobs(&stage, "--key k --max-age 26h"));
     assert!(
@@ -193,4 +193,30 @@ fn a_success_of_an_older_version_counts() {
     assert_eq!(job["last_success"]["time"], "2026-01-01T03:00:05Z");
     assert_eq!(job["overdue"], false);
     assert_eq!(code(jobs(&stage, "--max-age 26h")), 1);
+}
+
+#[test]
+fn a_full_redis_keeps_the_history_and_a_signal_ends_the_wait_for_it() {
+    let stage = Stage::new();
+    assert_eq!(code(stage.run("--once-per month", "true")), 0);
+    let script = "echo > started; until [ -e full ]; do sleep 0.02; done";
+    let job = Tool::start(stage.run(&format!("{} --verbose", daily()), script));
+    stage.read("started");
+    stage.server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
+    std::fs::write(stage.path("full"), "").unwrap();
+    let start = fencelock::Moment::now();
+    eventually("the note is refused", || {
+        let errors = stage.server.cli(&["INFO", "errorstats"]);
+        format!("{errors:?}").contains("errorstat_OOM")
+    });
+    job.signal(Signal::TERM);
+    let output = job.output();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && said.contains("may run again"),
+        "{said}"
+    );
+    assert!(start.elapsed().as_secs() < 100);
+    let record = stage.server.cli(&["EXISTS", "{k}:fencelock:success"]);
+    assert_eq!(record.integer(), 1);
 }

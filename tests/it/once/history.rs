@@ -240,3 +240,18 @@ async fn a_skip_is_the_latest_event_also_after_the_long_run_that_caused_it() {
     assert_eq!(latest(&store).await, JobOutcome::Skipped);
     assert_eq!(history(&store).await.last_failure, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_after_a_forced_release_is_running() {
+    let store = crate::store();
+    start_of_next(Per::Day).await;
+    let dies = store.client();
+    let job = Locks::new(dies.clone()).lock("job").once_per(Per::Day);
+    let _dead = job.acquire().await.unwrap();
+    sleep(SECOND).await;
+    dies.partition();
+    store.evict("job");
+    let _rerun = lock(&store).once_per(Per::Day).acquire().await.unwrap();
+    sleep(HOUR).await;
+    assert_eq!(latest(&store).await, JobOutcome::Running);
+}

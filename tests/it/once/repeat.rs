@@ -352,3 +352,25 @@ async fn a_lock_that_becomes_free_after_the_period_does_not_start_its_run() {
     job.repeat(stop, body).await.unwrap();
     assert_eq!(ran, [false]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_reaches_the_body_and_does_not_wait_long_for_a_refused_note() {
+    let (store, wrap_up) = (Scripted::honest(), tokio::sync::Notify::new());
+    into_next(Per::Day, SECOND).await;
+    let stop = async {
+        sleep(MINUTE).await;
+        wrap_up.notify_one();
+    };
+    let body = async |_: &PeriodGuard| {
+        wrap_up.notified().await;
+        store
+            .on(Op::Acquire)
+            .always(Effect::FailBefore(BackendError::transient("full")));
+        Ok::<_, LockError>(())
+    };
+    let job = job(&Locks::new(store.clone()), Per::Day);
+    timeout(66 * SECOND, job.repeat(stop, body))
+        .await
+        .unwrap()
+        .unwrap();
+}

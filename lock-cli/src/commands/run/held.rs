@@ -148,8 +148,7 @@ pub(crate) async fn acquire(
                      next period may be skipped: schedule the job later, as with `5 0 * * *`"
                 ));
             }
-            let message =
-                format!("nothing to do: {period} is used up, see `fencelock status --all`");
+            let message = format!("nothing to do: {period} is used up, see `fencelock jobs`");
             Err(Failure::new(
                 run.done_code.unwrap_or(run.busy_code),
                 message,

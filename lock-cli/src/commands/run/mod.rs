@@ -92,8 +92,16 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
         Ok(Ended::Lost) => timeout(CLEANUP_AFTER_LOSS, cleanup).await.is_ok(),
         _ => cleanup.await,
     };
-    let Ended::Exited(code, released) = result? else {
-        return Ok(exit::LOST);
+    let (code, released) = match result? {
+        Ended::Exited(code, released) => (code, released),
+        Ended::Recording(code) if !is_free => {
+            print_error(
+                &"the command has succeeded, but may run again: the store has not recorded that",
+            );
+            return Ok(code);
+        }
+        Ended::Recording(code) => return Ok(code),
+        Ended::Lost => return Ok(exit::LOST),
     };
     if let Some(error) = released.err().filter(|_| !is_free) {
         print_error(&format_args!(
@@ -153,6 +161,8 @@ enum Outcome {
 enum Ended {
     /// With this exit code. The release of the lock can have failed.
     Exited(u8, Result<(), LockError>),
+    /// With this exit code, while the success of the job is recorded in the background.
+    Recording(u8),
     /// The lock was lost.
     Lost,
 }
@@ -270,7 +280,22 @@ async fn hold(
                 );
             }
             let failure = failure_of(status, was_stopped);
-            return Ok(Ended::Exited(code, guard.end(store, run, failure).await));
+            let records_success = failure.is_none() && guard.period().is_some();
+            let end = Box::pin(guard.end(store, run, failure));
+            if !records_success {
+                return Ok(Ended::Exited(code, end.await));
+            }
+            // The record can take minutes. After a signal, the shutdown limits that time.
+            if !signals.must_end {
+                return Ok(match signals.unless_ended(end).await {
+                    Ok(released) => Ended::Exited(code, released),
+                    Err(_) => Ended::Recording(code),
+                });
+            }
+            return Ok(match timeout(grace, end).await {
+                Ok(released) => Ended::Exited(code, released),
+                Err(_) => Ended::Recording(code),
+            });
         }
         Outcome::Exited(_) if in_time => (
             loss_reason(run, &guard, &start),

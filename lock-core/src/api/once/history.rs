@@ -5,11 +5,14 @@
 
 use std::time::SystemTime;
 
+use futures_util::future::try_join;
+
 use super::event::{JobEvent, JobFailure, JobOutcome};
 use super::notes::{JobRun, JobState};
 use super::record::{Record, Records};
 use crate::api::lock::DistributedLock;
 use crate::types::error::LockError;
+use crate::types::holder::Holder;
 
 /// What the store keeps about the past of a job, to answer "why did it not run?". Returned by
 /// [`DistributedLock::job_history`].
@@ -43,7 +46,7 @@ impl JobHistory {
         self.running.as_ref().or(success).or(Some(newest))
     }
 
-    fn new(records: &Records, runs: &[JobRun]) -> Self {
+    fn new(records: &Records, runs: &[JobRun], holder: Option<&Holder>) -> Self {
         let event = |record: &Record| record.event.clone();
         let note = |state| {
             runs.iter()
@@ -66,7 +69,9 @@ impl JobHistory {
         if let Some(start) = records.open_start() {
             let is_same = |it: &&JobEvent| it.period == start.event.period;
             let success = history.last_success.as_ref().filter(is_same);
-            if history.running.iter().any(|it| is_same(&it)) {
+            // A run has no note if that of a dead holder was in its way.
+            let has_lock = success.is_none() && start.has_label_of(holder);
+            if has_lock || history.running.iter().any(|it| is_same(&it)) {
                 history.running = Some(event(start));
             } else if let Some(success) = success {
                 history.last_start = Some(success.clone());
@@ -142,7 +147,7 @@ impl DistributedLock {
             Ok::<_, LockError>(Records::parse(&stored))
         };
         let mut records = read().await?;
-        let runs = self.job_runs().await?;
+        let (runs, holder) = try_join(self.job_runs(), self.status()).await?;
         // A run that has ended since the first reading has not died.
         if let Some(start) = records.open_start() {
             let again = read().await?;
@@ -155,6 +160,6 @@ impl DistributedLock {
                 };
             }
         }
-        Ok(JobHistory::new(&records, &runs))
+        Ok(JobHistory::new(&records, &runs, holder.as_ref()))
     }
 }

@@ -107,13 +107,18 @@ impl NoteWriter {
     }
 
     async fn repeat_steps(&mut self, last_try: Deadline) -> Result<(), LockError> {
-        let mut refusal = Refusal::default();
+        let (store, start) = (Arc::clone(&self.note.context.store), Moment::now());
+        let (mut refusal, mut outage) = (Refusal::default(), store.outages.retrying());
         while let Err(error) = self.steps().await {
+            if start.elapsed() >= self.timeouts.extended {
+                outage.failed(&error);
+            }
             self.last_error = Some(error.clone());
             refusal
                 .wait_for_retry(error, last_try.left(&Moment::now()))
                 .await?;
         }
+        outage.answered();
         Ok(())
     }
 

@@ -6,7 +6,7 @@
 //! digits, which all records of one run share, and then the number of the attempt to write it.
 //!
 //! Unlike a note, a record is replaced. So its owner follows from its label, and any client can
-//! release it.
+//! take it over or release it.
 //!
 //! **Warning:** That is safe only because nothing depends on a record. Never do it for a lock.
 
@@ -86,6 +86,20 @@ impl Record {
     /// Whether this is a record of another run, which began later.
     pub(super) fn is_after(&self, other: &Self) -> bool {
         self.run != other.run && self.event.began() > other.event.began()
+    }
+
+    /// Whether the `holder` of the job's lock has the label of this run, which may be shortened.
+    pub(super) fn has_label_of(&self, holder: Option<&Holder>) -> bool {
+        holder.is_some_and(|holder| match (&holder.label, &self.event.label) {
+            (Some(whole), Some(kept)) => {
+                let is_cut = self
+                    .owner(0)
+                    .label()
+                    .is_some_and(|it| it.len() > MAX_LABEL_BYTES - 4);
+                whole == kept || is_cut && whole.starts_with(kept)
+            }
+            (whole, kept) => whole == kept,
+        })
     }
 
     /// The same run with another outcome.

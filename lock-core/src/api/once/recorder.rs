@@ -2,7 +2,7 @@
 //!
 //! The history is only for people, so each write runs in the background, beside the job's own
 //! requests. No job waits for it. A result that the store refuses is written again for as long
-//! as the note of a success is, because the old record may be gone already.
+//! as the note of a success is.
 //!
 //! A run that is killed leaves a start without a result. The next start replaces that record, so it
 //! first moves it to the last failure.
@@ -222,6 +222,13 @@ impl Writer {
         if !is_skip && next.event.period == start.event.period {
             return Ok(true);
         }
+        if is_skip {
+            let (store, key) = (self.job.store(), self.job.key());
+            let holder = store.inspect(key, self.budget()?).await.into_result(key)?;
+            if start.has_label_of(holder.as_ref()) {
+                return Ok(false);
+            }
+        }
         let keys = USED_UP.iter().chain(is_skip.then_some(&RUNNING));
         let notes = try_join_all(keys.map(|key| self.read(key))).await?;
         let mut runs = notes.iter().flatten().filter_map(JobRun::parse);
@@ -274,15 +281,14 @@ impl Writer {
     ) -> Result<bool, LockError> {
         let (store, job) = (self.job.store(), self.job.key());
         let (key, owner) = (self.job.note(key)?.key, record.owner(attempt));
-        if let Some(label) = old.and_then(|old| old.label.as_deref()) {
-            let old = owner_with(label);
-            store
-                .release(&key, &old, self.budget()?)
-                .await
-                .into_result(job)?;
+        let mut old = old.and_then(|old| old.label.as_deref()).map(owner_with);
+        // A hand-over replaces the record in one step, so a refusal leaves the old one.
+        if let Some(old) = old.take_if(|_| !store.capabilities.hand_over) {
+            let released = store.release(&key, &old, self.budget()?).await;
+            released.into_result(job)?;
         }
         // An attempt creates the entry for at most a day, and a renewal gives it the rest.
-        let request = AcquireRequest::new(&key, &owner, MAX_TTL);
+        let request = AcquireRequest::new(&key, &owner, MAX_TTL).with_from(old.as_ref());
         let answer = store.acquire(request, self.budget()?).await;
         if let Attempt::Busy(_) = answer.into_result(job)? {
             return Ok(false);

@@ -8,12 +8,13 @@ use std::ops::AsyncFnMut;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, maybe_done, select};
 
 use super::guard::PeriodGuard;
 use super::meter::Meter;
 use super::period::Period;
 use super::{JobFailure, OncePer, When};
+use crate::api::locks::SHUTDOWN_LIMIT;
 use crate::policy::{MIN_DELAY, RetryPolicy};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
@@ -75,7 +76,7 @@ impl OncePer {
     /// | the body returns `Err` or panics, or the lock is lost | releases the lock, and [retries](Self::with_max_retries). The pause begins at a hundredth of the period, at most 10 s, and doubles up to a tenth |
     /// | the store fails | goes on trying |
     /// | a period ends without a success | leaves it out, and does not catch up |
-    /// | `stop` resolves | ends a wait at once, and lets a running body finish |
+    /// | `stop` resolves | ends a wait at once, and lets a running body finish. It waits 5 s for the record of its success, which then goes on in the background |
     ///
     /// It follows the wall clock, and notices a suspend or a new time within 10 s. Errors go to the
     /// log. With [`with_metric_label`](Self::with_metric_label), the log names the job, and the
@@ -116,9 +117,10 @@ impl OncePer {
             period => period?,
         };
         let store = self.lock.store();
-        let mut stop = pin!(async {
+        // This can be awaited again after it has resolved.
+        let mut stop = pin!(maybe_done(async {
             select(pin!(stop), pin!(store.closed())).await;
-        });
+        }));
         let (mut progress, mut was_served) = (Progress::new(&period), false);
         loop {
             if progress.period != period.name() {
@@ -167,22 +169,29 @@ impl OncePer {
     async fn try_period<T, E, F>(
         &self,
         period: &Period,
-        stop: Pin<&mut impl Future>,
+        mut stop: Pin<&mut impl Future>,
         body: &mut F,
     ) -> Try
     where
         E: Display,
         F: AsyncFnMut(&PeriodGuard) -> Result<T, E>,
     {
-        let guard = match Box::pin(self.take_until(period, stop)).await {
+        let guard = match Box::pin(self.take_until(period, stop.as_mut())).await {
             Ok(guard) => guard,
             Err(ended) => return ended,
         };
-        let result = guard.run_body(caught(async {
-            let result = body(&guard).await;
-            result.map(drop).map_err(|error| error.to_string())
-        }));
-        let (cause, error) = match result.await {
+        let result = {
+            let run = pin!(guard.run_body(caught(async {
+                let result = body(&guard).await;
+                result.map(drop).map_err(|error| error.to_string())
+            })));
+            // `stop` may have to tell the body to finish.
+            match select(run, stop.as_mut()).await {
+                Either::Left((result, _)) => result,
+                Either::Right((_, run)) => run.await,
+            }
+        };
+        let (cause, error) = match result {
             Ok(Ok(Ok(()))) => (None, LOST.to_owned()),
             Ok(Ok(Err(error))) => (Some(JobFailure::Error), error),
             Ok(Err(_)) => (Some(JobFailure::Panic), "it has panicked".to_owned()),
@@ -191,8 +200,15 @@ impl OncePer {
         match cause {
             Some(cause) => Box::pin(guard.failed_with(cause)).await,
             None => {
-                if Box::pin(guard.finish(false)).await.is_ok() {
-                    return Try::Done;
+                // After that, the success is recorded in the background.
+                let out_of_time = pin!(async {
+                    stop.await;
+                    timer::sleep(SHUTDOWN_LIMIT).await;
+                });
+                match select(Box::pin(guard.finish(false)), out_of_time).await {
+                    Either::Left((Ok(()), _)) => return Try::Done,
+                    Either::Left((Err(_), _)) => {}
+                    Either::Right(_) => return Try::Stopped,
                 }
             }
         }
@@ -218,7 +234,17 @@ impl OncePer {
         if job.lock.options().retry().is_counted() {
             job.lock = job.lock.with_retry(RetryPolicy::default());
         }
-        let wait = Box::pin(job.lock_unless_done(period, Some(period.remaining())));
+        let wait = Box::pin(async {
+            let taken = job.lock_unless_done(period, Some(period.remaining())).await;
+            // It is no error that another machine still runs this period at its end.
+            let is_covered = taken.as_ref().is_err_and(LockError::is_busy)
+                && job
+                    .lock
+                    .running_job()
+                    .await
+                    .is_some_and(|it| it.is_of(period));
+            if is_covered { Ok(None) } else { taken }
+        });
         let is_outdated = || self.period().is_ok_and(|now| now.name() != period.name());
         // At its regular end, the wait reports why the period was left out.
         let clock_was_set = pin!(async {

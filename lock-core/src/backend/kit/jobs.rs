@@ -56,7 +56,7 @@ impl<K: AsRef<str>> Extend<K> for JobKeys {
     fn extend<I: IntoIterator<Item = K>>(&mut self, keys: I) {
         for key in keys {
             let is_wanted = !self.is_full() && key.as_ref().starts_with(&self.prefix);
-            if let Some(job) = LockKey::job_of(key.as_ref()).filter(|_| is_wanted) {
+            if let Some(job) = LockKey::job_of(key.as_ref(), &self.prefix).filter(|_| is_wanted) {
                 let order = (job.as_str().to_owned(), job.prefix().to_owned());
                 self.jobs.insert(order, job);
             }

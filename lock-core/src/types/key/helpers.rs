@@ -86,8 +86,9 @@ impl LockKey {
         matches!(kind, Some("success" | "failure" | "start")) && self.__is_helper()
     }
 
-    /// The key of the job that has a note or a record under `key`.
-    pub(crate) fn job_of(key: &str) -> Option<Self> {
+    /// The key of the job that has a note or a record under `key`. It gets `likely_prefix` if
+    /// `key` does not show its own.
+    pub(crate) fn job_of(key: &str, likely_prefix: &str) -> Option<Self> {
         let ending = reserved_ending(key)?;
         let kind = ending.rsplit(':').next()?;
         let is_of_job = matches!(kind, "success" | "failure" | "start" | "running")
@@ -96,7 +97,10 @@ impl LockKey {
         let start = key.strip_suffix(ending).filter(|_| is_of_job)?;
         if ending.contains(TAGGED) {
             // The notes of such a key do not depend on its prefix.
-            return Self::new(start).ok();
+            let name = start.strip_prefix(likely_prefix).unwrap_or_default();
+            return Self::with_prefix(likely_prefix, name)
+                .or_else(|_| Self::new(start))
+                .ok();
         }
         let (prefix, full) = start.strip_suffix('}')?.split_once('{')?;
         Self::with_prefix(prefix, full.strip_prefix(prefix)?).ok()
