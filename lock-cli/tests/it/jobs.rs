@@ -200,22 +200,17 @@ fn a_full_redis_keeps_the_history_and_a_signal_ends_the_wait_for_it() {
     let stage = Stage::new();
     assert_eq!(code(stage.run("--once-per month", "true")), 0);
     let script = "echo > started; until [ -e full ]; do sleep 0.02; done";
-    let job = Tool::start(stage.run(&format!("{} --verbose", daily()), script));
+    let mut job = stage.run(&format!("{} --verbose", daily()), script);
+    job.stderr(std::fs::File::create(stage.path("log")).unwrap());
+    let job = Tool::start(job);
     stage.read("started");
     stage.server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
     std::fs::write(stage.path("full"), "").unwrap();
     let start = fencelock::Moment::now();
-    eventually("the note is refused", || {
-        let errors = stage.server.cli(&["INFO", "errorstats"]);
-        format!("{errors:?}").contains("errorstat_OOM")
-    });
+    let has_said = |text| stage.read("log").contains(text);
+    eventually("the note is refused", || has_said("the store fails"));
     job.signal(Signal::TERM);
-    let output = job.output();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success() && said.contains("may run again"),
-        "{said}"
-    );
+    assert!(job.code() == 0 && has_said("may run again"));
     assert!(start.elapsed().as_secs() < 100);
     let record = stage.server.cli(&["EXISTS", "{k}:fencelock:success"]);
     assert_eq!(record.integer(), 1);
