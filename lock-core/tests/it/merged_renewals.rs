@@ -247,8 +247,14 @@ async fn a_shortening_that_has_waited_too_long_for_a_call_is_never_sent() {
     let guard = locks.lock("k").acquire().await.unwrap();
     backend.on(Op::Renew).next(Effect::DelayAfter(LATENCY));
     first.extend(SECOND).await.unwrap_err();
-    let (result, took) = timed(guard.renew_for(SECOND)).await;
+    let (result, took) = timed(guard.renew_for(TTL * 2 / 3)).await;
     assert!(result.is_err() && is_about(took, OP), "{took:?}");
     sleep(2 * TTL).await;
+    let calls = backend.calls_of(Op::Renew);
+    assert!(
+        calls
+            .iter()
+            .all(|it| it.how == Some(lock_core::Renew::AtLeast))
+    );
     assert!(guard.is_held());
 }
