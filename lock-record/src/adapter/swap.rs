@@ -88,6 +88,13 @@ impl<S: RecordStore> RecordBackend<S> {
             let is_own = matches!(purpose, Purpose::Entries(owners) if view.has_written(owners));
             if is_new || !is_own && self.margin.is_some_and(|margin| view.needs_clock(margin)) {
                 self.clock.refresh(&self.store, None).await?;
+            } else if matches!(purpose, Purpose::Attempt) {
+                // The record may be from a backup, so the token needs the clock too. A user who may
+                // not read the clock still gets a free lock.
+                match self.clock.refresh(&self.store, None).await {
+                    Err(error) if error.kind() == BackendErrorKind::Permanent => {}
+                    sampled => sampled?,
+                }
             }
             // An answer without a write is true for the time of the read.
             let moment = if is_guess {

@@ -190,3 +190,29 @@ async fn a_store_clock_that_is_set_back_gives_no_second_holder() {
     let _held = sim.process().lock("k").try_acquire().await.unwrap();
     assert!(earlier.lock("k").try_acquire().await.unwrap_err().is_busy());
 }
+
+#[tokio::test(start_paused = true)]
+async fn tokens_grow_after_the_store_returns_with_older_records() {
+    for idle in [None, Some(10 * SECOND), Some(1000 * SECOND)] {
+        let sim = Sim::new(USUAL, 1);
+        let token = async |locks: &Locks, name| {
+            let guard = locks.lock(name).try_acquire().await.unwrap();
+            let token = guard.fencing_token();
+            guard.release().await.unwrap();
+            token
+        };
+        token(&sim.process(), "k").await;
+        let (backup, next) = (sim.state().records.clone(), sim.process());
+        if let Some(idle) = idle {
+            token(&next, "other").await;
+            sleep(idle).await;
+        }
+        let (busy, mut last) = (sim.process(), None);
+        for name in ["new", "k", "k"] {
+            last = token(&busy, name).await;
+        }
+        sleep(2 * SECOND).await;
+        sim.state().records = backup;
+        assert!(token(&next, "k").await > last, "{idle:?}");
+    }
+}
