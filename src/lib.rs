@@ -91,7 +91,7 @@ const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
     store!("postgres", POSTGRES_URLS, PostgresBackend, set_up: migrate, listener: with_listener),
-    store!("mysql", &["mysql://", "mariadb://"], MysqlBackend, set_up: create_table),
+    store!("mysql", MYSQL_URLS, MysqlBackend, set_up: create_table),
     store!("etcd", &["etcd://", "etcds://"], EtcdBackend),
     store!("files", &["file://", "file:"], FileBackend),
     store!("kubernetes-client", &["kubernetes://"], KubernetesBackend),
@@ -99,6 +99,22 @@ const STORES: &[Kind] = &[
     store!("gcs", &["gs://"], ObjectStoreBackend),
     store!("azure", &["az://"], ObjectStoreBackend),
     store!("memory", &["memory://"], client: connect::kind::MEMORY),
+];
+
+/// `mysql+` alone would name a client of ours, as `fred+` does.
+const MYSQL_URLS: &[&str] = &[
+    "mysql://",
+    "mariadb://",
+    "mysql2:",
+    "trilogy:",
+    "jdbc:mysql:",
+    "jdbc:mariadb:",
+    "mariadb+",
+    "mysql+pymysql:",
+    "mysql+mysqldb:",
+    "mysql+mysqlconnector:",
+    "mysql+aiomysql:",
+    "mysql+asyncmy:",
 ];
 
 /// The store itself checks the rest of a scheme.

@@ -10,6 +10,7 @@ use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Reconnecting, warn};
 use lock_record::RecordBackend;
 
+use crate::handshakes::Handshakes;
 use crate::login::{LOGIN_TIMEOUT, Login};
 use crate::pool::Server;
 use crate::store::Rows;
@@ -126,13 +127,15 @@ impl MysqlBackendBuilder {
         let has_password = credentials.is_some() || !url.password.is_empty();
         if has_password && !url.is_local() && url.tls.mode < Mode::Required {
             warn(&format!(
-                "the password for {url} is not protected: add ssl-mode=required"
+                "the password for {url} is not protected: add ssl-mode=required, and ssl-ca for a \
+                 private CA"
             ));
         }
         let login = Login {
             url,
             credentials,
             timeout: LoginTimeout::growing(LOGIN_TIMEOUT),
+            handshakes: Handshakes::default(),
         };
         login.tls()?;
         let no_thread = || BackendError::transient("the system has no thread left");

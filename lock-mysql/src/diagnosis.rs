@@ -49,20 +49,23 @@ pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
         .query("SHOW GLOBAL VARIABLES".into())
         .await
         .unwrap_or_default();
+    let settings = Vec::from_iter(settings.rows.iter().map(|row| row.join("=")));
+    let has_log = settings.iter().any(|setting| setting == "log_bin=ON");
     findings.extend(
         settings
-            .rows
             .iter()
-            .filter_map(|row| warning(&row.join("="))),
+            .filter_map(|setting| warning(setting, has_log)),
     );
     findings
 }
 
-fn warning(setting: &str) -> Option<Finding> {
+fn warning(setting: &str, has_binary_log: bool) -> Option<Finding> {
     let (topic, cause, advice) = match setting {
         "innodb_flush_log_at_trx_commit=0" | "innodb_flush_log_at_trx_commit=2" => {
             ("durability", "a crash", "set it to 1")
         }
+        // Recovery rolls back the commits that the binary log lacks.
+        "sync_binlog=0" if has_binary_log => ("durability", "a crash", "set it to 1"),
         "wsrep_on=ON" | "group_replication_single_primary_mode=OFF" => (
             "hosts",
             "another primary",

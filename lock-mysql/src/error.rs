@@ -3,11 +3,14 @@
 
 use std::io;
 
-use lock_core::BackendError;
 use lock_core::BackendErrorKind::{Permanent, Transient, Unknown};
 use lock_core::backend::BackendErrorCause::Credentials;
+use lock_core::{BackendError, BackendErrorKind};
 
 pub(crate) const READ_ONLY: u16 = 1290;
+
+/// "Value out of range", which our writes cause on purpose on a read-only server.
+const DEMOTED: u16 = 1690;
 
 pub(crate) enum Failure {
     /// The server's error code.
@@ -16,8 +19,13 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    pub(crate) const fn is_read_only(&self) -> bool {
-        matches!(self, Self::Refused(READ_ONLY | 1792 | 1836))
+    /// Whether another connection may do better, because the address may lead to another server by
+    /// now. That is also so after an error that we do not know.
+    pub(crate) const fn ends_connection(&self) -> bool {
+        match self {
+            Self::Refused(code) => is_read_only(*code) || matches!(meaning(*code), (Unknown, ..)),
+            Self::Other(_) => false,
+        }
     }
 
     /// A deadlock: another client has written the row.
@@ -44,60 +52,93 @@ impl From<Failure> for BackendError {
             Failure::Refused(code) => code,
             Failure::Other(error) => return error,
         };
-        let (kind, text, advice) = match code {
-            _ if failure.is_read_only() => {
-                (Transient, "the server is read-only", "name the primary")
-            }
-            1020 | 1205 | 1213 => (Transient, "another session has locked the row or table", ""),
-            1040 | 1203 | 1226 => (
-                Transient,
-                "too many connections or statements",
-                "raise the server's limit",
-            ),
-            1045 | 1130 | 1698 => (
-                Permanent,
-                "access denied",
-                "check the user, the password, and whether the account requires TLS",
-            ),
-            1820 | 1862 | 3118 | 4151 => (
-                Permanent,
-                "the account is locked, or its password has expired",
-                "change that with ALTER USER",
-            ),
-            1044 | 1049 => (
-                Permanent,
-                "the database is missing, or hidden from this user",
-                "correct the URL, or GRANT the permissions on its table",
-            ),
-            1142 | 1143 => (
-                Permanent,
-                "the user lacks a permission",
-                "GRANT SELECT, INSERT, UPDATE, DELETE on the table, and CREATE to create it",
-            ),
-            1146 => (
-                Permanent,
-                "the table of the locks does not exist",
-                "run `fencelock init`, or call `create_table`",
-            ),
-            1054 | 1176 | 1264 | 1364 | 1406 => (
-                Permanent,
-                "the table has other columns or keys",
-                "create it as in `MysqlBackend::TABLE`",
-            ),
-            3159 => (
-                Permanent,
-                "the server demands TLS",
-                "add ssl-mode=required to the URL",
-            ),
-            _ => (
-                Unknown,
-                "the server has failed",
-                "look the code up with `perror`",
-            ),
-        };
+        let (kind, text, advice) = meaning(code);
         let cause = matches!(code, 1045 | 1698).then_some(Credentials);
         Self::new(kind, format!("{text} (error {code})"))
             .with_advice(advice)
             .with_cause(cause)
+    }
+}
+
+const fn is_read_only(code: u16) -> bool {
+    matches!(code, READ_ONLY | DEMOTED | 1036 | 1792 | 1836 | 1874)
+}
+
+/// The kind of the error with this code, its text, and advice.
+const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
+    match code {
+        _ if is_read_only(code) => (Transient, "the server is read-only", "name the primary"),
+        1020 | 1205 | 1213 => (Transient, "another session has locked the row or table", ""),
+        1040 | 1203 | 1226 => (
+            Transient,
+            "too many connections or statements",
+            "raise the server's limit",
+        ),
+        1045 | 1130 | 1698 => (
+            Permanent,
+            "access denied",
+            "check the user, the password, and whether the account requires TLS",
+        ),
+        1820 | 1862 | 3118 | 4151 => (
+            Permanent,
+            "the account is locked, or its password has expired",
+            "change that with ALTER USER",
+        ),
+        1044 | 1049 => (
+            Permanent,
+            "the database is missing, or hidden from this user",
+            "correct the URL, or GRANT the permissions on its table",
+        ),
+        1142 | 1143 => (
+            Permanent,
+            "the user lacks a permission",
+            "GRANT SELECT, INSERT, UPDATE, DELETE on the table, and CREATE to create it",
+        ),
+        1146 => (
+            Permanent,
+            "the table of the locks does not exist",
+            "run `fencelock init`, or call `create_table`",
+        ),
+        1054 | 1176 | 1264 | 1364 | 1406 => (
+            Permanent,
+            "the table has other columns or keys",
+            "create it as in `MysqlBackend::TABLE`",
+        ),
+        3159 => (
+            Permanent,
+            "the server demands TLS",
+            "add ssl-mode=required to the URL",
+        ),
+        1129 => (
+            Permanent,
+            "the server blocks this host after many broken logins",
+            "correct the clients' TLS settings, and flush the server's host cache",
+        ),
+        1184 => (
+            Permanent,
+            "the server's init_connect has failed",
+            "correct it, or GRANT the permissions that it needs",
+        ),
+        1524 => (
+            Permanent,
+            "the server has not loaded the user's login plugin",
+            "choose another one with ALTER USER",
+        ),
+        3955 => (
+            Permanent,
+            "the account is blocked after too many wrong passwords",
+            "unlock it with ALTER USER",
+        ),
+        3032 => (Transient, "the server is in offline mode", ""),
+        1047 => (
+            Unknown,
+            "the node is not ready, as after it has left its cluster",
+            "name a node of the primary component",
+        ),
+        _ => (
+            Unknown,
+            "the server has failed",
+            "look the code up with `perror`",
+        ),
     }
 }

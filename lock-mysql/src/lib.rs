@@ -18,6 +18,7 @@
 mod backend;
 mod diagnosis;
 mod error;
+mod handshakes;
 mod login;
 mod pool;
 mod store;

@@ -14,9 +14,11 @@ use mysql_common::io::ParseBuf;
 use mysql_common::packets::{
     AuthPlugin, AuthSwitchRequest, HandshakePacket, HandshakeResponse, SslRequest,
 };
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
 use crate::error::{Failure, READ_ONLY};
+use crate::handshakes::Handshakes;
 use crate::tls::{self, Tls};
 use crate::url::{Mode, Url};
 use crate::wire::{Stream, Wire, unexpected};
@@ -28,13 +30,18 @@ pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const PACE: Duration = Duration::from_secs(3);
 
 /// The timeouts keep a write from outliving its caller, as behind a backup. A dirty read could
-/// confirm a write that is rolled back.
+/// confirm a write that is rolled back. Switching `autocommit` on commits a transaction that the
+/// server's `init_connect` has begun.
 const SESSION: [&str; 2] = [
-    "SET autocommit = 1, sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
+    "SET @fencelock_server = @@global.server_id, autocommit = 0, autocommit = 1, \
+     sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
      innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, sql_safe_updates = 0, \
      sql_select_limit = 18446744073709551615, group_concat_max_len = 1024",
     "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
 ];
+
+/// A middlebox forgets a connection that is idle for minutes.
+const KEEPALIVE: Duration = Duration::from_secs(30);
 
 const MAX_PACKET: u32 = 1 << 24;
 const UTF8MB4: u8 = 45;
@@ -43,6 +50,7 @@ pub(crate) struct Login {
     pub(crate) url: Url,
     pub(crate) credentials: Option<CredentialsSource>,
     pub(crate) timeout: LoginTimeout,
+    pub(crate) handshakes: Handshakes,
 }
 
 impl Login {
@@ -57,6 +65,10 @@ impl Login {
     }
 
     pub(crate) async fn open(&self) -> Result<Wire, BackendError> {
+        self.handshakes.run(self.log_in()).await
+    }
+
+    async fn log_in(&self) -> Result<Wire, BackendError> {
         let (mut user, password) = match &self.credentials {
             Some(source) => source.ask().await?,
             None => (String::new(), self.url.password.clone()),
@@ -98,6 +110,7 @@ impl Login {
         let open = |address| async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
+            SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
             self.start(Box::new(stream), user, password).await
         };
         let opened = first_to_answer(&addresses, PACE, open, |_| false).await;
@@ -133,8 +146,15 @@ impl Login {
                     .await?;
                 let stream = tls.wrap(&self.url.server.host, wire.stream).await;
                 wire.stream = Box::new(stream.map_err(|error| {
-                    of_tls(error.to_string())
-                        .with_advice("check ssl-ca and the name in the certificate")
+                    // Any other error is that of the connection.
+                    if error.kind() != io::ErrorKind::InvalidData {
+                        return BackendError::transient(format!(
+                            "the TLS handshake fails: {error}"
+                        ));
+                    }
+                    of_tls(format!("the TLS handshake fails: {error}")).with_advice(
+                        "name the server's CA with ssl-ca, and check the name in its certificate",
+                    )
                 })?);
             }
             None if requires_tls => return Err(of_tls("the server offers no TLS".into()).into()),
@@ -143,7 +163,8 @@ impl Login {
         let secret = Secret {
             password,
             nonce: greeting.nonce(),
-            is_private: self.url.socket.is_some() || flags.contains(Flags::CLIENT_SSL),
+            is_socket: self.url.socket.is_some(),
+            is_encrypted: flags.contains(Flags::CLIENT_SSL),
             is_trusted: self.url.socket.is_some() || requires_tls,
         };
         let plugin = greeting
@@ -169,17 +190,15 @@ impl Login {
             wire.query(statement).await?;
         }
         // An administrator could write to a replica all the same.
-        match wire
-            .query("SELECT @@read_only")
-            .await?
+        let modes = wire.query("SELECT @@read_only, @@innodb_read_only").await?;
+        let is_writable = modes
             .rows
             .concat()
-            .concat()
-            .as_str()
-        {
-            "0" | "OFF" => Ok(wire),
-            _ => Err(Failure::Refused(READ_ONLY)),
-        }
+            .iter()
+            .all(|it| it == "0" || it == "OFF");
+        is_writable
+            .then_some(wire)
+            .ok_or(Failure::Refused(READ_ONLY))
     }
 }
 
@@ -187,9 +206,9 @@ impl Login {
 struct Secret<'a> {
     password: &'a str,
     nonce: Vec<u8>,
-    /// The connection is encrypted, or is a socket.
-    is_private: bool,
-    /// The server's identity is also known.
+    is_socket: bool,
+    is_encrypted: bool,
+    /// The server's identity is known.
     is_trusted: bool,
 }
 
@@ -242,11 +261,11 @@ impl Context for &Secret<'_> {
     }
 
     fn is_ipc_transport(&self) -> bool {
-        false
+        self.is_socket
     }
 
     fn is_tls_transport(&self) -> bool {
-        self.is_private
+        self.is_encrypted
     }
 
     fn scramble(&self) -> &[u8] {

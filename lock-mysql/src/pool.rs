@@ -120,7 +120,7 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
     let _ = pool.requests.send((text, caller));
     let not_sent = |_| Err(BackendError::transient("the connection has ended").into());
     let reply = reply.await.unwrap_or_else(not_sent);
-    if reply.as_ref().is_err_and(Failure::is_read_only) {
+    if reply.as_ref().is_err_and(Failure::ends_connection) {
         server.discard(&pool);
     }
     reply

@@ -18,6 +18,10 @@ const CLEANING: u64 = 64;
 const MAX_BATCH: usize = 128;
 const BATCHES_IN_FLIGHT: usize = 2;
 
+/// A longer write goes alone, so that a batch stays below 1 MiB, a usual `max_allowed_packet`. A
+/// statement has each record once and each key three times, in hex.
+const MAX_BATCHED_BYTES: usize = 3000;
+
 #[derive(Debug)]
 pub(crate) struct Rows {
     pub(crate) table: Table,
@@ -39,7 +43,14 @@ impl Rows {
 
     async fn send(&self, write: Write) -> Result<Option<u64>, BackendError> {
         let (pending, creates) = (self.writes.begin(), write.expected.is_none());
+        let bytes = write
+            .key
+            .as_str()
+            .len()
+            .saturating_mul(3)
+            .saturating_add(write.record.len());
         if !pending.is_alone()
+            && bytes <= MAX_BATCHED_BYTES
             && let Some(answer) = self
                 .writes
                 .join(creates, write.clone(), &self.table, write_batch)

@@ -18,6 +18,14 @@ use crate::wire::Reply;
 /// The start of the statement. Unlike `UNIX_TIMESTAMP`, it does not depend on the time zone.
 const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
+/// Zero, or an overflow error if the server is read-only. Every write adds it to its version,
+/// because `read_only` does not stop an administrator, who would grant locks on a former primary.
+///
+/// The server evaluates it within the write, so no switchover can come between. A replica that
+/// repeats the statement is read-only too, but has another server ID than the session's login.
+const UNLESS_DEMOTED: &str = "(~0 + (CONCAT(@@read_only) NOT IN ('0', 'OFF') \
+                              AND @@global.server_id = @fencelock_server) - ~0)";
+
 /// How long a row stays after its end, in microseconds.
 const DAY: u64 = 86_400_000_000;
 
@@ -165,7 +173,7 @@ impl Table {
         let rows = writes.iter().map(|write| {
             let (name, record) = (Hex(write.key.as_str()), Hex(&write.record));
             let lasts = write.lasts.as_micros();
-            format!("({name}, {version}, {NOW}, {NOW} + {lasts}, {record})")
+            format!("({name}, {version} + {UNLESS_DEMOTED}, {NOW}, {NOW} + {lasts}, {record})")
         });
         let rows = Vec::from_iter(rows).join(",");
         // A row that exists is skipped, and not counted. `ON DUPLICATE KEY` would count it behind a
@@ -189,7 +197,8 @@ impl Table {
         let rows = rows.join(" OR ");
         format!(
             "UPDATE {self} FORCE INDEX (PRIMARY) SET record = CASE {records}END, written = {NOW}, \
-             ends = {NOW} + CASE {times}END, version = {version} WHERE {rows}"
+             ends = {NOW} + CASE {times}END, version = {version} + {UNLESS_DEMOTED} \
+             WHERE {rows}"
         )
     }
 

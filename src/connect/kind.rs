@@ -145,6 +145,16 @@ impl<'a> Target<'a> {
         let kind = kinds.iter().find(|kind| kind.beginnings.iter().any(begins));
         let is_settings = kind.is_some() && urls::is_settings(url);
         if urls::scheme(url).is_none() && !is_settings {
+            // The forms of Go and of .NET.
+            let is_server = url
+                .get(..7)
+                .is_some_and(|it| it.eq_ignore_ascii_case("server="));
+            if url.contains("@tcp(") || url.contains("@unix(") || is_server {
+                return Err(invalid(
+                    "invalid URL: this is a connection string of another client: for MySQL, write \
+                     mysql://user:password@host:3306/database",
+                ));
+            }
             let is_path = url.starts_with(['/', '.', '~']);
             return Err(settings.refuse(if is_path && cfg!(feature = "files") {
                 "invalid URL: the scheme is missing: write file:///directory, or"
@@ -249,6 +259,32 @@ pub(crate) const MEMORY: Client = {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn urls_of_other_mysql_clients_find_their_store_or_get_its_form() {
+        let settings = Settings::default();
+        let error = |url| {
+            Target::new(url, &settings, STORES)
+                .err()
+                .map(|it| it.to_string())
+        };
+        for url in ["mysql2://h/d", "jdbc:mysql://h/d", "mysql+pymysql://h/d"] {
+            assert!(
+                error(url).is_none_or(|it| it.contains("the feature `mysql`")),
+                "{url}"
+            );
+        }
+        for url in [
+            "app:secret@tcp(h)/shop",
+            "Server=h;Database=shop;Pwd=secret;",
+        ] {
+            let error = error(url).unwrap();
+            assert!(
+                error.contains("write mysql://") && !error.contains("secret"),
+                "{error}"
+            );
+        }
+    }
 
     #[test]
     fn a_store_that_is_not_built_names_its_feature() {

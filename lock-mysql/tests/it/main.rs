@@ -9,8 +9,11 @@
 
 mod conformance;
 mod deployment;
+mod failover;
 mod latency;
 mod operations;
+mod settings;
 mod support;
 #[cfg(feature = "tls-ring")]
 mod tls;
+mod urls;

@@ -57,11 +57,6 @@ async fn a_thousand_locks_share_eight_connections() {
     assert!(status(&server, "Max_used_connections") <= 9);
 }
 
-fn status(server: &MysqlServer, name: &str) -> u32 {
-    let row = server.sql(&format!("SHOW GLOBAL STATUS LIKE '{name}'"));
-    row.split_once('\t').unwrap().1.parse().unwrap()
-}
-
 #[tokio::test]
 async fn renewals_that_are_due_together_share_statements() {
     let server = start();

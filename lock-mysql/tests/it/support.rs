@@ -21,3 +21,13 @@ pub(crate) fn start() -> MysqlServer {
 pub(crate) fn url(port: u16) -> String {
     format!("mysql://app:secret@127.0.0.1:{port}/shop?ssl-mode=disabled")
 }
+
+/// A counter of the server.
+pub(crate) fn status(server: &MysqlServer, name: &str) -> u32 {
+    let row = server.sql(&format!("SHOW GLOBAL STATUS LIKE '{name}'"));
+    row.split_once('\t').unwrap().1.parse().unwrap()
+}
+
+pub(crate) fn is_mariadb(server: &MysqlServer) -> bool {
+    server.sql("SELECT VERSION()").contains("MariaDB")
+}
