@@ -31,7 +31,7 @@ async fn each_call_takes_the_requests_that_the_guide_names() {
     one.try_acquire().await.unwrap().release().await.unwrap();
     assert_eq!(counts(&sim), [0, 2, 0], "again");
     let _guard = sim.process().lock("k").try_acquire().await.unwrap();
-    assert_eq!(counts(&sim), [1, 1, 0], "a free lock");
+    assert_eq!(counts(&sim), [1, 1, 1], "a free lock");
 }
 
 #[tokio::test(start_paused = true)]
