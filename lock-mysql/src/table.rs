@@ -23,8 +23,9 @@ const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 ///
 /// The server evaluates it within the write, so no switchover can come between. A replica that
 /// repeats the statement is read-only too, but has another server ID than the session's login.
+/// The variable may be `NULL` there, because MySQL logs it only if the primary has read it.
 const UNLESS_DEMOTED: &str = "(~0 + (CONCAT(@@read_only) NOT IN ('0', 'OFF') \
-                              AND @@global.server_id = @fencelock_server) - ~0)";
+                              AND @@global.server_id <=> @fencelock_server) - ~0)";
 
 /// How long a row stays after its end, in microseconds.
 const DAY: u64 = 86_400_000_000;
