@@ -54,7 +54,7 @@ pub async fn serve(listener: TcpListener) -> std::io::Result<()> {
     axum::serve(listener, app)
         .with_graceful_shutdown(stop_signal())
         .await?;
-    // The server has not waited for the payments whose clients have gone.
+    // The server does not wait for a payment after its client has disconnected.
     locks.drain(Duration::from_secs(20)).await;
     locks.shutdown().await;
     Ok(())

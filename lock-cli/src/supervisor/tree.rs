@@ -239,7 +239,7 @@ impl Tree {
 }
 
 impl Process {
-    /// The processes whose ID and session are wanted. Each other one costs one quick system call.
+    /// The processes with a wanted ID and session. Each other one costs one quick system call.
     fn all_where(is_wanted: impl Fn(i32, i32) -> bool) -> impl Iterator<Item = Self> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

@@ -7,7 +7,8 @@
 //! | `take.rs` | the steps before a run |
 //! | `guard.rs`, `success.rs` | a run, and its end |
 //! | `repeat.rs` | the timer of a job that repeats itself |
-//! | `event.rs`, `record.rs`, `recorder.rs`, `history.rs` | the history of a job, which is only for people |
+//! | `event.rs`, `record.rs` | the events in a job's history, and their stored format |
+//! | `recorder.rs`, `history.rs` | writing and reading that history |
 //! | `meter.rs` | the metrics of a job |
 
 mod event;
