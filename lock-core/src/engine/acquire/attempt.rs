@@ -247,7 +247,11 @@ impl PendingAttempt {
     }
 
     /// Sends the request, and waits for the answer until the timeout.
-    async fn send(&self, head: &mut Option<QueueHead>, budget: Budget) -> Outcome<Attempt> {
+    fn send<'a>(
+        &'a self,
+        head: &'a mut Option<QueueHead>,
+        budget: Budget,
+    ) -> impl Future<Output = Outcome<Attempt>> {
         let options = &self.options;
         // Fencing tokens for later hand-offs are needed only if there is a waiter for them.
         let expects_handoff = head.as_mut().is_some_and(|head| {
@@ -270,7 +274,7 @@ impl PendingAttempt {
             .with_at_most(self.at_most);
         (request.waits, request.park_for) = (self.waits, park_for.filter(|_| self.waits));
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
-        self.context.store.acquire(request, budget).await
+        self.context.store.acquire(request, budget)
     }
 
     fn into_lease(self, grant: Grant, now: Moment) -> Arc<Lease> {

@@ -62,19 +62,19 @@ impl Budget {
 
 impl StoreClient {
     /// Sends one attempt.
-    pub(crate) async fn acquire(
-        &self,
-        request: AcquireRequest<'_>,
+    pub(crate) fn acquire<'a>(
+        &'a self,
+        request: AcquireRequest<'a>,
         budget: Budget,
-    ) -> Outcome<Attempt> {
+    ) -> impl Future<Output = Outcome<Attempt>> {
         let request = request.with_patience(Some(budget.timeout));
         let call = self.backend.try_acquire(request);
-        let outcome = self.send("acquire", call, budget).await;
-        // All threads share the flag, so the common path does not write.
-        if matches!(outcome, Outcome::Answered(_)) && !self.has_accepted() {
-            self.has_accepted.store(true, Ordering::Relaxed);
-        }
-        outcome
+        self.send("acquire", call, budget).inspect(|outcome| {
+            // All threads share the flag, so the common path does not write.
+            if matches!(outcome, Outcome::Answered(_)) && !self.has_accepted() {
+                self.has_accepted.store(true, Ordering::Relaxed);
+            }
+        })
     }
 
     /// Sends the renewals in one call, and returns an outcome for each, in their order.
@@ -167,14 +167,13 @@ impl StoreClient {
     }
 
     /// Sends one release.
-    pub(crate) async fn release(
-        &self,
-        key: &LockKey,
-        owner: &Owner,
+    pub(crate) fn release<'a>(
+        &'a self,
+        key: &'a LockKey,
+        owner: &'a Owner,
         budget: Budget,
-    ) -> Outcome<Ownership> {
-        let call = self.backend.release(key, owner);
-        self.send("release", call, budget).await
+    ) -> impl Future<Output = Outcome<Ownership>> {
+        self.send("release", self.backend.release(key, owner), budget)
     }
 
     /// Reads the holder of `key`.
@@ -207,34 +206,38 @@ impl StoreClient {
     }
 
     /// Runs one call of the backend as a request in flight. `name` is for the error of a timeout.
-    async fn send<T>(
+    ///
+    /// The steps are combinators, because each `async fn` would store its arguments once more, and
+    /// every attempt and release moves this future to the heap.
+    fn send<T>(
         &self,
-        name: &str,
+        name: &'static str,
         call: impl Future<Output = Result<T, BackendError>> + Unpin,
         budget: Budget,
-    ) -> Outcome<T> {
-        let _in_flight = self.call();
-        self.within(name, call, budget).await
+    ) -> impl Future<Output = Outcome<T>> {
+        let in_flight = self.call();
+        self.within(name, call, budget).inspect(|_| drop(in_flight))
     }
 
-    async fn within<T>(
+    fn within<T>(
         &self,
-        name: &str,
+        name: &'static str,
         call: impl Future<Output = Result<T, BackendError>> + Unpin,
         Budget {
             since,
             timeout,
             slot,
         }: Budget,
-    ) -> Outcome<T> {
-        let result = timer::request_timeout(Some(since), timeout, call).await;
-        let latency = since.elapsed();
-        self.slowness.record(latency);
-        if let Some(slot) = slot {
-            let is_answered = matches!(result, Some(Ok(_)));
-            self.window.leave(slot, is_answered.then_some(latency));
-        }
-        let result = result.unwrap_or_else(|| Err(BackendError::no_answer(name, timeout)));
-        Outcome::of(result, self.capabilities.resends)
+    ) -> impl Future<Output = Outcome<T>> {
+        timer::request_timeout(Some(since), timeout, call).map(move |result| {
+            let latency = since.elapsed();
+            self.slowness.record(latency);
+            if let Some(slot) = slot {
+                let is_answered = matches!(result, Some(Ok(_)));
+                self.window.leave(slot, is_answered.then_some(latency));
+            }
+            let result = result.unwrap_or_else(|| Err(BackendError::no_answer(name, timeout)));
+            Outcome::of(result, self.capabilities.resends)
+        })
     }
 }

@@ -8,6 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+
 use super::state::EntryState;
 use super::{HeadSlot, Lease, Schedule};
 use crate::engine::client::{Budget, InFlightCall};
@@ -148,12 +150,16 @@ impl Lease {
 
     /// Sends the release, and waits for one operation timeout, counted from `now`. The caller must
     /// have read `now` in the current poll.
-    pub(super) async fn send_release(&self, now: Moment) -> Result<Released, LockError> {
+    pub(super) fn send_release(
+        &self,
+        now: Moment,
+    ) -> impl Future<Output = Result<Released, LockError>> {
         let (store, budget) = (self.store(), Budget::since(now, self.options.op_timeout()));
-        let outcome = store.release(&self.key, &self.owner, budget).await;
-        let result = store.released(&self.key, outcome);
-        telemetry::released(&self.key, &result);
-        result
+        store.release(&self.key, &self.owner, budget).map(|outcome| {
+            let result = store.released(&self.key, outcome);
+            telemetry::released(&self.key, &result);
+            result
+        })
     }
 
     /// Like [`release`](Self::release), but does not wait.
