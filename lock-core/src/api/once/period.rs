@@ -226,6 +226,8 @@ fn bounds(
 )]
 pub(super) fn wall_clock() -> SystemTime {
     let now = SystemTime::now();
+    #[cfg(all(test, feature = "mock", feature = "test-util"))]
+    let now = now - super::repeat::tests::CLOCK_BEHIND.get();
     if cfg!(feature = "test-util") && clock::is_virtual() {
         return clock::in_virtual_time(now);
     }

@@ -298,3 +298,40 @@ impl Progress {
 fn first_pause(period: &Period) -> Duration {
     divide(period.length(), 100).min(LONGEST_SLEEP)
 }
+
+#[cfg(test)]
+#[cfg(all(feature = "mock", feature = "test-util"))]
+pub(super) mod tests {
+    use std::cell::{Cell, RefCell};
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::api::mock::NoStore;
+    use crate::{Locks, Per};
+
+    thread_local! {
+        /// Sets the wall clock alone. `suspend` also moves the clock of deadlines.
+        pub(crate) static CLOCK_BEHIND: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_that_is_set_is_noticed_within_ten_seconds() {
+        const DAY: Duration = Duration::from_secs(24 * 3600);
+        let (locks, periods) = (Locks::from_arc(Arc::new(NoStore)), RefCell::new(Vec::new()));
+        let job = locks.lock("job").once_per(Per::Day);
+        timer::sleep(job.period().unwrap().remaining() + DAY / 2).await;
+        let stop = async {
+            for (runs, days) in [(1, 0), (2, 3), (3, 1)] {
+                CLOCK_BEHIND.set(days * DAY);
+                timer::sleep(LONGEST_SLEEP + Duration::from_secs(1)).await;
+                assert_eq!(periods.borrow().len(), runs);
+                assert_eq!(periods.borrow()[runs - 1], job.period().unwrap().name());
+            }
+        };
+        let body = async |guard: &PeriodGuard| {
+            periods.borrow_mut().push(guard.period().name().to_owned());
+            Ok::<_, LockError>(())
+        };
+        job.repeat(stop, body).await.unwrap();
+    }
+}
