@@ -140,10 +140,21 @@ impl Store {
         at_most: usize,
     ) -> Result<Vec<LockKey>, BackendError> {
         self.database.examine().await?;
-        let arguments = vec![Bytes(prefix.to_owned()), Bytes(JobKeys::MARK.to_owned())];
-        let rows = self.database.run(Route::Own, &statement::NOTES, arguments);
-        let mut jobs = JobKeys::new(prefix, at_most);
-        jobs.extend(rows.await?.iter().filter_map(|row| row.text(0)));
+        let (mut jobs, mut last) = (JobKeys::new(prefix, at_most), String::new());
+        // A job has several keys, so one page may not be enough.
+        while !jobs.is_full() {
+            let texts = [prefix, JobKeys::MARK, &last].map(|it| Bytes(it.to_owned()));
+            let page = Number(i64::try_from(at_most).unwrap_or(i64::MAX));
+            let arguments = texts.into_iter().chain([page]).collect();
+            let rows = self.database.run(Route::Own, &statement::NOTES, arguments);
+            let rows = rows.await?;
+            let keys: Vec<_> = rows.iter().filter_map(|row| row.text(0)).collect();
+            jobs.extend(&keys);
+            match keys.last().filter(|_| rows.len() == at_most) {
+                Some(key) => last = (*key).to_owned(),
+                None => break,
+            }
+        }
         Ok(jobs.finish())
     }
 }

@@ -145,6 +145,12 @@ async fn an_empty_list_is_found() {
     extended::a_list_has_the_held_locks_of_its_prefix(with("")).await;
 }
 
+#[tokio::test]
+#[should_panic = "must list"]
+async fn an_empty_list_of_jobs_is_found() {
+    extended::a_list_of_jobs_has_each_job_of_its_prefix_once(with("")).await;
+}
+
 #[tokio::test(start_paused = true)]
 #[should_panic = "differs from the model"]
 async fn a_wrong_limit_is_found() {

@@ -8,7 +8,7 @@ mod steps;
 use std::process::Command;
 use std::{env, fs};
 
-use lock_core::{Attempt, LockBackend as _, LockKey, Ownership, Renew, RenewRequest};
+use lock_core::{Attempt, BackendErrorKind, LockBackend as _, LockKey, Ownership, Renew, RenewRequest};
 
 pub use self::model::random_requests_get_the_answers_of_the_model;
 use crate::cases::steps::{HOLD, attempt, key, owner, release, take};
@@ -24,6 +24,7 @@ macro_rules! extended_conformance {
             random_requests_get_the_answers_of_the_model []
             a_read_sees_the_last_write_of_another_client []
             a_list_has_the_held_locks_of_its_prefix [ForceRelease]
+            a_list_of_jobs_has_each_job_of_its_prefix_once [ForceRelease]
             a_deleted_entry_cannot_replace_the_next_one [Evict]
             a_client_with_a_wrong_clock_gets_no_held_lock [Processes]
         }
@@ -95,6 +96,36 @@ pub async fn a_list_has_the_held_locks_of_its_prefix<F: Fixture>(fixture: F) {
         listed, held,
         "the store must list the held locks of a prefix"
     );
+}
+
+/// [`list_jobs`](lock_core::ForceRelease::list_jobs) finds a job by any of its records, and stops
+/// at its limit. It is skipped for a store without that method.
+pub async fn a_list_of_jobs_has_each_job_of_its_prefix_once<F: Fixture>(fixture: F) {
+    let (client, base) = (fixture.client().await, key(&fixture, "k"));
+    let operator = crate::cases::force::operator(&fixture).await;
+    let job = |end, name| LockKey::with_prefix(format!("{}{end}", base.as_str()), name).expect("a valid key");
+    let (prefix, jobs) = (format!("{}a", base.as_str()), ["1", "2", "3"].map(|it| job("a", it)));
+    let answer = operator.list_jobs(&prefix, 9).await;
+    if answer.is_err_and(|error| error.kind() == BackendErrorKind::Unsupported) {
+        return skip("the store does not list jobs");
+    }
+    for (job, kind) in [
+        (&jobs[0], "start"),
+        (&jobs[0], "success"),
+        (&jobs[0], "failure"),
+        (&jobs[1], "failure"),
+        (&jobs[2], "done1"),
+        (&job("a", "only a claim"), "next"),
+        (&job("b", "1"), "success"),
+    ] {
+        let record = job.__helper(kind).expect("a short key");
+        take(&fixture, &client, &record, &owner(), 10 * HOLD).await;
+    }
+    take(&fixture, &client, &job("a", "no job"), &owner(), 10 * HOLD).await;
+    let listed = operator.list_jobs(&prefix, 9).await.expect("a list");
+    assert_eq!(listed, jobs, "the store must list the jobs of a prefix");
+    let listed = operator.list_jobs(&prefix, 2).await.expect("a list");
+    assert_eq!(listed.len(), 2, "the limit counts jobs, not their records");
 }
 
 /// An entry is deleted, and another client takes the lock. The first holder's renewal fails.
