@@ -35,6 +35,7 @@
 //! | [`LockError`] | what can go wrong, and what it means |
 //! | [`LockOptions`] | all settings and their defaults |
 //! | [`GuardPolicy`], [`LocalHandoff`] | what dropping a guard does, and how often a released lock passes to a waiter of the same process |
+//! | [`CheckStatement`] | checking a lock in a transaction of any SQL client |
 //! | [`LossHandle`], [`Ticket`], [`Fence`] | waiting for a loss in another task, moving a lock to another process, and rejecting writes of an earlier holder |
 //! | [`backend`] | types for authors of stores and of tools for operators |
 //!
@@ -73,11 +74,11 @@ pub use lock_core::*;
 
 #[doc(inline)]
 pub use lock_core::{
-    AnyLock, AnyLockGuard, BackendError, Candidate, CandidateObserver, DistributedLock, Election,
-    Fence, FencingToken, GuardPolicy, Holder, Leader, LeaderWatch, LocalHandoff, Lock, LockError,
-    LockGuard, LockName, LockOptions, LockSet, LockSetGuard, Locks, LossHandle, LossReason,
-    PassingOn, Quorum, Released, RenewalPolicy, RetryPolicy, Term, Ticket, process_label,
-    with_lock,
+    AnyLock, AnyLockGuard, BackendError, Candidate, CandidateObserver, CheckStatement,
+    DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, Leader, LeaderWatch,
+    LocalHandoff, Lock, LockError, LockGuard, LockName, LockOptions, LockSet, LockSetGuard, Locks,
+    LossHandle, LossReason, PassingOn, Quorum, Released, RenewalPolicy, RetryPolicy, Term, Ticket,
+    process_label, with_lock,
 };
 
 pub mod backend;

@@ -103,6 +103,7 @@ pub use types::{fencing, name};
 
 pub use api::any::{AnyLock, AnyLockGuard};
 pub use api::candidate::{Candidate, CandidateObserver};
+pub use api::check_statement::CheckStatement;
 pub use api::election::{Election, Leader, LeaderWatch, Term};
 pub use api::global::with_lock;
 pub use api::guard::LockGuard;

@@ -12,7 +12,7 @@ use crate::types::key::LockKey;
 /// Waits for the loss of a lock, in any task. It neither holds nor renews the lock.
 #[derive(Clone)]
 pub struct LossHandle {
-    lease: Arc<Lease>,
+    pub(super) lease: Arc<Lease>,
 }
 
 impl LossHandle {

@@ -8,6 +8,7 @@ pub(crate) mod any;
 pub mod blocking;
 mod body;
 pub(crate) mod candidate;
+pub(crate) mod check_statement;
 pub(crate) mod concurrent;
 pub(crate) mod election;
 pub(crate) mod global;

@@ -19,19 +19,15 @@ pub fn is_local(host: &str) -> bool {
     }
 }
 
-/// Logs a warning that these servers (host and port) are sent a password without encryption.
-/// `advice` says how to turn it on.
+/// [Warns](super::kit::warn) that these servers (host and port) are sent a password without
+/// encryption. `advice` says how to turn it on.
 pub fn warn(servers: &[String], advice: &str) {
-    #[cfg(feature = "tracing")]
     if !servers.is_empty() {
-        tracing::warn!(
-            target: "fencelock",
-            servers = servers.join(", "),
-            "a password is sent over the network without encryption: {advice}"
-        );
+        let servers = servers.join(", ");
+        super::kit::warn(&format!(
+            "a password is sent to {servers} without encryption: {advice}"
+        ));
     }
-    #[cfg(not(feature = "tracing"))]
-    let _ = (servers, advice);
 }
 
 #[cfg(test)]

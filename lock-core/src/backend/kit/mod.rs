@@ -7,6 +7,7 @@
 //! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
 //! | [`hedged`], [`keep_hedging`] | start another login beside one that hangs |
 //! | [`LoginTimeout`] | limits the time of a login, and gives the next one more after a timeout |
+//! | [`LoginPauses`] | spaces the logins with a setting that cannot work |
 //! | [`within`] | limits the time of an operator's call |
 //! | [`UrlParts`], [`HostPort`] | split a URL, and keep its password out of errors |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
@@ -33,6 +34,7 @@ mod credentials;
 mod files;
 mod hedging;
 mod jobs;
+mod login_pauses;
 mod login_timeout;
 mod operators;
 mod per_runtime;
@@ -51,6 +53,7 @@ pub use self::credentials::CredentialsSource;
 pub use self::files::read_credentials_file;
 pub use self::hedging::{hedged, keep_hedging};
 pub use self::jobs::JobKeys;
+pub use self::login_pauses::LoginPauses;
 pub use self::login_timeout::LoginTimeout;
 pub use self::operators::{OPERATOR_TIMEOUT, within};
 pub use self::per_runtime::{PerRuntime, current_runtime};

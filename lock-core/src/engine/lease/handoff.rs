@@ -99,6 +99,11 @@ impl Lease {
         self.reschedule(&self.context.store.call(), || self.hand_off(now))
     }
 
+    /// Makes the next waiter ask the store, where a checked transaction can keep it waiting.
+    pub(crate) fn forbid_handoff(&self) {
+        self.state().is_checked = true;
+    }
+
     /// Ends the lease for its guard and offers it to the next waiter, in one step.
     fn hand_off(self: &Arc<Self>, now: Moment) -> bool {
         let after = {
@@ -113,6 +118,7 @@ impl Lease {
             if state.ended.is_some()
                 || state.entry != EntryState::Open
                 || state.is_updating
+                || state.is_checked
                 || !state.validity.is_settled()
                 || may_last_longer
             {

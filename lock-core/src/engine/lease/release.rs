@@ -155,11 +155,13 @@ impl Lease {
         now: Moment,
     ) -> impl Future<Output = Result<Released, LockError>> {
         let (store, budget) = (self.store(), Budget::since(now, self.options.op_timeout()));
-        store.release(&self.key, &self.owner, budget).map(|outcome| {
-            let result = store.released(&self.key, outcome);
-            telemetry::released(&self.key, &result);
-            result
-        })
+        store
+            .release(&self.key, &self.owner, budget)
+            .map(|outcome| {
+                let result = store.released(&self.key, outcome);
+                telemetry::released(&self.key, &result);
+                result
+            })
     }
 
     /// Like [`release`](Self::release), but does not wait.

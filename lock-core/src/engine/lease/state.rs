@@ -27,6 +27,8 @@ pub(super) struct State {
     pub(super) is_updating: bool,
     /// Whether a task waits for an update permit.
     pub(super) update_awaited: bool,
+    /// Whether a transaction may rely on the store to keep the next holder out.
+    pub(super) is_checked: bool,
     pub(super) renewal: NextRenewal,
     pub(super) route: Route,
     /// When the holder last reported progress, if it did.
@@ -172,6 +174,7 @@ impl State {
             validity,
             is_updating: false,
             update_awaited: false,
+            is_checked: false,
             last_progress: None,
             ended: None,
             entry: EntryState::Open,

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::backoff::Backoff;
 use super::hedging::keep_hedging;
 use super::lock;
 use super::per_runtime::current_runtime;
@@ -103,6 +104,18 @@ struct State<T> {
     opening: Option<Opening<T>>,
     /// When a request began to wait for `opening` in place of a suspect connection.
     replacing_since: Option<Moment>,
+    /// Grows while each connection is replaced soon after it was opened.
+    backoff: Backoff,
+}
+
+impl<T> State<T> {
+    fn next_min_age(&mut self) -> Duration {
+        let last = self.open.as_ref();
+        if last.is_none_or(|last| last.opened.elapsed() >= OVERDUE_AFTER) {
+            self.backoff.reset();
+        }
+        self.backoff.next_pause()
+    }
 }
 
 /// The result of the task that opens a connection. Several requests can wait for it.
@@ -112,6 +125,9 @@ type Opening<T> = watch::Receiver<Option<Result<Arc<Open<T>>, BackendError>>>;
 #[derive(Debug)]
 pub struct Open<T> {
     connection: T,
+    opened: Moment,
+    /// Before this age, no error replaces the connection.
+    min_age: Duration,
     silence: Silence,
     is_suspect: AtomicBool,
     /// When the first overdue request since the last reply was given up.
@@ -164,6 +180,7 @@ impl<C: Connect> Reconnecting<C> {
                 open: None,
                 opening: None,
                 replacing_since: None,
+                backoff: Backoff::default(),
             }),
         }))
     }
@@ -339,6 +356,8 @@ impl<C: Connect> Slot<C> {
         let connection = self.connector.connect().await?;
         Ok(Arc::new(Open {
             connection,
+            opened: Moment::now(),
+            min_age: lock(&self.state).next_min_age(),
             silence: Silence::after_opening(start.elapsed()),
             is_suspect: AtomicBool::new(false),
             first_overdue: Mutex::new(None),
@@ -373,6 +392,19 @@ impl<C: Connect> PendingReply<'_, C> {
         if self.open.is_suspect() {
             self.open.is_suspect.store(false, Ordering::Relaxed);
             *lock(&self.open.first_overdue) = None;
+        }
+        self.ignore();
+    }
+
+    /// The server has replied with an error that the store does not know. It may be broken, while
+    /// its address leads to another server by now. So the next request opens a successor.
+    ///
+    /// If the successors fail too, each stays for the pause of a [`Backoff`]. Otherwise a server
+    /// that fails everywhere would get a login for each request.
+    pub fn fail(self) {
+        self.open.silence.end();
+        if self.open.opened.elapsed() >= self.open.min_age {
+            self.open.is_suspect.store(true, Ordering::Relaxed);
         }
         self.ignore();
     }

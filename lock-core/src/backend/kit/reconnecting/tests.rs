@@ -230,3 +230,19 @@ async fn a_login_that_is_refused_does_not_end_an_earlier_one() {
     refuses.store(true, Ordering::SeqCst);
     timeout(10 * SECOND, connection.get()).await.unwrap_err();
 }
+
+#[tokio::test(start_paused = true)]
+async fn unknown_errors_replace_a_connection_at_once_and_then_with_backoff() {
+    let connection = Reconnecting::new(Server::default());
+    let fail_for = async |tenths| {
+        for _ in 0..tenths {
+            let open = connection.get().await.unwrap();
+            sleep(SECOND / 10).await;
+            connection.pending_reply(&open, Moment::now()).fail();
+        }
+        connection.connector().attempts.load(Ordering::SeqCst)
+    };
+    assert_eq!(fail_for(2).await, 2);
+    let before = fail_for(100).await;
+    assert!((5..=10).contains(&(fail_for(100).await - before)));
+}

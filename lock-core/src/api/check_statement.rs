@@ -1,0 +1,82 @@
+//! The check of a lock in a transaction of any SQL client.
+
+use crate::api::loss_handle::LossHandle;
+use crate::fencing::FencingToken;
+use crate::types::error::{LockError, LossReason};
+
+/// A statement that checks a lock in a transaction of the application, and the verdict on its
+/// answer. It works with any client, such as diesel or sea-orm.
+///
+/// `PostgresBackend::check_statement` and `MysqlBackend::check_statement` return one, and say where
+/// in the transaction it belongs.
+///
+/// **Warning:** the statement does not fail if the lock is lost. Commit only if
+/// [`verdict`](Self::verdict) returns `Ok`.
+#[derive(Debug, Clone)]
+#[must_use = "run the statement, and pass its answer to `verdict`"]
+pub struct CheckStatement {
+    lock: LossHandle,
+    sql: String,
+}
+
+impl CheckStatement {
+    /// For stores. `sql` makes the statement for the lock's fencing token.
+    ///
+    /// The statement must keep other holders out until its transaction ends. It answers `held`,
+    /// `counted` for a semaphore, `taken` if the lock has another holder, or `absent`.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] if the lock is known to be lost, and [`LockError::Unsupported`] if it
+    /// has no fencing token.
+    pub fn new(
+        lock: LossHandle,
+        sql: impl FnOnce(FencingToken) -> String,
+    ) -> Result<Self, LockError> {
+        lock.lease.forbid_handoff();
+        lock.check()?;
+        match lock.fencing_token().map(sql) {
+            Some(sql) => Ok(Self { lock, sql }),
+            None => Err(unsupported(
+                &lock,
+                "checking a lock without a fencing token",
+            )),
+        }
+    }
+
+    /// One `SELECT` without parameters. It returns one row, and the first column of that is the
+    /// text `verdict`.
+    #[must_use]
+    pub fn sql(&self) -> &str {
+        &self.sql
+    }
+
+    /// Decides by the first column of the statement's row whether the transaction may commit.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Lost`] if the lock is lost, or is not in the table of this statement.
+    /// - [`LockError::Unsupported`] for a semaphore.
+    /// - [`LockError::Invalid`] for a text that the statement never returns.
+    pub fn verdict(&self, answer: &str) -> Result<(), LockError> {
+        let (lock, key) = (&self.lock, self.lock.key());
+        match answer {
+            "held" => lock.check(),
+            // Another holder could take the place of one that is lost during its transaction.
+            "counted" => Err(unsupported(lock, "checking a semaphore in a transaction")),
+            "taken" => Err(LockError::lost(key, LossReason::Taken)),
+            "absent" => Err(LockError::lost(key, LossReason::Absent)),
+            _ => Err(LockError::invalid(
+                "answer",
+                "pass the text of the column `verdict` as it is",
+            )),
+        }
+    }
+}
+
+fn unsupported(lock: &LossHandle, what: &str) -> LockError {
+    LockError::Unsupported {
+        key: lock.key().clone(),
+        what: what.to_owned(),
+    }
+}
