@@ -1,5 +1,5 @@
 //! A proxy between a client and a server of any protocol. It adds latency, limits the server's
-//! capacity, makes connections silent, cuts them, and delivers late copies.
+//! capacity, makes connections silent, cuts or answers them, and delivers late copies.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -146,6 +146,12 @@ impl TcpProxy {
         self.relay.cut();
     }
 
+    /// Parts all current connections from the server, and answers the data of each read from the
+    /// client with `answer`, as a broken node does. Data on its way is lost. New connections work.
+    pub fn answer_with(&self, answer: fn(&[u8]) -> Vec<u8>) {
+        self.network.answer.send_replace(Some(answer));
+    }
+
     /// Leads new connections to the server at `server`. Current connections stay.
     pub fn redirect(&self, server: SocketAddr) {
         self.relay.redirect(server);
@@ -183,6 +189,12 @@ impl TcpProxy {
     #[must_use]
     pub fn writes(&self) -> usize {
         self.network.queue().writes
+    }
+
+    /// The number of bytes that the server has sent since the start.
+    #[must_use]
+    pub fn bytes_from_server(&self) -> usize {
+        self.network.bytes_from_server.load(Ordering::SeqCst)
     }
 
     /// How often the client has begun to send: first on a connection, or after data of the server.

@@ -97,6 +97,26 @@ macro_rules! __deployment_topic {
             locks_outlast_a_round_trip_of_more_than_a_fifth_of_their_ttl
         }
     };
+    ([$($callback:tt)+] demotion) => {
+        $($callback)+! { demotion:
+            a_demoted_server_grants_no_lock
+        }
+    };
+    ([$($callback:tt)+] broken_node) => {
+        $($callback)+! { broken_node:
+            a_client_leaves_a_node_that_answers_with_unknown_errors
+        }
+    };
+    ([$($callback:tt)+] restore) => {
+        $($callback)+! { restore:
+            tokens_grow_after_a_restart_with_older_data
+        }
+    };
+    ([$($callback:tt)+] misconfiguration) => {
+        $($callback)+! { misconfiguration:
+            a_wrong_setting_fails_at_once_and_is_rarely_tried_again
+        }
+    };
     ([$($callback:tt)+] $other:ident) => {
         compile_error!(concat!(
             "`", stringify!($other), "` is not a topic: see `lock_testkit::deployment`"
@@ -150,6 +170,10 @@ static NAMED_TOPICS: &[&[Case]] = &[
     __deployment_topic!([list] capacity),
     __deployment_topic!([list] silence),
     __deployment_topic!([list] latency),
+    __deployment_topic!([list] demotion),
+    __deployment_topic!([list] broken_node),
+    __deployment_topic!([list] restore),
+    __deployment_topic!([list] misconfiguration),
 ];
 
 /// One deployment case. It prints itself as `topic::name`.

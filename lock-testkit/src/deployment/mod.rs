@@ -1,6 +1,6 @@
 //! Conformance cases for a store behind a network address: connections that fall silent, addresses
-//! that are dead, a change of the primary, a new password, late copies, distance, slow answers, and
-//! limited capacity.
+//! that are dead, a change of the primary, a broken node, a restored backup, a new password, a
+//! wrong setting, late copies, distance, slow answers, and limited capacity.
 //!
 //! These cases are optional. Write a [`Deployment`] that starts your server and connects to a port,
 //! and name the topics in [`deployment_cases!`](crate::deployment_cases):
@@ -47,7 +47,10 @@
 //! | [`latency`] | the same, and renewals that take one round trip on a connection that is open |
 //! | [`late_copies`] | the same, and requests in which keys and owners are plain text or hex: no TLS |
 //! | [`addresses`] | a client that takes more ports than the deployment has |
-//! | [`failover`] | [`Deployment::demote`] |
+//! | [`failover`], [`demotion`] | [`Deployment::demote`] |
+//! | [`broken_node`] | [`Deployment::unknown_error`], and no TLS |
+//! | [`restore`] | [`Deployment::back_up`], [`Deployment::restore`] and [`Deployment::lazy_client`] |
+//! | [`misconfiguration`] | [`Deployment::misconfigured_clients`] |
 //! | [`passwords`], [`refusals`] | [`Deployment::set_password`] and [`Deployment::client_with_password`] |
 //!
 //! A store can have several deployments, such as one server for most topics, and a primary with a
@@ -63,15 +66,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 use lock_core::{BackendError, LockBackend};
 
 pub mod addresses;
+pub mod broken_node;
 pub mod capacity;
 pub mod connections;
+pub mod demotion;
 pub mod distance;
 pub mod failover;
 pub mod late_copies;
 pub mod latency;
 mod list;
+pub mod misconfiguration;
 pub mod passwords;
 pub mod refusals;
+pub mod restore;
 mod servers;
 pub mod silence;
 pub mod slowness;
@@ -96,6 +103,9 @@ pub trait Deployment: Sized + Send + Sync + 'static {
     /// [`TcpProxy::writes`](crate::tcp_proxy::TcpProxy::writes) counts that. Default: 1.
     const WRITES_PER_RENEWAL: u32 = 1;
 
+    /// Whether fencing tokens also grow after [`restore`](Self::restore). Default: `true`.
+    const TOKENS_OUTLAST_A_RESTORE: bool = true;
+
     /// Whether the servers are available here, as in [`Fixture::is_here`](crate::Fixture::is_here).
     fn is_here() -> bool {
         true
@@ -117,10 +127,57 @@ pub trait Deployment: Sized + Send + Sync + 'static {
         ports: &[u16],
     ) -> impl Future<Output = Result<Self::Backend, BackendError>> + Send;
 
-    /// Makes another server the primary, with all entries. The old primary refuses writes from now
-    /// on and hears of no release, but keeps its connections open.
+    /// Like [`client`](Self::client), for a client that connects at its first call.
+    ///
+    /// # Errors
+    ///
+    /// If the client cannot be created.
+    fn lazy_client(&self, ports: &[u16]) -> Result<Self::Backend, BackendError> {
+        let _ = ports;
+        panic!("implement `Deployment::lazy_client`, or remove the topic `restore`")
+    }
+
+    /// Lazy clients for these ports that can never log in, as with a wrong password or an unknown
+    /// CA. Each comes with a text by which its errors name that setting.
+    fn misconfigured_clients(
+        &self,
+        ports: &[u16],
+    ) -> impl Future<Output = Vec<(Self::Backend, &'static str)>> + Send {
+        let _ = ports;
+        async {
+            panic!(
+                "implement `Deployment::misconfigured_clients`, or remove the topic \
+                 `misconfiguration`"
+            )
+        }
+    }
+
+    /// The bytes with which a broken node answers `requests`, the data of one read from a client's
+    /// socket: for each request an error of the protocol, with a code that the client does not
+    /// know.
+    #[must_use]
+    fn unknown_error(requests: &[u8]) -> Vec<u8> {
+        let _ = requests;
+        panic!("implement `Deployment::unknown_error`, or remove the topic `broken_node`")
+    }
+
+    /// Saves the store's data for [`restore`](Self::restore).
+    fn back_up(&self) -> impl Future<Output = ()> + Send {
+        async { panic!("implement `Deployment::back_up`, or remove the topic `restore`") }
+    }
+
+    /// Restarts the store with the data of [`back_up`](Self::back_up).
+    fn restore(&self) -> impl Future<Output = ()> + Send {
+        async { panic!("implement `Deployment::restore`, or remove the topic `restore`") }
+    }
+
+    /// Makes another server the primary, with all entries. The old primary is read-only from now on
+    /// and hears of no release, but keeps its connections open. If the store can, it should still
+    /// accept the writes of the clients' account.
     fn demote(&self) -> impl Future<Output = ()> + Send {
-        async { panic!("implement `Deployment::demote`, or remove the topic `failover`") }
+        async {
+            panic!("implement `Deployment::demote`, or remove the topics `failover` and `demotion`")
+        }
     }
 
     /// Makes `password` the only one with which the user of

@@ -97,6 +97,15 @@ pub(super) trait Hooks: Send + Sync {
     ) -> Result<Arc<dyn LockBackend>, BackendError>;
     fn round_trips(&self) -> u32;
     fn writes_per_renewal(&self) -> u32;
+    fn tokens_outlast_a_restore(&self) -> bool;
+    fn unknown_error(&self) -> fn(&[u8]) -> Vec<u8>;
+    fn lazy_client(&self, ports: &[u16]) -> Result<Arc<dyn LockBackend>, BackendError>;
+    async fn misconfigured_clients(
+        &self,
+        ports: &[u16],
+    ) -> Vec<(Arc<dyn LockBackend>, &'static str)>;
+    async fn back_up(&self);
+    async fn restore(&self);
     async fn demote(&self);
     async fn set_password(&self, password: &str);
 }
@@ -124,6 +133,38 @@ impl<D: Deployment> Hooks for D {
 
     fn writes_per_renewal(&self) -> u32 {
         D::WRITES_PER_RENEWAL
+    }
+
+    fn tokens_outlast_a_restore(&self) -> bool {
+        D::TOKENS_OUTLAST_A_RESTORE
+    }
+
+    fn unknown_error(&self) -> fn(&[u8]) -> Vec<u8> {
+        <D as Deployment>::unknown_error
+    }
+
+    fn lazy_client(&self, ports: &[u16]) -> Result<Arc<dyn LockBackend>, BackendError> {
+        Ok(Arc::new(Deployment::lazy_client(self, ports)?))
+    }
+
+    async fn misconfigured_clients(
+        &self,
+        ports: &[u16],
+    ) -> Vec<(Arc<dyn LockBackend>, &'static str)> {
+        let clients = Deployment::misconfigured_clients(self, ports)
+            .await
+            .into_iter();
+        clients
+            .map(|(client, setting)| (Arc::new(client) as _, setting))
+            .collect()
+    }
+
+    async fn back_up(&self) {
+        Deployment::back_up(self).await;
+    }
+
+    async fn restore(&self) {
+        Deployment::restore(self).await;
     }
 
     async fn demote(&self) {

@@ -8,7 +8,9 @@ mod steps;
 use std::process::Command;
 use std::{env, fs};
 
-use lock_core::{Attempt, BackendErrorKind, LockBackend as _, LockKey, Ownership, Renew, RenewRequest};
+use lock_core::{
+    Attempt, BackendErrorKind, LockBackend as _, LockKey, Ownership, Renew, RenewRequest,
+};
 
 pub use self::model::random_requests_get_the_answers_of_the_model;
 use crate::cases::steps::{HOLD, attempt, key, owner, release, take};
@@ -102,9 +104,17 @@ pub async fn a_list_has_the_held_locks_of_its_prefix<F: Fixture>(fixture: F) {
 /// at its limit. It is skipped for a store without that method.
 pub async fn a_list_of_jobs_has_each_job_of_its_prefix_once<F: Fixture>(fixture: F) {
     let (client, base) = (fixture.client().await, key(&fixture, "k"));
-    let operator = crate::cases::force::operator(&fixture).await;
-    let job = |end, name| LockKey::with_prefix(format!("{}{end}", base.as_str()), name).expect("a valid key");
-    let (prefix, jobs) = (format!("{}a", base.as_str()), ["1", "2", "3"].map(|it| job("a", it)));
+    let operator = fixture
+        .operator()
+        .await
+        .expect("the fixture has an operator");
+    let job = |end, name| {
+        LockKey::with_prefix(&format!("{}{end}", base.as_str()), name).expect("a valid key")
+    };
+    let (prefix, jobs) = (
+        format!("{}a", base.as_str()),
+        ["1", "2", "3"].map(|it| job("a", it)),
+    );
     let answer = operator.list_jobs(&prefix, 9).await;
     if answer.is_err_and(|error| error.kind() == BackendErrorKind::Unsupported) {
         return skip("the store does not list jobs");

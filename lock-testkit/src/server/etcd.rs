@@ -68,6 +68,26 @@ impl EtcdServer {
         server
     }
 
+    /// Restarts the server, and keeps a copy of its data for [`restore`](Self::restore).
+    pub fn back_up(&mut self) {
+        self.restart_after("cp -a data backup");
+    }
+
+    /// Restarts the server with the data of [`back_up`](Self::back_up).
+    pub fn restore(&mut self) {
+        self.restart_after("rm -r data && mv backup data");
+    }
+
+    fn restart_after(&mut self, script: &str) {
+        self.stop();
+        let mut shell = Command::new("sh");
+        let shell = shell
+            .args(["-c", script])
+            .current_dir(self.directory.path());
+        assert!(shell.status().is_ok_and(|it| it.success()), "{script}");
+        self.restart();
+    }
+
     /// Starts `etcd grpc-proxy` before this server.
     #[must_use]
     pub fn grpc_proxy(&self) -> Self {

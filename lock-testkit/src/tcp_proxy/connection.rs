@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Sleep, sleep};
 
 use super::late_copy::Trap;
@@ -20,6 +20,9 @@ const READ_BYTES: usize = 1 << 16;
 /// The maximum number of reads that are on their way in each direction.
 const READS_IN_TRANSIT: usize = 4096;
 
+/// Makes the answer to the data of one read.
+type Answer = fn(&[u8]) -> Vec<u8>;
+
 /// The settings and counters that the proxy shares with its connections.
 #[derive(Default)]
 pub(super) struct Network {
@@ -28,6 +31,9 @@ pub(super) struct Network {
     queue: Mutex<WriteQueue>,
     traps: Mutex<Vec<Trap>>,
     pub(super) round_trips: AtomicUsize,
+    pub(super) bytes_from_server: AtomicUsize,
+    /// A change concerns the connections that are open at that time.
+    pub(super) answer: watch::Sender<Option<Answer>>,
 }
 
 impl Network {
@@ -125,13 +131,12 @@ impl Network {
             self.queue().push(transit)
         };
         let requests = Self::forward(from_client, to_server, intercept, served, || ());
-        let replies = Self::forward(
-            from_server,
-            to_client,
-            |_| None,
-            || self.transit(),
-            answered,
-        );
+        let count = |data: &[u8]| {
+            self.bytes_from_server
+                .fetch_add(data.len(), Ordering::SeqCst);
+            None
+        };
+        let replies = Self::forward(from_server, to_client, count, || self.transit(), answered);
         tokio::select! {
             Some(trapped) = requests => Some(trapped),
             _ = replies => None,
@@ -146,7 +151,19 @@ pub(super) async fn serve(
     mut server: TcpStream,
     link: Link,
 ) {
-    let trapped = link.carry(network.exchange(&mut client, &mut server)).await;
+    let mut answer = network.answer.subscribe();
+    let exchange = async {
+        tokio::select! {
+            trapped = network.exchange(&mut client, &mut server) => return trapped,
+            _ = answer.changed() => {}
+        }
+        let (answer, mut buffer) = ((*answer.borrow())?, vec![0; READ_BYTES]);
+        while let Ok(count @ 1..) = client.read(&mut buffer).await {
+            client.write_all(&answer(&buffer[..count])).await.ok()?;
+        }
+        None
+    };
+    let trapped = link.carry(exchange).await;
     if let Some((trap, data)) = trapped.flatten() {
         trap.keep(&data, client, server).await;
     }

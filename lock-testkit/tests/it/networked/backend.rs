@@ -1,12 +1,13 @@
 //! The client of the tiny store as a [`LockBackend`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::{
-    AcquireRequest, Attempt, BackendError, Capabilities, Holder, LockBackend, LockKey, Owner,
-    Ownership, Place, RenewRequest, Wakeup, Wakeups,
+    AcquireRequest, Attempt, BackendError, Capabilities, FencingRange, FencingToken, Grant, Holder,
+    LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
 };
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -20,7 +21,7 @@ impl LockBackend for Client {
         let (key, owner) = (request.key.clone(), request.owner.clone());
         let (place, from) = (request.place.cloned(), request.from.cloned());
         let (ttl, tokens, at_most) = (request.ttl, request.tokens, request.at_most);
-        self.call(text, from.is_none(), move |backend| {
+        let answer = self.call(text, from.is_none(), move |backend| {
             let (key, owner) = (key.clone(), owner.clone());
             let (place, from) = (place.clone(), from.clone());
             async move {
@@ -28,8 +29,15 @@ impl LockBackend for Client {
                 let request = request.with_place(place.as_ref()).with_from(from.as_ref());
                 backend.try_acquire(request.with_at_most(at_most)).await
             }
+        });
+        let is_restored = self.store.is_restored.load(Ordering::SeqCst);
+        Ok(match answer.await? {
+            Attempt::Granted(_) if is_restored && self.flaw == ClientFlaw::TrustsRestoredTokens => {
+                let second = FencingToken::new(2);
+                Attempt::Granted(Grant::new(Some(FencingRange::new(second, second))))
+            }
+            answer => answer,
         })
-        .await
     }
 
     async fn renew<'a>(

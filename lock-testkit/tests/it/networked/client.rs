@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::backend::kit::LoginPauses;
 use lock_core::{BackendError, BackendErrorKind, Moment};
 use lock_testkit::deployment::Password;
 use tokio::net::TcpStream;
@@ -38,6 +39,12 @@ pub(super) enum ClientFlaw {
     CallsUnansweredRequestsUnapplied,
     /// It still declares `merged_renewals`.
     RenewsOneByOne,
+    /// Its account may write on a read-only server, and it does not ask for the role.
+    WritesToADemotedServer,
+    /// After a restore, its tokens follow the restored data and not a clock.
+    TrustsRestoredTokens,
+    CallsAWrongPasswordTransient,
+    LogsInForEachCall,
 }
 use ClientFlaw::*;
 
@@ -52,6 +59,9 @@ pub(super) struct Client {
     working: Arc<AtomicUsize>,
     has_unfinished_login: Arc<AtomicBool>,
     password: Arc<dyn Fn() -> String + Send + Sync>,
+    /// Whether the next login may have another password.
+    has_password_source: bool,
+    pauses: LoginPauses,
     wire: Arc<AsyncMutex<Option<Wire>>>,
     pub(super) last_request: Arc<Mutex<Moment>>,
 }
@@ -63,9 +73,23 @@ impl Client {
         password: Option<Password>,
         flaw: ClientFlaw,
     ) -> Result<Self, BackendError> {
+        let client = Self::lazy(store, ports, password, flaw);
+        *client.wire.lock().await = Some(client.open().await?);
+        Ok(client)
+    }
+
+    pub(super) fn lazy(
+        store: &Arc<Store>,
+        ports: &[u16],
+        password: Option<Password>,
+        flaw: ClientFlaw,
+    ) -> Self {
+        let has_password_source = password.is_some();
         let first = password.as_ref().map(Password::get).unwrap_or_default();
         let password = password.filter(|_| flaw != ReadsThePasswordOnce);
-        let client = Self {
+        Self {
+            has_password_source,
+            pauses: LoginPauses::default(),
             store: Arc::clone(store),
             flaw,
             ports: ports.to_vec(),
@@ -74,13 +98,18 @@ impl Client {
             password: Arc::new(move || password.as_ref().map_or(first.clone(), Password::get)),
             wire: Arc::default(),
             last_request: Arc::new(Mutex::new(Moment::now())),
-        };
-        *client.wire.lock().await = Some(client.open().await?);
-        Ok(client)
+        }
+    }
+
+    async fn open(&self) -> Result<Wire, BackendError> {
+        match self.flaw {
+            LogsInForEachCall => self.log_in().await,
+            _ => self.pauses.run("tiny", self.log_in()).await,
+        }
     }
 
     /// Logs in at the primary.
-    async fn open(&self) -> Result<Wire, BackendError> {
+    async fn log_in(&self) -> Result<Wire, BackendError> {
         if self.has_unfinished_login.swap(true, Ordering::SeqCst)
             && self.flaw == WaitsForAnAbandonedLogin
         {
@@ -100,12 +129,17 @@ impl Client {
                 let mut wire = Wire::new(stream.ok()?);
                 Some((wire.ask(&login).await?, wire))
             });
-            if let Ok(Some((answer, wire))) = opened.await
-                && answer == "ok"
-            {
-                self.working.store(index, Ordering::SeqCst);
-                self.has_unfinished_login.store(false, Ordering::SeqCst);
-                return Ok(wire);
+            let is_final = !self.has_password_source && self.flaw != CallsAWrongPasswordTransient;
+            match opened.await {
+                Ok(Some((answer, wire))) if answer == "ok" => {
+                    self.working.store(index, Ordering::SeqCst);
+                    self.has_unfinished_login.store(false, Ordering::SeqCst);
+                    return Ok(wire);
+                }
+                Ok(Some((answer, _))) if answer == "refused" && is_final => {
+                    return Err(BackendError::permanent("the password is refused"));
+                }
+                _ => {}
             }
         }
         Err(match self.flaw {
@@ -137,7 +171,12 @@ impl Client {
                     *result.lock().unwrap() = Some(answer);
                 })
             }));
-            format!("run {} {text}", jobs.len() - 1)
+            let verb = if self.flaw == WritesToADemotedServer {
+                "force"
+            } else {
+                "run"
+            };
+            format!("{verb} {} {text}", jobs.len() - 1)
         };
         *self.last_request.lock().unwrap() = Moment::now();
         match self.send(&request).await {

@@ -49,6 +49,26 @@ impl Deployment for Tiny {
         Client::connect(&self.store, ports, None, self.flaw).await
     }
 
+    fn lazy_client(&self, ports: &[u16]) -> Result<Client, BackendError> {
+        Ok(Client::lazy(&self.store, ports, None, self.flaw))
+    }
+
+    async fn misconfigured_clients(&self, ports: &[u16]) -> Vec<(Client, &'static str)> {
+        self.set_password("needed").await;
+        vec![(self.lazy_client(ports).unwrap(), "password")]
+    }
+
+    fn unknown_error(_: &[u8]) -> Vec<u8> {
+        b"out of order\n".to_vec()
+    }
+
+    /// A free lock has no data but its last token.
+    async fn back_up(&self) {}
+
+    async fn restore(&self) {
+        self.store.is_restored.store(true, Ordering::SeqCst);
+    }
+
     async fn demote(&self) {
         self.store.primary.store(1, Ordering::SeqCst);
     }
@@ -69,7 +89,7 @@ impl Deployment for Tiny {
 mod no_flaw {
     lock_testkit::deployment_cases!(
         super::Tiny: connections, addresses, failover, passwords, late_copies, distance, slowness,
-        refusals, capacity, silence, latency
+        refusals, capacity, silence, latency, demotion, broken_node, restore, misconfiguration
     );
 }
 
@@ -173,4 +193,17 @@ rejections! {
     giving_up_a_renewal_that_is_on_time: Nothing WaitsBrieflyForAnswers,
         "latency::locks_outlast_a_round_trip_of_more_than_a_fifth_of_their_ttl",
         "of 30 locks are lost";
+    writing_on_a_demoted_server: Nothing WritesToADemotedServer,
+        "demotion::a_demoted_server_grants_no_lock", "a second holder";
+    keeping_a_connection_after_any_error: Nothing StaysAtADemotedServer,
+        "broken_node::a_client_leaves_a_node_that_answers_with_unknown_errors",
+        "the lock is renewed";
+    tokens_that_follow_the_data: Nothing TrustsRestoredTokens,
+        "restore::tokens_grow_after_a_restart_with_older_data", "goes back";
+    waiting_for_a_wrong_password_to_pass: Nothing CallsAWrongPasswordTransient,
+        "misconfiguration::a_wrong_setting_fails_at_once_and_is_rarely_tried_again",
+        "a wait would go on";
+    a_login_for_each_call: Nothing LogsInForEachCall,
+        "misconfiguration::a_wrong_setting_fails_at_once_and_is_rarely_tried_again",
+        "the pauses must double";
 }

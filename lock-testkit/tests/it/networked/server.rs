@@ -6,10 +6,11 @@
 //! |---|---|
 //! | `login PASSWORD` | `ok`, `refused`, or `read-only` from a server that is not the primary |
 //! | `run NUMBER TEXT` | `ok` after the job with this number has run, or `read-only` |
+//! | `force NUMBER TEXT` | `ok` after the job has run. A server that is not the primary runs it on data of its own |
 //! | `listen` | `wake` after each job that may free a lock, and `ok` or `read-only` in between |
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,6 +27,9 @@ pub(super) type Job = Arc<dyn Fn(Broken) -> Pin<Box<dyn Future<Output = ()> + Se
 
 pub(super) struct Store {
     pub(super) backend: Broken,
+    /// The data of a server that is not the primary.
+    diverged: Broken,
+    pub(super) is_restored: AtomicBool,
     pub(super) jobs: Mutex<Vec<Job>>,
     pub(super) primary: AtomicUsize,
     pub(super) password: Mutex<String>,
@@ -37,6 +41,8 @@ impl Store {
     pub(super) fn new(flaw: Flaw) -> Arc<Self> {
         Arc::new(Self {
             backend: Broken::new(flaw),
+            diverged: Broken::new(flaw),
+            is_restored: AtomicBool::new(false),
             jobs: Mutex::default(),
             primary: AtomicUsize::new(0),
             password: Mutex::default(),
@@ -68,10 +74,18 @@ impl Store {
                 ["login", password] if password != *self.password.lock().unwrap() => {
                     answer = "refused";
                 }
-                ["run", number, kind, ..] if answer == "ok" => {
+                [verb @ ("run" | "force"), number, kind, ..]
+                    if answer == "ok" || verb == "force" =>
+                {
                     let number: usize = number.parse().unwrap();
                     let job = Arc::clone(&self.jobs.lock().unwrap()[number]);
-                    job(self.backend.clone()).await;
+                    let data = if answer == "ok" {
+                        &self.backend
+                    } else {
+                        &self.diverged
+                    };
+                    job(data.clone()).await;
+                    answer = "ok";
                     if ["release", "leave"].contains(&kind) {
                         self.releases[server].send_replace(());
                     }

@@ -1,0 +1,23 @@
+//! A client leaves a node that fails in a way that it does not know.
+
+use super::Servers;
+use super::steps::*;
+
+/// The node behind the open connections answers each request with
+/// [an unknown error](super::Deployment::unknown_error), and new connections lead to a good one.
+/// The client renews its held lock, takes others, and gets wake-ups.
+pub async fn a_client_leaves_a_node_that_answers_with_unknown_errors(servers: Servers) {
+    let (client, network) = servers.proxied().await;
+    let locks = locks(&client);
+    let guard = hold_renewed(&locks).await;
+    let mut subscriber = Subscriber::new(&client).await;
+    use_all_connections(&locks).await;
+    is_renewed(&guard).await;
+
+    network.each(|proxy| proxy.answer_with(servers.0.unknown_error()));
+    is_renewed(&guard).await;
+    use_all_connections(&locks).await;
+    let other = servers.direct().await;
+    subscriber.hears(&other).await;
+    assert_entry_outlives(&other, &guard).await;
+}
