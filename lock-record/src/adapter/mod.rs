@@ -258,7 +258,8 @@ impl<S: RecordStore> ForceRelease for RecordBackend<S> {
         let all = self.store.list(prefix).await.map_err(not_applied)?;
         let span = Span::since(asked);
         if self.margin.is_some() {
-            self.clock.refresh(&self.store, None).await?;
+            // If the store's clock was set back, an older sample would make new entries look old.
+            self.clock.refresh(&self.store, Some(span.answered)).await?;
         }
         let held = all.iter().filter_map(|stored| {
             let record = record_of(stored).ok()?;

@@ -119,7 +119,9 @@ impl<S: RecordStore> RecordBackend<S> {
                 };
             }
             removed = state.entries.iter().map(|it| it.owner.clone()).collect();
-            let step = step(&mut state, self.now(is_new))?;
+            // Another program may have made the record, as Helm does with a Lease.
+            let is_first = view.record.tokens.is_none() && matches!(purpose, Purpose::Attempt);
+            let step = step(&mut state, self.now(is_first))?;
             removed.retain(|owner| state.entries.iter().all(|it| it.owner != *owner));
             if !step.is_changed {
                 // Only the store can tell whether a guess is right, and it checks only writes.

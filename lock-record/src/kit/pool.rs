@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{AbortOnDrop, Connect, Open, Reconnecting};
-use lock_core::{BackendError, Moment};
+use lock_core::{BackendError, BackendErrorKind, Moment};
 
 /// How many requests a backend sends at the same time. Each needs a connection of its own.
 pub const REQUESTS_AT_ONCE: usize = 32;
@@ -14,8 +14,8 @@ pub const REQUESTS_AT_ONCE: usize = 32;
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs `request` with the client of `pool`, on `runtime`, so that it goes on while the caller's
-/// runtime is blocked. A client whose requests stay without an answer is replaced with all its
-/// connections: otherwise each silent one would cost an operation timeout.
+/// runtime is blocked. A client whose requests stay without an answer, or fail in an unknown way,
+/// is replaced with all its connections: otherwise each silent one would cost an operation timeout.
 ///
 /// # Errors
 ///
@@ -33,13 +33,16 @@ where
     R: Future<Output = Result<T, BackendError>> + Send + 'static,
 {
     let client = pool.get().await?;
-    let pending = pool.pending_reply(&client, Moment::now());
+    let sent = Moment::now();
+    let pending = pool.pending_reply(&client, sent);
     let task = AbortOnDrop(runtime.handle().spawn(request(Arc::clone(&client))));
     let panicked = |_| Err(BackendError::unknown("the store's client has panicked"));
     let answer = task.await.unwrap_or_else(panicked);
-    // An error can be the end of the request's own time limit.
-    if answer.is_ok() {
-        pending.finish();
+    match &answer {
+        // The end of the request's own time limit is no reply.
+        Err(_) if sent.elapsed() >= REQUEST_LIMIT => drop(pending),
+        Err(error) if error.kind() != BackendErrorKind::Permanent => pending.fail(),
+        _ => pending.finish(),
     }
     answer
 }

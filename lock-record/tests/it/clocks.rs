@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
-use lock_core::{FencingToken, LockGuard, Locks, Moment, RenewalPolicy};
+use lock_core::{FencingToken, ForceRelease as _, LockGuard, Locks, Moment, RenewalPolicy};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -189,6 +189,17 @@ async fn a_store_clock_that_is_set_back_gives_no_second_holder() {
     sim.state().jump = Duration::ZERO;
     let _held = sim.process().lock("k").try_acquire().await.unwrap();
     assert!(earlier.lock("k").try_acquire().await.unwrap_err().is_busy());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_clock_that_is_set_back_hides_no_lock_from_a_list() {
+    let sim = Sim::new(USUAL, 1);
+    sim.state().jump = 3600 * SECOND;
+    let earlier = sim.backend(0);
+    earlier.sample_clock().await.unwrap();
+    sim.state().jump = Duration::ZERO;
+    let _held = sim.process().lock("k").try_acquire().await.unwrap();
+    assert_eq!(earlier.list("", 9).await.unwrap().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
