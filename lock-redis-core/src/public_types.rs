@@ -297,8 +297,8 @@ macro_rules! public_types {
 
             /// Connects.
             ///
-            /// With the feature `tracing`, a password that goes over a network without encryption
-            /// causes a warning of the target `fencelock`. If such warnings are collected, the
+            /// A password that goes over a network without encryption causes a warning. If the
+            /// feature `tracing` collects the warnings of the target `fencelock`, the
             /// server is also asked whether it
             #[doc = concat!("[may evict](", stringify!($Backend), "::may_evict) locks,")]
             /// and that causes a warning too.

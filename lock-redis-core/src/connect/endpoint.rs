@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lock_core::__plaintext_password::is_local;
 use lock_core::BackendError;
-use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Resolver};
+use lock_core::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Resolver};
 
 use crate::errors::failure::{Failure, FailureKind};
 
@@ -44,6 +44,8 @@ pub struct Endpoint<S> {
     pub connect_timeout: Duration,
     /// Gives each login its `connect_timeout`, which grows after a timeout unless the user set it.
     pub login_timeout: LoginTimeout,
+    /// Spaces the logins with a setting that cannot work.
+    pub login_pauses: LoginPauses,
     /// How long a request waits for a connection that is being opened.
     pub connection_wait: Duration,
     /// How long a reply may take.

@@ -226,6 +226,13 @@ impl Failure {
         }
     }
 
+    /// Whether the server has answered with an error that we do not know. It may come from a proxy
+    /// or a node that is broken, while its address leads to another one by now.
+    pub(crate) fn is_unknown_error(&self) -> bool {
+        let is_unknown = |text| !server_error::is_refusal(text) && !self.is_wrong_type();
+        self.server_error().is_some_and(is_unknown)
+    }
+
     /// Whether the next attempt to connect would fail in the same way.
     pub(crate) fn is_lasting(&self) -> bool {
         self.is_about_credentials()

@@ -251,7 +251,14 @@ impl<C: Client> ManagedConnection<C> {
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
         let open = pending.open;
         let result = open.unless_switched(open.connection.send_all(commands).await);
-        pending.finish(result.as_ref().err());
+        let is_unknown =
+            |reply: &Result<_, _>| reply.as_ref().is_err_and(Failure::is_unknown_error);
+        pending.finish(match &result {
+            Ok(replies) if replies.iter().all(is_unknown) => {
+                replies.first().and_then(|reply| reply.as_ref().err())
+            }
+            result => result.as_ref().err(),
+        });
         if let Ok(replies) = &result {
             let ends = |reply: &Result<_, Failure>| match reply {
                 Ok(reply) => reports_demotion(reply),
@@ -340,11 +347,13 @@ impl<'a, C: Client> PendingReply<'a, C> {
     fn finish(mut self, failure: Option<&Failure>) {
         match failure {
             Some(failure) if failure.ends_connection() => self.managed.0.discard(self.open),
-            Some(failure) if failure.kind() != FailureKind::ServerError => return,
+            Some(failure) if !failure.is_answer() => return,
             _ => self.open.end_pause(),
         }
-        if let Some(reply) = self.reply.take() {
-            reply.finish();
+        match self.reply.take() {
+            Some(reply) if failure.is_some_and(Failure::is_unknown_error) => reply.fail(),
+            Some(reply) => reply.finish(),
+            None => {}
         }
     }
 }

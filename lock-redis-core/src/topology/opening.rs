@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use lock_core::BackendError;
 
 use crate::driver::Client;
-use crate::errors::no_connection_within;
+use crate::errors::{no_connection_within, no_tls_connection_within};
 use crate::topology::connection::{ManagedConnection, OpenConnection};
 
 /// The open connection, or one that opens within the wait of a request. After that time, opening
@@ -27,5 +27,11 @@ pub(super) async fn open_for_request<C: Client>(
     let wait = endpoint.request_wait();
     // Boxed, so that the future of a request stays small.
     let opened = Box::pin(tokio::time::timeout(wait, opening)).await;
-    opened.unwrap_or_else(|_| Err(no_connection_within(server, wait)))
+    opened.unwrap_or_else(|_| {
+        Err(if endpoint.tls {
+            no_tls_connection_within(server, wait)
+        } else {
+            no_connection_within(server, wait)
+        })
+    })
 }

@@ -92,7 +92,8 @@ impl<C: Client> Server<C> {
                 no_connection_within(self, limit)
             }
         };
-        endpoint.login_timeout.run(connecting, timed_out).await
+        let login = endpoint.login_timeout.run(connecting, timed_out);
+        endpoint.login_pauses.run(self, login).await
     }
 }
 

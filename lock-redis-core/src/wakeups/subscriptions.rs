@@ -229,8 +229,12 @@ impl<C: Client> Session<'_, C> {
     /// Finds out whether the server answers and, in a cluster, whether it still has the channels:
     /// not every client library reports that a subscription has ended because its slot has moved.
     async fn check(&mut self, registry: &WakeupRegistry<C>) -> Result<(), Disconnected> {
-        // A refusal is an answer too.
-        let _ = self.subscriber.ping().await?;
+        // A refusal is an answer too, unless the node may be broken.
+        if let Err(failure) = self.subscriber.ping().await?
+            && failure.is_unknown_error()
+        {
+            return Err(failure.into());
+        }
         if self.task.node.is_some() {
             let active: Vec<_> = registry.take_active().into_iter().collect();
             self.subscribe_all(&active).await?;

@@ -1,6 +1,7 @@
 //! The conformance suite of lock-testkit on one plain server, and its deployment cases.
 
 use std::convert::Infallible;
+use std::sync::Mutex;
 
 use lock_testkit::deployment::{self, Password};
 use lock_testkit::deployment_cases;
@@ -33,7 +34,7 @@ impl<const RESP: u8> Deployment for Patient<RESP> {
 }
 
 /// One server, and clients with the default timeouts for this version of the protocol.
-struct Defaults<const RESP: u8>(RedisServer);
+struct Defaults<const RESP: u8>(Mutex<RedisServer>);
 
 impl<const RESP: u8> Defaults<RESP> {
     fn builder(ports: &[u16]) -> BackendBuilder {
@@ -45,19 +46,50 @@ impl<const RESP: u8> deployment::Deployment for Defaults<RESP> {
     type Backend = Backend;
 
     async fn start() -> Self {
-        Self(RedisServer::start())
+        Self(Mutex::new(RedisServer::start()))
     }
 
     fn ports(&self) -> Vec<u16> {
-        vec![self.0.port()]
+        vec![self.0.lock().unwrap().port()]
     }
 
     async fn client(&self, ports: &[u16]) -> Result<Backend, BackendError> {
         Self::builder(ports).connect().await
     }
 
+    fn lazy_client(&self, ports: &[u16]) -> Result<Backend, BackendError> {
+        Self::builder(ports).connect_lazy()
+    }
+
+    async fn misconfigured_clients(&self, ports: &[u16]) -> Vec<(Backend, &'static str)> {
+        let client = |url| Backend::builder(url).connect_lazy().unwrap();
+        vec![
+            (
+                client(url_at(ports[0]).replace("//", "//app:wrong@")),
+                "password",
+            ),
+            (client(url_at(ports[0]) + "/99"), "DB index"),
+        ]
+    }
+
+    fn unknown_error(requests: &[u8]) -> Vec<u8> {
+        let lines = requests.split(|byte| *byte == b'\n');
+        b"-ERR upstream failure\r\n".repeat(lines.filter(|it| it.starts_with(b"*")).count())
+    }
+
+    async fn back_up(&self) {
+        assert_eq!(self.0.lock().unwrap().cli(&["SAVE"]).text(), "OK");
+    }
+
+    async fn restore(&self) {
+        self.0.lock().unwrap().restart();
+    }
+
     async fn set_password(&self, password: &str) {
-        self.0.add_user("app", password, "~* &* +@all");
+        self.0
+            .lock()
+            .unwrap()
+            .add_user("app", password, "~* &* +@all");
     }
 
     async fn client_with_password(
@@ -71,12 +103,13 @@ impl<const RESP: u8> deployment::Deployment for Defaults<RESP> {
 }
 
 mod resp2 {
-    super::deployment_cases!(super::Defaults<2>: connections, passwords);
+    super::deployment_cases!(super::Defaults<2>: connections, passwords, broken_node);
 }
 
 mod resp3 {
     super::deployment_cases!(
-        super::Defaults<3>: connections, passwords, slowness, refusals, capacity, silence, latency
+        super::Defaults<3>: connections, passwords, slowness, refusals, capacity, silence, latency,
+        broken_node, restore, misconfiguration
     );
 }
 

@@ -94,25 +94,36 @@ fn remote() -> [String; 2] {
 
 #[tokio::test]
 async fn an_unencrypted_password_for_another_machine_is_a_warning() {
-    let [remote, _other] = &remote();
+    // A process gives each warning once, so each client has servers of its own.
+    let mut ports = Vec::new();
+    let mut remote = || {
+        ports.push(lock_testkit::server::Port::free());
+        ["127.1", "127.0.1"].map(|host| format!("{host}:{}", ports.last().unwrap().number()))
+    };
     for user in ["", "user"] {
         for scheme in ["redis", "valkey"] {
+            let [remote, _] = &remote();
             let url = format!("{scheme}://{user}:{SECRET}@{remote}");
             is_about(&warnings(Backend::connect(&url)).await, "password", remote);
         }
     }
-    let url = format!("redis://:{SECRET}@{remote}");
-    for url in configured(&format!(":{SECRET}@{remote}")) {
-        let log = warnings(async { external(&url) }).await;
-        is_about(&log, "password", remote);
+    for index in 0..configured(":a@b").len() {
+        let [remote, _] = &remote();
+        let url = &configured(&format!(":{SECRET}@{remote}"))[index];
+        is_about(&warnings(async { external(url) }).await, "password", remote);
     }
     #[cfg(feature = "cluster")]
     {
-        let nodes = [url.clone(), format!("redis://:{SECRET}@{_other}")];
+        let servers = remote();
+        let nodes = servers
+            .each_ref()
+            .map(|it| format!("redis://:{SECRET}@{it}"));
         let connecting = Backend::cluster(nodes).with_connect_timeout(SECOND);
         let log = warnings(connecting.connect()).await;
-        is_about(&log, "password", &format!("{remote}, {_other}"));
+        is_about(&log, "password", &servers.join(", "));
     }
+    let [remote, _] = &remote();
+    let url = format!("redis://:{SECRET}@{remote}");
     let connecting = Backend::sentinel([url, format!("redis://{}", closed())], "x");
     let connecting = connecting.with_connect_timeout(SECOND).connect();
     is_about(&warnings(connecting).await, "password", remote);

@@ -41,10 +41,12 @@ impl deployment::Deployment for Sentinels {
         // A replica that is linked would pass the wake-ups of the new primary on.
         let unlinked = new.cli(&["ACL", "SETUSER", "replication", "off"]);
         assert_eq!(unlinked.text(), "OK");
+        // A former primary accepts writes until the sentinels reach it.
+        old.cli(&["CONFIG", "SET", "replica-read-only", "no"]);
         // The sentinels would do this only after ten seconds, and close all connections.
         let demoted = old.cli(&["REPLICAOF", "127.0.0.1", &new.port().to_string()]);
         assert!(demoted.text().starts_with("OK"), "{demoted:?}");
     }
 }
 
-deployment_cases!(Sentinels: addresses, failover);
+deployment_cases!(Sentinels: addresses, failover, demotion);
