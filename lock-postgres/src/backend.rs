@@ -48,9 +48,10 @@ impl PostgresBackend {
     /// migration of its own.
     pub const MIGRATION: &'static str = table::MIGRATION;
 
-    /// The statement that checks a lock in a transaction, for clients that
-    /// [`begin_checked`](Self::begin_checked) does not take. Its parameters are the key as bytes
-    /// and the fencing token as a 64-bit integer. It uses the table that `search_path` finds.
+    /// The statement that checks a lock in a transaction, for a program that has only the key and
+    /// the fencing token. With a guard, use [`check_statement`](Self::check_statement). Its
+    /// parameters are the key as bytes and the token as a 64-bit integer. It uses the table that
+    /// `search_path` finds.
     ///
     /// It raises an error (SQLSTATE 22P02) if the lock is not held with this token. Otherwise the
     /// next holder waits for the end of the transaction. Above `READ COMMITTED` it must be the

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lock_core::{BackendError, LockError, LockGuard, LossHandle, LossReason, Term};
+use lock_core::{
+    BackendError, BackendErrorKind, CheckStatement, LockError, LockGuard, LossHandle, Term,
+};
 use tokio_postgres::{Client, IsolationLevel, Transaction};
 
 use crate::backend::PostgresBackend;
@@ -10,8 +12,9 @@ use crate::client::{failure, query};
 use crate::statement::Argument::Number;
 use crate::statement::{self, Layout, Preamble};
 
-/// The lock that [`begin_checked`](PostgresBackend::begin_checked) checks, with settings for the
-/// transaction. `&guard` and `&term` convert to it.
+/// The lock that [`begin_checked`](PostgresBackend::begin_checked) or
+/// [`check_statement`](PostgresBackend::check_statement) checks, with settings for the transaction.
+/// `&guard` and `&term` convert to it.
 ///
 /// ```
 /// # use lock_postgres::lock_core::LockGuard;
@@ -84,6 +87,12 @@ impl From<&LockGuard> for LockCheck {
 impl From<&Term> for LockCheck {
     fn from(term: &Term) -> Self {
         Self::new(term.loss())
+    }
+}
+
+impl From<LossHandle> for LockCheck {
+    fn from(lock: LossHandle) -> Self {
+        Self::new(lock)
     }
 }
 
@@ -177,28 +186,16 @@ impl PostgresBackend {
         lock: impl Into<LockCheck>,
     ) -> Result<S::Transaction, LockError> {
         let check = lock.into();
-        let (lock, key) = (&check.lock, check.lock.key());
-        let unsupported = |what| {
-            let error = BackendError::new(lock_core::BackendErrorKind::Unsupported, what);
-            LockError::from_backend(key, error)
-        };
-        lock.check()?;
-        let token = lock
-            .fencing_token()
-            .and_then(|token| token.get().try_into().ok());
-        let token = token.ok_or_else(|| unsupported("checking a lock without a fencing token"))?;
-        let arguments = [key.into(), Number(token), Number(check.idle_milliseconds())];
-        let text = self
-            .store
-            .database
-            .text(&statement::CHECKED, Layout::Unmigrated);
+        let (statement, key) = (self.statement_for(&check)?, check.lock.key());
         let checked = async {
             let mut transaction = source.begin().await?;
             if let Some(set_isolation) = check.set_isolation() {
                 S::ask(&mut transaction, set_isolation).await?;
             }
-            let text = text.with_arguments(Preamble::None, &arguments);
-            Ok((S::ask(&mut transaction, &text).await?, transaction))
+            Ok((
+                S::ask(&mut transaction, statement.sql()).await?,
+                transaction,
+            ))
         };
         let (answer, transaction) = checked.await.map_err(|error: BackendError| {
             // The transaction has not written anything.
@@ -209,12 +206,52 @@ impl PostgresBackend {
                 .unwrap_or(error);
             LockError::from_backend(key, error)
         })?;
-        match answer.as_deref() {
-            Some("held") => lock.check().map(|()| transaction),
-            // Another holder could take the place of one that is lost during its transaction.
-            Some("counted") => Err(unsupported("checking a semaphore in a transaction")),
-            Some("taken") => Err(LockError::lost(key, LossReason::Taken)),
-            _ => Err(LockError::lost(key, LossReason::Absent)),
+        statement.verdict(answer.as_deref().unwrap_or("absent"))?;
+        Ok(transaction)
+    }
+
+    /// Returns the two halves of [`begin_checked`](Self::begin_checked) for any other client, such
+    /// as diesel or sea-orm: the statement, and the verdict on its answer. The statement has the
+    /// same effects, including the idle limit.
+    ///
+    /// Run it **first in the transaction**. Above `READ COMMITTED`, an older snapshot can let it
+    /// pass after a release. Set the isolation level with your client when you begin.
+    ///
+    /// ```no_run
+    /// # use lock_postgres::{PostgresBackend, lock_core::LockGuard, tokio_postgres::Client};
+    /// # async fn doc(backend: PostgresBackend, mut client: Client, guard: LockGuard)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let transaction = client.transaction().await?;
+    /// let check = backend.check_statement(&guard)?;
+    /// check.verdict(transaction.query_one(check.sql(), &[]).await?.get("verdict"))?;
+    /// transaction.execute("UPDATE account SET balance = balance + 1", &[]).await?;
+    /// transaction.commit().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Lost`] if the lock is known to be lost.
+    /// - [`LockError::Unsupported`] for a lock without a fencing token, and for
+    ///   [`LockCheck::with_isolation`].
+    pub fn check_statement(&self, lock: impl Into<LockCheck>) -> Result<CheckStatement, LockError> {
+        let check = lock.into();
+        if check.isolation.is_some() {
+            let what = "an isolation level in a statement; set it when you begin the transaction";
+            let error = BackendError::new(BackendErrorKind::Unsupported, what);
+            return Err(LockError::from_backend(check.lock.key(), error));
         }
+        self.statement_for(&check)
+    }
+
+    fn statement_for(&self, check: &LockCheck) -> Result<CheckStatement, LockError> {
+        CheckStatement::new(check.lock.clone(), |token| {
+            // A greater token is from another store, and matches no row.
+            let token = token.get().try_into().unwrap_or(-1);
+            let (key, idle) = (check.lock.key(), check.idle_milliseconds());
+            let database = &self.store.database;
+            let text = database.text(&statement::CHECKED, Layout::Unmigrated);
+            text.with_arguments(Preamble::None, &[key.into(), Number(token), Number(idle)])
+        })
     }
 }

@@ -50,6 +50,19 @@ impl Failure {
         matches!(self, Self::Refused(refusal) if refusal.code == code)
     }
 
+    /// Whether the error says nothing about the statement, the user or other transactions. The
+    /// server may be broken then, and its address may lead to another one by now.
+    pub(crate) fn blames_server(&self) -> bool {
+        // The classes for data, constraints, transactions, prepared statements, schemas, syntax
+        // and permissions, resources, limits, the state of an object, and cancellations.
+        const UNDERSTOOD: [&str; 11] = [
+            "22", "23", "25", "26", "3F", "40", "42", "53", "54", "55", "57",
+        ];
+        let is_understood =
+            |it: &Refusal| UNDERSTOOD.iter().any(|class| it.code.starts_with(class));
+        matches!(self, Self::Refused(refusal) if !is_understood(refusal))
+    }
+
     /// Whether another transaction has locked or changed the row or the table. Nothing was changed.
     pub(crate) fn is_conflict(&self) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.is_conflict())

@@ -21,7 +21,7 @@
 //! | `sqlx-0_8`, `sqlx-0_9` | `PostgresBackend::from_sqlx`, and `begin_checked` on a pool of sqlx |
 //! | `tls` | TLS for URLs, with rustls and the crypto provider that the program installs |
 //! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
-//! | `tracing` | warnings as events, also if a password is sent without encryption |
+//! | `tracing` | warnings as events, and not on standard error |
 //!
 //! # Finding your way in the code
 //!

@@ -167,6 +167,7 @@ impl Connector {
             hints.push("ends in a space".to_owned());
         }
         self.open_addresses(&host).await.map_err(|error| {
+            let error = without_misplaced_password(error, host.get_user());
             if hints.is_empty() || error.known_cause() != Some(BackendErrorCause::Credentials) {
                 return error;
             }
@@ -335,6 +336,22 @@ impl fmt::Display for Connector {
         }
         f.write_str(&names.join(", "))
     }
+}
+
+/// The server repeats the name of a user that it refuses. With an encoded colon, as in
+/// `user%3Apassword@host`, that name contains the password.
+fn without_misplaced_password(error: BackendError, user: Option<&str>) -> BackendError {
+    let is_from_server = error.source().is_some_and(|source| {
+        let source = source.downcast_ref::<tokio_postgres::Error>();
+        source.is_some_and(|it| it.as_db_error().is_some())
+    });
+    if !is_from_server || !user.is_some_and(|user| user.contains(':')) {
+        return error;
+    }
+    let text = "the server refuses the login of a user with a colon in its name";
+    BackendError::new(error.kind(), text)
+        .with_cause(error.known_cause())
+        .with_advice("in a URL, write the colon before the password as it is, and not as %3A")
 }
 
 /// The hosts that may be sent a password without encryption.

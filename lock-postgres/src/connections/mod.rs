@@ -129,8 +129,10 @@ impl Connections {
             session: &session,
         };
         let answer = output(self.spawn(request(Arc::clone(&session)))).await;
-        if let Some(pending) = waiting.pending.take() {
-            pending.finish();
+        match waiting.pending.take() {
+            Some(pending) if answer.as_ref().is_err_and(Failure::blames_server) => pending.fail(),
+            Some(pending) => pending.finish(),
+            None => {}
         }
         answer
     }

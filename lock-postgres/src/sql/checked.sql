@@ -10,7 +10,7 @@ SELECT coalesce(
   ),
   (SELECT 'taken' FROM :table WHERE key = $1 AND owner IS NOT NULL AND ends > clock_timestamp()),
   'absent'
-), CASE WHEN $3 > 0 THEN set_config('idle_in_transaction_session_timeout', least($3, nullif(
+) AS verdict, CASE WHEN $3 > 0 THEN set_config('idle_in_transaction_session_timeout', least($3, nullif(
   date_part('epoch', current_setting('idle_in_transaction_session_timeout')::interval) * 1000, 0
 )::bigint)::text, true) END,
 -- A holder that freezes while an answer is on its way is not idle, but it stops reading.

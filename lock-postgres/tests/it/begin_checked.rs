@@ -232,3 +232,50 @@ async fn attempts_do_not_wait_for_rows_that_transactions_have_checked() {
     }
     round_trip(&backend).await;
 }
+
+#[tokio::test]
+async fn any_client_runs_the_statement_in_the_schema_of_the_locks_with_its_idle_limit() {
+    let server = unmigrated_server();
+    server.sql("CREATE SCHEMA other");
+    let backend = lock_postgres::PostgresBackend::connect(server.url())
+        .await
+        .unwrap();
+    let backend = backend.with_schema("other").unwrap();
+    backend.create_table().await.unwrap();
+    let lock = Locks::new(backend.clone())
+        .lock("k")
+        .with_ttl(4 * SECOND)
+        .with_wait(TTL);
+    let lock = lock.with_renewal(lock_core::RenewalPolicy::never());
+    let guard = lock.acquire().await.unwrap();
+    let (check, mut client) = (
+        backend.check_statement(&guard).unwrap(),
+        connect(&server.url()).await,
+    );
+
+    // The holder freezes after its check. The server ends its session, and the lock goes on.
+    let frozen = client.transaction().await.unwrap();
+    let row = frozen.query_one(check.sql(), &[]).await.unwrap();
+    check.verdict(row.get("verdict")).unwrap();
+    let rival = Locks::new(backend.clone()).lock(guard.key().as_str());
+    let next = rival.with_wait(TTL).acquire().await.unwrap();
+    frozen.commit().await.unwrap_err();
+
+    // The holder was paused before its check.
+    let error = check
+        .verdict(server.sql(check.sql()).split('|').next().unwrap())
+        .unwrap_err();
+    assert!(
+        matches!(
+            error,
+            LockError::Lost {
+                reason: LossReason::Taken,
+                ..
+            }
+        ),
+        "{error}"
+    );
+    let serializable = LockCheck::from(&next).with_isolation(IsolationLevel::Serializable);
+    let error = backend.check_statement(serializable).unwrap_err();
+    assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+}

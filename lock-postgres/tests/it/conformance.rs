@@ -50,6 +50,42 @@ impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
         PostgresBackend::connect(url("postgres", ports)).await
     }
 
+    fn lazy_client(&self, ports: &[u16]) -> Result<PostgresBackend, BackendError> {
+        PostgresBackend::builder(url("postgres", ports)).connect_lazy()
+    }
+
+    async fn misconfigured_clients(&self, ports: &[u16]) -> Vec<(PostgresBackend, &'static str)> {
+        self.set_password("right").await;
+        let client = |url| PostgresBackend::builder(url).connect_lazy().unwrap();
+        vec![
+            (client(url("app:wrong", ports)), "password"),
+            #[cfg(feature = "tls-ring")]
+            (client(url("postgres", ports) + "?sslmode=require"), "TLS"),
+        ]
+    }
+
+    /// Each `Query` and each `Sync` gets an `ErrorResponse` and a `ReadyForQuery`.
+    fn unknown_error(mut requests: &[u8]) -> Vec<u8> {
+        let mut answers = Vec::new();
+        while let Some(([kind, length @ ..], _)) = requests.split_first_chunk::<5>() {
+            if matches!(kind, b'Q' | b'S') {
+                answers.extend(b"E\0\0\0\x1bSERROR\0CZZ999\0Mbroken\0\0Z\0\0\0\x05I");
+            }
+            let end = 1 + u32::from_be_bytes(*length) as usize;
+            requests = requests.get(end..).unwrap_or_default();
+        }
+        answers
+    }
+
+    async fn back_up(&self) {
+        self.0[0].sql("CREATE TABLE backup AS TABLE fencelock");
+    }
+
+    async fn restore(&self) {
+        self.0[0].sql("DELETE FROM fencelock; INSERT INTO fencelock TABLE backup");
+        self.0[0].cut_connections();
+    }
+
     async fn demote(&self) {
         self.0[0].switch_over_to(&self.0[1]);
     }
@@ -72,10 +108,22 @@ impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
 mod one_server {
     super::deployment_cases!(
         super::Servers<false>: connections, addresses, passwords, late_copies, distance, slowness,
-        refusals, capacity, silence, latency
+        refusals, capacity, silence, latency, broken_node, restore, misconfiguration
     );
 }
 
 mod with_a_standby {
-    super::deployment_cases!(super::Servers<true>: failover);
+    super::deployment_cases!(super::Servers<true>: failover, demotion);
+}
+
+#[tokio::test]
+async fn a_password_behind_an_encoded_colon_is_in_no_error() {
+    let server = PostgresServer::start();
+    let url = url("app%3Ahunter2", &[server.port()]);
+    let error = PostgresBackend::connect(url).await.unwrap_err();
+    let printed = format!("{error} {error:?}");
+    assert!(
+        printed.contains("%3A") && !printed.contains("hunter2"),
+        "{printed}"
+    );
 }

@@ -25,7 +25,11 @@ async fn server_without_its_standby() -> PostgresServer {
 
 /// Tries five new locks a second, for 20 s, or for a minute with `FENCELOCK_LONG`. The short ttl of
 /// the usual run makes connections time out three times as often.
-async fn assert_sessions_are_bounded(server: &PostgresServer, backend: &PostgresBackend) {
+async fn assert_sessions_are_bounded(
+    server: &PostgresServer,
+    backend: &PostgresBackend,
+    most: i64,
+) {
     let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
     let (ttl, count) = if is_long { (30, 300) } else { (3, 100) };
     let (observer, mut callers) = (connect(&server.url()).await, JoinSet::new());
@@ -37,15 +41,35 @@ async fn assert_sessions_are_bounded(server: &PostgresServer, backend: &Postgres
         callers.spawn(async move { lock.try_acquire().await.unwrap_err() });
         sleep(SECOND / 5).await;
         let sessions: i64 = observer.query_one(sessions, &[]).await.unwrap().get(0);
-        assert!(sessions <= 12, "{sessions} sessions after {number} locks");
+        assert!(sessions <= most, "{sessions} sessions after {number} locks");
     }
     for error in callers.join_all().await {
         assert!(error.is_retryable() && !error.is_busy(), "{error}");
     }
 }
 
+/// Renewals go on connecting while other requests do not, and they have a limit too.
+#[tokio::test]
+async fn sessions_are_bounded_while_the_renewals_of_many_locks_get_stuck() {
+    let (server, backend) = server_and_client().await;
+    let (locks, mut guards) = (Locks::new(backend.clone()), Vec::new());
+    for seconds in 3..30 {
+        let lock = locks.lock(("held", seconds)).with_ttl(seconds * SECOND);
+        guards.push(lock.acquire().await.unwrap());
+    }
+    server.sql("ALTER SYSTEM SET synchronous_standby_names = missing");
+    server.sql("SELECT pg_reload_conf()");
+    let is_stuck = async || {
+        let lock = locks.lock("probe").with_ttl(3 * SECOND);
+        drop(lock.try_acquire().await);
+        server.sql(&format!("SELECT count(*) {WAITING}")) != "0"
+    };
+    lock_testkit::eventually("commits wait for the standby", is_stuck).await;
+    assert_sessions_are_bounded(&server, &backend, 15).await;
+}
+
 async fn outlasts_a_missing_standby(server: &PostgresServer, backend: PostgresBackend) {
-    assert_sessions_are_bounded(server, &backend).await;
+    assert_sessions_are_bounded(server, &backend, 12).await;
     server.sql(&format!("SELECT pg_terminate_backend(pid) {WAITING}"));
     let is_served = async || lock(&backend).status().await.is_ok();
     lock_testkit::eventually("the client connects again", is_served).await;
@@ -58,7 +82,7 @@ async fn outlasts_a_locked_table(server: &PostgresServer, backend: PostgresBacke
         .batch_execute("BEGIN; LOCK fencelock")
         .await
         .unwrap();
-    assert_sessions_are_bounded(server, &backend).await;
+    assert_sessions_are_bounded(server, &backend, 12).await;
     drop(blocker);
     assert!(lock(&backend).acquire().await.unwrap().is_held());
 }
