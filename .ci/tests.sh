@@ -23,6 +23,13 @@ nemesis_on_mysql() {
     nemesis mysql
 }
 
+# Galera, and the login plugin ed25519.
+mariadb_plugins() {
+    scripts/need /usr/sbin/mariadbd mariadb-server-core mariadb
+    use_servers 'mariadb-plugins FENCELOCK_MARIADB_PLUGINS'
+    PATH=$PATH:$PWD/scripts scripts/test --all --only=lock-mysql --test it plugins::
+}
+
 # batches always | never: each request to Redis is in a batch, or none.
 batches() {
     export FENCELOCK_BATCHES=$1 FENCELOCK_NEMESIS_SECONDS=20

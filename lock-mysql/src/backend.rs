@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::BackendError;
-use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Reconnecting, warn};
+use lock_core::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Reconnecting};
+use lock_core::backend::{SharedRuntime, plaintext_password};
 use lock_record::RecordBackend;
 
-use crate::handshakes::Handshakes;
 use crate::login::{LOGIN_TIMEOUT, Login};
 use crate::pool::Server;
 use crate::store::Rows;
@@ -20,7 +19,7 @@ use crate::url::{Mode, Url};
 /// A lock backend on MySQL or MariaDB: see the [`guide`](crate::guide). Clones share their
 /// connections.
 #[derive(Debug, Clone)]
-pub struct MysqlBackend(Arc<RecordBackend<Rows>>);
+pub struct MysqlBackend(pub(crate) Arc<RecordBackend<Rows>>);
 
 lock_record::forward_backend!(MysqlBackend);
 
@@ -126,16 +125,14 @@ impl MysqlBackendBuilder {
         let (url, credentials) = (Url::parse(&self.url)?, self.credentials);
         let has_password = credentials.is_some() || !url.password.is_empty();
         if has_password && !url.is_local() && url.tls.mode < Mode::Required {
-            warn(&format!(
-                "the password for {url} is not protected: add ssl-mode=required, and ssl-ca for a \
-                 private CA"
-            ));
+            let advice = "add ssl-mode=required, and ssl-ca for a private CA";
+            plaintext_password::warn(&[url.server.to_string()], advice);
         }
         let login = Login {
             url,
             credentials,
             timeout: LoginTimeout::growing(LOGIN_TIMEOUT),
-            handshakes: Handshakes::default(),
+            pauses: LoginPauses::counting_handshakes(),
         };
         login.tls()?;
         let no_thread = || BackendError::transient("the system has no thread left");

@@ -19,13 +19,13 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Whether another connection may do better, because the address may lead to another server by
-    /// now. That is also so after an error that we do not know.
-    pub(crate) const fn ends_connection(&self) -> bool {
-        match self {
-            Self::Refused(code) => is_read_only(*code) || matches!(meaning(*code), (Unknown, ..)),
-            Self::Other(_) => false,
-        }
+    pub(crate) const fn is_read_only(&self) -> bool {
+        matches!(self, Self::Refused(code) if is_read_only(*code))
+    }
+
+    /// Whether the server may be broken. Its address may lead to another one by now.
+    pub(crate) const fn is_unknown(&self) -> bool {
+        matches!(self, Self::Refused(code) if matches!(meaning(*code), (Unknown, ..)))
     }
 
     /// A deadlock: another client has written the row.

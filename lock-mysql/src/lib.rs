@@ -16,9 +16,9 @@
 //! | `url`, `error` | URLs, and what an error means |
 
 mod backend;
+mod check;
 mod diagnosis;
 mod error;
-mod handshakes;
 mod login;
 mod pool;
 mod store;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::{
-    CredentialsSource, LoginTimeout, Resolver, first_to_answer, invalid_url,
+    CredentialsSource, LoginPauses, LoginTimeout, Resolver, first_to_answer, invalid_url,
 };
 use lock_core::{BackendError, BackendErrorKind};
 use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin as _, Context};
@@ -18,7 +18,6 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
 use crate::error::{Failure, READ_ONLY};
-use crate::handshakes::Handshakes;
 use crate::tls::{self, Tls};
 use crate::url::{Mode, Url};
 use crate::wire::{Stream, Wire, unexpected};
@@ -50,7 +49,7 @@ pub(crate) struct Login {
     pub(crate) url: Url,
     pub(crate) credentials: Option<CredentialsSource>,
     pub(crate) timeout: LoginTimeout,
-    pub(crate) handshakes: Handshakes,
+    pub(crate) pauses: LoginPauses,
 }
 
 impl Login {
@@ -65,7 +64,7 @@ impl Login {
     }
 
     pub(crate) async fn open(&self) -> Result<Wire, BackendError> {
-        self.handshakes.run(self.log_in()).await
+        self.pauses.run(&self.url, self.log_in()).await
     }
 
     async fn log_in(&self) -> Result<Wire, BackendError> {

@@ -103,7 +103,7 @@ impl fmt::Display for Server {
 pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result<Reply, Failure> {
     let (pool, (caller, reply)) = (server.get().await?, oneshot::channel());
     let sent = Moment::now();
-    let _watch = SilenceWatch {
+    let mut watch = SilenceWatch {
         pending: Some(server.pending_reply(&pool, sent)),
         sent,
         pool: &pool,
@@ -120,8 +120,12 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
     let _ = pool.requests.send((text, caller));
     let not_sent = |_| Err(BackendError::transient("the connection has ended").into());
     let reply = reply.await.unwrap_or_else(not_sent);
-    if reply.as_ref().is_err_and(Failure::ends_connection) {
+    if reply.as_ref().is_err_and(Failure::is_read_only) {
         server.discard(&pool);
+    } else if reply.as_ref().is_err_and(Failure::is_unknown)
+        && let Some(pending) = watch.pending.take()
+    {
+        pending.fail();
     }
     reply
 }

@@ -16,7 +16,7 @@ use crate::url::Url;
 use crate::wire::Reply;
 
 /// The start of the statement. Unlike `UNIX_TIMESTAMP`, it does not depend on the time zone.
-const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
+pub(crate) const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
 /// Zero, or an overflow error if the server is read-only. Every write adds it to its version,
 /// because `read_only` does not stop an administrator, who would grant locks on a former primary.
@@ -246,7 +246,7 @@ fn stamp(micros: &str) -> Result<Stamp, BackendError> {
     })
 }
 
-struct Hex<'a>(&'a str);
+pub(crate) struct Hex<'a>(pub(crate) &'a str);
 
 impl Display for Hex<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use lock_core::BackendError;
 use lock_core::backend::kit::{HostPort, UrlParts, invalid_url};
+use lock_core::backend::plaintext_password;
 
 /// The schemes, without the `jdbc:` before them and the `+driver` of SQLAlchemy after them.
 const SCHEMES: [&str; 4] = ["mysql", "mariadb", "mysql2", "trilogy"];
@@ -164,11 +165,7 @@ impl Url {
     }
 
     pub(crate) fn is_local(&self) -> bool {
-        let host = &self.server.host;
-        let is_loopback = host
-            .parse()
-            .is_ok_and(|it: std::net::IpAddr| it.is_loopback());
-        self.socket.is_some() || host == "localhost" || is_loopback
+        self.socket.is_some() || plaintext_password::is_local(&self.server.host)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::future::ready;
 use std::net::Ipv4Addr;
+use std::sync::Mutex;
 
 use lock_core::{BackendError, Owner};
 use lock_mysql::MysqlBackend;
@@ -14,7 +15,8 @@ use lock_testkit::tcp_proxy::TcpProxy;
 use crate::support::{SHARED, start, url};
 
 deployment_cases!(
-    OneServer: connections, late_copies, distance, slowness, passwords, refusals, capacity, silence
+    OneServer: connections, late_copies, distance, slowness, passwords, refusals, capacity, silence,
+    broken_node, misconfiguration
 );
 
 /// The shared server, and the name of a user for this case.
@@ -34,6 +36,21 @@ impl Deployment for OneServer {
 
     async fn client(&self, ports: &[u16]) -> Result<MysqlBackend, BackendError> {
         MysqlBackend::connect(url(ports[0])).await
+    }
+
+    async fn misconfigured_clients(&self, ports: &[u16]) -> Vec<(MysqlBackend, &'static str)> {
+        let url = url(ports[0]);
+        let client = |url| MysqlBackend::builder(url).connect_lazy().unwrap();
+        vec![
+            (client(url.replace("secret", "wrong")), "password"),
+            #[cfg(feature = "tls-ring")]
+            (client(url.replace("disabled", "required")), "TLS"),
+        ]
+    }
+
+    /// A connection has one statement at a time. The error is 4999.
+    fn unknown_error(_: &[u8]) -> Vec<u8> {
+        b"\x0f\0\0\x01\xff\x87\x13#HY000broken".to_vec()
     }
 
     async fn set_password(&self, password: &str) {
@@ -58,7 +75,7 @@ impl Deployment for OneServer {
     }
 }
 
-/// Two servers behind one address.
+/// Two servers behind one address. `read_only` does not stop the account of the clients.
 struct Switched([MysqlServer; 2], TcpProxy);
 
 impl Deployment for Switched {
@@ -66,6 +83,7 @@ impl Deployment for Switched {
 
     async fn start() -> Self {
         let servers = [start(), start()];
+        servers[0].sql("GRANT ALL ON *.* TO app");
         let proxy = TcpProxy::start(servers[0].port());
         Self(servers, proxy)
     }
@@ -90,5 +108,42 @@ impl Deployment for Switched {
 }
 
 mod switched {
-    lock_testkit::deployment_cases!(super::Switched: failover);
+    lock_testkit::deployment_cases!(super::Switched: failover, demotion);
+}
+
+struct Restored(Mutex<MysqlServer>);
+
+impl Deployment for Restored {
+    type Backend = MysqlBackend;
+
+    async fn start() -> Self {
+        Self(Mutex::new(start()))
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![self.0.lock().unwrap().port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<MysqlBackend, BackendError> {
+        MysqlBackend::connect(url(ports[0])).await
+    }
+
+    fn lazy_client(&self, ports: &[u16]) -> Result<MysqlBackend, BackendError> {
+        MysqlBackend::builder(url(ports[0])).connect_lazy()
+    }
+
+    async fn back_up(&self) {
+        let server = self.0.lock().unwrap();
+        server.sql("USE shop; CREATE TABLE backup AS SELECT * FROM fencelock");
+    }
+
+    async fn restore(&self) {
+        let mut server = self.0.lock().unwrap();
+        server.sql("USE shop; REPLACE fencelock SELECT * FROM backup");
+        server.restart();
+    }
+}
+
+mod restored {
+    lock_testkit::deployment_cases!(super::Restored: restore);
 }

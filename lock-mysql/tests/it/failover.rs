@@ -81,7 +81,12 @@ async fn a_client_leaves_a_node_that_answers_with_an_unknown_error() {
          SIGNAL SQLSTATE '45000' SET MYSQL_ERRNO = 4999",
     );
     address.redirect((Ipv4Addr::LOCALHOST, good.port()).into());
-    let _guard = locks.lock("k").acquire().await.unwrap();
+    let _guard = locks
+        .lock("k")
+        .with_wait(60 * SECOND)
+        .acquire()
+        .await
+        .unwrap();
     assert_eq!(good.sql("SELECT name FROM shop.fencelock"), "k");
 }
 

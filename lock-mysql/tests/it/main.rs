@@ -7,11 +7,13 @@
     reason = "tests"
 )]
 
+mod check;
 mod conformance;
 mod deployment;
 mod failover;
 mod latency;
 mod operations;
+mod plugins;
 mod settings;
 mod support;
 #[cfg(feature = "tls-ring")]

@@ -1,0 +1,68 @@
+//! The check of a lock in a transaction of the application.
+
+use lock_core::backend::UNLIMITED;
+use lock_core::{CheckStatement, LockError, LossHandle};
+
+use crate::backend::MysqlBackend;
+use crate::table::{Hex, NOW};
+
+impl MysqlBackend {
+    /// Returns the statement that checks a lock in a transaction of any client. `lock` is
+    /// `guard.loss()` or `term.loss()`.
+    ///
+    /// If the verdict is `Ok`, no other holder gets the lock before the transaction ends. For a
+    /// reader, no writer gets it. The transaction must be on the server of the locks.
+    ///
+    /// Run it **just before `COMMIT`**. It locks the row, so renewals and the release wait too.
+    ///
+    /// **Warning:** a holder that freezes after the check blocks the lock until its session ends.
+    /// The [guide](crate::guide#check-a-lock-in-your-transaction) says what to set.
+    ///
+    /// ```no_run
+    /// # use lock_core::LockGuard;
+    /// # use lock_mysql::MysqlBackend;
+    /// # type Error = Box<dyn std::error::Error>;
+    /// # struct Transaction;
+    /// # impl Transaction {
+    /// #     async fn execute(&self, _: &str) -> Result<(), Error> { Ok(()) }
+    /// #     async fn query_text(&self, _: &str) -> Result<String, Error> { Ok(String::new()) }
+    /// #     async fn commit(self) -> Result<(), Error> { Ok(()) }
+    /// # }
+    /// # async fn doc(backend: MysqlBackend, transaction: Transaction, guard: LockGuard)
+    /// # -> Result<(), Error> {
+    /// transaction.execute("UPDATE account SET balance = balance + 1").await?;
+    /// let check = backend.check_statement(guard.loss())?;
+    /// check.verdict(&transaction.query_text(check.sql()).await?)?;
+    /// transaction.commit().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] if the lock is known to be lost, and [`LockError::Unsupported`] if it
+    /// has no fencing token.
+    pub fn check_statement(&self, lock: LossHandle) -> Result<CheckStatement, LockError> {
+        let table = &self.0.store().table;
+        let database = table.url().database.replace('`', "``");
+        let name = Hex(lock.key().as_str()).to_string();
+        let field = |path| format!("JSON_EXTRACT(CONVERT(record USING utf8mb4), '$.{path}')");
+        let number = |path| format!("CAST({} AS UNSIGNED)", field(path));
+        let (first, last) = (number("tokens[0]"), number("tokens[1]"));
+        // An exclusive holder has no limit in the record. With readers, all limits are the same.
+        let limits = format!(
+            "REPLACE({}, '{UNLIMITED}', '')",
+            field("holders[*].at_most")
+        );
+        CheckStatement::new(lock, |token| {
+            let token = token.get();
+            // `MAX` makes a row also if the lock has none.
+            format!(
+                "SELECT IFNULL(MAX(CASE WHEN ends <= {NOW} OR JSON_LENGTH({}) = 0 THEN 'absent' \
+                 WHEN NOT IFNULL({token} BETWEEN {first} AND {last}, FALSE) THEN 'taken' \
+                 WHEN {limits} REGEXP '[0-9]' THEN 'counted' ELSE 'held' END), 'absent') AS verdict \
+                 FROM `{database}`.{table} WHERE name = {name} LOCK IN SHARE MODE",
+                field("holders")
+            )
+        })
+    }
+}
