@@ -26,6 +26,7 @@ impl Folder {
         Directory {
             path: self.beginning(lock.as_str()) + "/",
             queue: None,
+            reach: Reach::All,
         }
     }
 
@@ -56,6 +57,18 @@ pub(crate) struct Directory {
     path: String,
     /// `None` for an operation that ignores the queue.
     queue: Option<String>,
+    reach: Reach,
+}
+
+/// The part of the queue that a read returns. It always has all keys of the directory itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Reach {
+    All,
+    /// The waiters that have entered in this revision or earlier.
+    Before(i64),
+    /// The last two: a waiter that has just entered, and the one before it.
+    Last,
+    Keys(Vec<Vec<u8>>),
 }
 
 impl Directory {
@@ -67,8 +80,13 @@ impl Directory {
         self.queue.is_some()
     }
 
-    pub(crate) fn prefixes(&self) -> impl Iterator<Item = &String> {
-        self.queue.iter().chain([&self.path])
+    pub(crate) fn with_reach(self, reach: Reach) -> Self {
+        Self { reach, ..self }
+    }
+
+    /// The prefix of the queue, and the part of it to read.
+    pub(crate) fn queue(&self) -> Option<(&[u8], &Reach)> {
+        Some((self.queue.as_ref()?.as_bytes(), &self.reach))
     }
 
     /// The beginning of our keys.
@@ -84,8 +102,8 @@ impl Directory {
 
     /// All keys that a waiter with this lease can have.
     pub(crate) fn waiter_keys(&self, lease: i64) -> impl Iterator<Item = Vec<u8>> {
-        self.prefixes()
-            .map(move |it| format!("{it}{lease:x}").into())
+        let prefixes = self.queue.iter().chain([&self.path]);
+        prefixes.map(move |it| format!("{it}{lease:x}").into())
     }
 
     /// The slot of an entry is less than its limit of holders. So an exclusive lock has slot 0.

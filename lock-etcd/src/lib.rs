@@ -18,7 +18,7 @@
 //! |---|---|
 //! | `tls` | `etcds://`, with rustls and the crypto provider that the program installs |
 //! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
-//! | `tracing` | a warning if a password is sent without encryption |
+//! | `tracing` | warnings as events, and not on standard error |
 //!
 //! # Finding your way in the code
 //!

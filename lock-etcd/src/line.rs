@@ -4,6 +4,7 @@ use lock_core::backend::UNLIMITED;
 
 use crate::client::messages::KeyValue;
 use crate::entry::{Entries, Entry, Waiter};
+use crate::layout::Reach;
 
 /// The directory of a lock, as one caller sees it.
 pub(crate) struct Line<'a> {
@@ -13,6 +14,25 @@ pub(crate) struct Line<'a> {
     pub(crate) own: Option<&'a KeyValue>,
     barrier: Option<&'a KeyValue>,
     ahead: Vec<&'a (KeyValue, Waiter)>,
+}
+
+/// What a waiter must read again to see that it has not moved.
+#[derive(Clone)]
+pub(crate) struct Position {
+    /// The revision in which it has entered.
+    pub(crate) revision: i64,
+    /// Its own key, that of the waiter before it, and that of its predecessor if that is another.
+    pub(crate) keys: Vec<Vec<u8>>,
+}
+
+impl Position {
+    /// The first waiter reads all before it, which are none, so that its grant needs one read.
+    pub(crate) fn reach(self) -> Reach {
+        match self.keys.len() {
+            1 => Reach::Before(self.revision),
+            _ => Reach::Keys(self.keys),
+        }
+    }
 }
 
 impl<'a> Line<'a> {
@@ -47,6 +67,20 @@ impl<'a> Line<'a> {
         let blocks = |it: &Waiter| it.is_barrier || it.limit.min(self.limit) != UNLIMITED;
         let (nearest, _) = self.ahead.iter().rfind(|(_, it)| blocks(it))?;
         self.own.and(Some(nearest))
+    }
+
+    /// `None` if the caller is not in the queue.
+    pub(crate) fn position(&self) -> Option<Position> {
+        let (own, nearest) = (self.own?, self.ahead.last().map(|(stored, _)| stored));
+        let keys = [Some(own), nearest, self.predecessor()]
+            .into_iter()
+            .flatten();
+        let mut keys: Vec<_> = keys.map(|it| it.key.clone()).collect();
+        keys.dedup();
+        Some(Position {
+            revision: own.create_revision,
+            keys,
+        })
     }
 
     /// What the first waiter writes: a barrier if a client that ignores the queue has overtaken it.

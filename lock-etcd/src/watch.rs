@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::client::{Events, Keys};
 use crate::entry::{Entries, Waiter};
-use crate::layout::Directory;
-use crate::line::Line;
+use crate::layout::{Directory, Reach};
+use crate::line::{Line, Position};
 use crate::locks::{Store, Ticket};
 
 /// A watch that lasts this long has worked, and is replaced without a long pause.
@@ -38,21 +38,29 @@ impl Wakeups for Watches {
         let (ticket, notify) = (place.and_then(Ticket::parse), Arc::new(Notify::new()));
         let mut watcher = Watcher {
             store: Arc::clone(&self.store),
-            directory: self.store.folder.directory_and_queue(key),
+            key: key.clone(),
+            directory: self
+                .store
+                .folder
+                .directory_and_queue(key)
+                .with_reach(Reach::Last),
             waiter: ticket.map(|ticket| ticket.waiter),
             predecessor: None,
+            woken: None,
             notify: Arc::clone(&notify),
         };
-        if let Some(Ticket {
-            waiter,
-            ttl,
-            claim: 0,
-        }) = ticket
-        {
-            let entered = self.store.enqueue(&watcher.directory, waiter, ttl, None);
-            watcher.look_at(&entered.await?);
+        if let Some(Ticket { waiter, ttl, claim }) = ticket {
+            // A subscription that is repeated must not cost the waiter its position.
+            if claim == 0 && self.store.waiters.position(waiter.id).is_none() {
+                let entered = self.store.enqueue(&watcher.directory, waiter, ttl, None);
+                watcher.look_at(&entered.await?);
+            }
         }
-        let events = watcher.watch().await?;
+        let events = watcher.watch(Position::reach).await?;
+        if let Some(waiter) = watcher.waiter {
+            // Not earlier: only the task can wake a waiter that is no longer polled.
+            self.store.waiters.subscribe(waiter.id, watcher.woken);
+        }
         let _task = AbortOnDrop(self.runtime.handle().spawn(watcher.follow(events)));
         Ok(Box::new(Subscription { notify, _task }))
     }
@@ -69,14 +77,37 @@ impl Wakeups for Watches {
 
 struct Watcher {
     store: Arc<Store>,
+    key: LockKey,
     directory: Directory,
     waiter: Option<Waiter>,
     /// The key to watch. `None` for the whole directory.
     predecessor: Option<Vec<u8>>,
+    woken: Option<Moment>,
     notify: Arc<Notify>,
 }
 
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        if let Some(waiter) = self.waiter {
+            self.store.waiters.unsubscribe(waiter.id);
+        }
+    }
+}
+
+/// For a waiter that has moved, so that its old neighbours prove nothing.
+fn all_before(position: Position) -> Reach {
+    Reach::Before(position.revision)
+}
+
 impl Watcher {
+    fn wake(&mut self) {
+        self.woken = Some(Moment::now());
+        if let Some(waiter) = self.waiter {
+            self.store.waiters.wake(waiter.id);
+        }
+        self.notify.notify_one();
+    }
+
     /// Wakes the waiter if it can go on. Returns whether it has the same predecessor as before.
     fn look_at(&mut self, entries: &Entries) -> bool {
         let line = self.waiter.map(|waiter| Line::new(entries, waiter));
@@ -84,7 +115,7 @@ impl Watcher {
             .as_ref()
             .is_some_and(|it| it.has_room(true) || it.must_go_back())
         {
-            self.notify.notify_one();
+            self.wake();
         }
         let predecessor = line
             .and_then(|it| it.predecessor())
@@ -94,14 +125,26 @@ impl Watcher {
 
     /// A watch begins at the present: earlier revisions may be compacted, and etcd takes up to
     /// 100 ms to replay them. So a read must follow.
-    async fn watch(&mut self) -> Result<Events, BackendError> {
+    async fn watch(&mut self, reach: fn(Position) -> Reach) -> Result<Events, BackendError> {
         loop {
             let keys = match &self.predecessor {
                 Some(key) => Keys::one(key),
                 None => Keys::beginning_with(self.directory.as_bytes()),
             };
             let events = self.store.client.watch(&keys.watch_deletions()).await?;
-            if self.waiter.is_none() || self.look_at(&self.store.read(&self.directory).await?.0) {
+            let Some(waiter) = self.waiter else {
+                return Ok(events);
+            };
+            let reach = self
+                .store
+                .waiters
+                .position(waiter.id)
+                .map_or(Reach::All, reach);
+            let snapshot = self
+                .store
+                .look(&self.key, (waiter, true), reach, None)
+                .await?;
+            if self.look_at(&snapshot.entries) {
                 return Ok(events);
             }
         }
@@ -113,8 +156,8 @@ impl Watcher {
             let start = Moment::now();
             while events.next().await {
                 if self.predecessor.take().is_none() {
-                    self.notify.notify_one();
-                } else if let Ok(Ok(next)) = timeout(STABLE, self.watch()).await {
+                    self.wake();
+                } else if let Ok(Ok(next)) = timeout(STABLE, self.watch(all_before)).await {
                     events = next;
                 } else {
                     break;
@@ -122,18 +165,18 @@ impl Watcher {
             }
             drop(events);
             // Events may be lost until the next watch.
-            self.notify.notify_one();
+            self.wake();
             if start.elapsed() >= STABLE {
                 backoff.reset();
             }
             events = loop {
                 sleep(backoff.next_pause()).await;
                 // The time limit lets a silent connection be replaced.
-                if let Ok(Ok(events)) = timeout(STABLE, self.watch()).await {
+                if let Ok(Ok(events)) = timeout(STABLE, self.watch(all_before)).await {
                     break events;
                 }
             };
-            self.notify.notify_one();
+            self.wake();
         }
     }
 }

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures_util::future::join_all;
 use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{
-    Connect, CredentialsSource, LoginTimeout, Resolver, first_to_answer, lock, warn, within,
+    Connect, CredentialsSource, LoginPauses, LoginTimeout, Resolver, first_to_answer, lock, warn,
+    within,
 };
 use lock_core::backend::plaintext_password;
 use lock_core::{BackendError, BackendErrorKind};
@@ -42,6 +43,7 @@ pub(crate) struct Connector {
     /// The id of the cluster of the last connection, or 0.
     cluster: AtomicU64,
     login_timeout: LoginTimeout,
+    pauses: LoginPauses,
 }
 
 /// What all attempts for one connection share.
@@ -69,6 +71,7 @@ impl Connector {
             preferred: AtomicUsize::new(0),
             cluster: AtomicU64::new(0),
             login_timeout: LoginTimeout::growing(CONNECT_TIMEOUT),
+            pauses: LoginPauses::default(),
         })
     }
 
@@ -95,7 +98,12 @@ impl Connector {
             let login = self.login().await?;
             let ask = async {
                 let connection = self.open(member, &login).await?;
-                let left = connection.call(LeaseTimeToLive { id: lease }).await;
+                let left = connection
+                    .call(LeaseTimeToLive {
+                        id: lease,
+                        keys: false,
+                    })
+                    .await;
                 let left = left.map_err(|status| self.refusal(&status, member))?.ttl;
                 Ok(Some(format!("{:?} {}", connection.cluster, left > 0)))
             };
@@ -242,18 +250,28 @@ async fn dial(
 }
 
 fn cannot_connect(member: &Member, error: &(dyn Error + 'static)) -> BackendError {
-    BackendError::transient(format!("cannot connect to {member}: {}", root_cause(error)))
+    // rustls reports a certificate that either side refuses in this way.
+    let (kind, advice) = match error.downcast_ref::<io::Error>().map(io::Error::kind) {
+        Some(io::ErrorKind::InvalidData) => (BackendErrorKind::Permanent, ""),
+        // A balancer without a member behind it does the same, so this may pass.
+        Some(io::ErrorKind::UnexpectedEof) => (
+            BackendErrorKind::Transient,
+            "if this port has no TLS, write etcd:// in place of etcds://",
+        ),
+        _ => (BackendErrorKind::Transient, ""),
+    };
+    let text = format!("cannot connect to {member}: {}", root_cause(error));
+    BackendError::new(kind, text).with_advice(advice)
 }
 
-/// All members have the same users.
+/// All members have the same users, but each has its own certificate.
 fn is_final(error: &BackendError) -> bool {
     error.kind() == BackendErrorKind::Permanent
+        && error.known_cause() != Some(BackendErrorCause::Tls)
 }
 
-impl Connect for Connector {
-    type Connection = Connection;
-
-    async fn connect(&self) -> Result<Connection, BackendError> {
+impl Connector {
+    async fn open_any(&self) -> Result<Connection, BackendError> {
         let login = &self.login().await?;
         let mut members: Vec<_> = self.url.members.iter().cloned().enumerate().collect();
         members.rotate_left(self.preferred.load(Ordering::Relaxed));
@@ -266,7 +284,7 @@ impl Connect for Connector {
                 Ok(_) => self
                     .preferred
                     .store(index.saturating_add(1), Ordering::Relaxed),
-                Err(error) => drop(failures().insert(index, error.to_string())),
+                Err(error) => drop(failures().insert(index, error.clone())),
             }
             opened
         };
@@ -279,11 +297,24 @@ impl Connect for Connector {
             }
             Err(Some(error)) if is_final(&error) => Err(error),
             Err(Some(error)) => {
-                let all: Vec<_> = failures().values().cloned().collect();
-                Err(BackendError::new(error.kind(), all.join("; ")).with_cause(error.known_cause()))
+                let (failures, mut kind) = (failures(), error.kind());
+                let is_lasting = |it: &&BackendError| it.kind() == BackendErrorKind::Permanent;
+                if failures.values().filter(is_lasting).count() < members.len() {
+                    kind = BackendErrorKind::Transient;
+                }
+                let all: Vec<_> = failures.values().map(ToString::to_string).collect();
+                Err(BackendError::new(kind, all.join("; ")).with_cause(error.known_cause()))
             }
             Err(None) => Err(self.no_answer(limit)),
         }
+    }
+}
+
+impl Connect for Connector {
+    type Connection = Connection;
+
+    async fn connect(&self) -> Result<Connection, BackendError> {
+        self.pauses.run(self, self.open_any()).await
     }
 
     fn is_usable(&self, connection: &Connection) -> bool {

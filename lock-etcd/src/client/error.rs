@@ -34,6 +34,15 @@ pub(super) fn ends_connection(status: &Status) -> bool {
     status.code() == Code::Unavailable || status.source().is_some() || needs_login(status)
 }
 
+/// Whether the code says nothing about the request, the user or the load. The member or its proxy
+/// may be broken then, while its address leads to another one by now.
+pub(super) fn is_unknown(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::Unknown | Code::Internal | Code::DataLoss | Code::Aborted | Code::FailedPrecondition
+    )
+}
+
 pub(super) fn classify(status: &Status, effect: Effect, member: &Member) -> BackendError {
     let message = status.message();
     let is_refused = ["etcdserver: no leader", "etcdserver: too many requests"].contains(&message);

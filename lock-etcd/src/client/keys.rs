@@ -5,12 +5,14 @@ use super::messages::{
     WatchCreate,
 };
 
-// The enums of `Compare` and `WatchCreate`.
+// The enums of `Compare`, `Range` and `WatchCreate`.
 const EQUAL: i32 = 0;
 const GREATER: i32 = 1;
 const LESS: i32 = 2;
 const MOD_REVISION: i32 = 2;
 const VALUE: i32 = 3;
+const DESCENDING: i32 = 2;
+const BY_CREATION: i32 = 2;
 const NO_PUT: i32 = 0;
 
 /// One key, or a range. A condition on a range must hold for each key in it.
@@ -81,15 +83,29 @@ impl Keys {
         Range {
             key,
             range_end,
-            limit: 0,
+            ..Range::default()
         }
     }
 
     pub(crate) fn get(&self) -> RequestOp {
-        RequestOp {
-            range: Some(self.range()),
-            ..RequestOp::default()
-        }
+        get(self.range())
+    }
+
+    /// Reads only the keys that were created in `revision` or earlier.
+    pub(crate) fn get_up_to(&self, revision: i64) -> RequestOp {
+        get(Range {
+            max_create_revision: revision,
+            ..self.range()
+        })
+    }
+
+    pub(crate) fn get_newest(&self, limit: i64) -> RequestOp {
+        get(Range {
+            limit,
+            sort_order: DESCENDING,
+            sort_target: BY_CREATION,
+            ..self.range()
+        })
     }
 
     /// For one key. Without a `lease`, the key keeps the one that it has.
@@ -129,6 +145,13 @@ impl Keys {
         Watch {
             create: Some(create),
         }
+    }
+}
+
+fn get(range: Range) -> RequestOp {
+    RequestOp {
+        range: Some(range),
+        ..RequestOp::default()
     }
 }
 

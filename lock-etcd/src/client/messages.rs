@@ -57,6 +57,9 @@ messages! {
         key: Vec<u8> = (tag = "1", bytes = "vec"),
         range_end: Vec<u8> = (tag = "2", bytes = "vec"),
         limit: i64 = (tag = "3", int64),
+        sort_order: i32 = (tag = "5", int32),
+        sort_target: i32 = (tag = "6", int32),
+        max_create_revision: i64 = (tag = "13", int64),
     }
     /// `RangeResponse`.
     Found {
@@ -114,11 +117,14 @@ messages! {
     }
     LeaseTimeToLive {
         id: i64 = (tag = "1", int64),
+        keys: bool = (tag = "2", bool),
     }
     /// The response to each request about a lease. The ttl is in whole seconds, rounded down.
     Lease {
+        header: Option<Header> = (tag = "1", message, optional),
         id: i64 = (tag = "2", int64),
         ttl: i64 = (tag = "3", int64),
+        keys: Vec<Vec<u8>> = (tag = "5", bytes = "vec", repeated),
     }
     Watch {
         create: Option<WatchCreate> = (tag = "1", message, optional),

@@ -94,7 +94,10 @@ impl Client {
             let open = self.0.get().await?;
             let pending = self.0.pending_reply(&open, Moment::now());
             let answer = Box::pin(call(Arc::clone(&open))).await;
-            pending.finish();
+            match &answer {
+                Err(status) if error::is_unknown(status) => pending.fail(),
+                _ => pending.finish(),
+            }
             let status = match answer {
                 Ok(answer) => return Ok(answer),
                 Err(status) => status,

@@ -1,15 +1,15 @@
 //! Attempts and hand-overs.
 
-use lock_core::{AcquireRequest, Attempt, BackendError, FencingRange, Grant, Owner};
+use lock_core::{AcquireRequest, Attempt, BackendError, FencingRange, Grant, Moment, Owner};
 
 use super::leases::seconds;
-use super::queue::Snapshot;
+use super::snapshot::Snapshot;
 use super::{Outcome, Store, Ticket, all, dequeue, has_no_new_key};
 use crate::client::messages::{Compare, KeyValue};
 use crate::client::{Effect, Keys};
 use crate::entry::{Entries, Value};
-use crate::layout::Directory;
-use crate::line::Line;
+use crate::layout::{Directory, Reach};
+use crate::line::{Line, Position};
 
 /// The write that grants a lock.
 struct Plan {
@@ -43,15 +43,36 @@ impl Store {
         // A quorum needs no tokens, and has claims of its own.
         let heeds_claim = waits && request.tokens > 0 && kept.is_none_or(|it| it.claim != 0);
         let claim = heeds_claim.then(|| request.key.__helper("next")).flatten();
+        let mut ticket = kept.unwrap_or_else(|| Ticket::new(&request));
+        ticket.waiter.limit = request.at_most.max(1);
+        if waits && kept.is_none() {
+            // The time of a login must not count as a round trip.
+            self.client.connect().await?;
+        }
+        let start = Moment::now();
         let Snapshot {
             directory,
             entries,
             term,
             claim,
-        } = self.snapshot(request.key, has_queue, claim).await?;
+        } = if has_queue {
+            let reach = match kept {
+                Some(_) => self
+                    .waiters
+                    .position(ticket.waiter.id)
+                    .map_or(Reach::All, Position::reach),
+                None => Reach::Last,
+            };
+            self.look(request.key, (ticket.waiter, waits), reach, claim.as_ref())
+                .await?
+        } else {
+            self.snapshot(request.key, None, None).await?
+        };
         let waits = waits && directory.has_queue();
-        let mut ticket = kept.unwrap_or_else(|| Ticket::new(&request, claim));
-        ticket.waiter.limit = request.at_most.max(1);
+        if kept.is_none() {
+            ticket.claim = claim;
+            ticket.allow_for(start.elapsed());
+        }
         if entries.newest_foreign().is_some() {
             // `etcdctl lock` ignores the claim, which may therefore never end.
             ticket.claim = 0;
@@ -74,7 +95,7 @@ impl Store {
             directory, entries, ..
         } = &round;
         if waits && kept.is_some() {
-            let busy = self.busy_inside(directory, entries, ticket, seconds(request.max_silence));
+            let busy = self.busy_inside(directory, entries, ticket, start, request.max_silence);
             return busy.await.map(Attempt::Busy);
         }
         if round.ticket.waiter.is_barrier {
@@ -121,9 +142,11 @@ impl Store {
             };
             if misses >= MISSES_BEFORE_BARRIER && !ticket.waiter.is_barrier {
                 let barrier = ticket.waiter.barrier();
+                let directory = directory.clone().with_reach(Reach::All);
                 round.entries = self
-                    .enqueue(directory, barrier, ticket.ttl, line.own)
+                    .enqueue(&directory, barrier, ticket.ttl, line.own)
                     .await?;
+                round.directory = directory;
                 round.ticket.waiter = barrier;
                 continue;
             }
@@ -146,8 +169,8 @@ impl Store {
                     return Err(BackendError::unknown("etcd has changed its leader"));
                 }
                 Outcome::Applied(put) => {
-                    if let Some(own) = line.own {
-                        self.waiter_leases.put_back(own.lease, ticket.ttl, 0);
+                    if line.own.is_some() {
+                        self.waiters.remove(ticket.waiter.id);
                     }
                     return Ok(Some(value.written_in(put.revision()).fencing()));
                 }

@@ -9,6 +9,7 @@ use lock_core::{BackendError, Busy, Holder, LockKey};
 
 use super::Store;
 use crate::entry::{Entries, Entry};
+use crate::layout::Reach;
 
 /// The requests of one call that are in flight together.
 pub(super) const AT_ONCE: usize = 32;
@@ -29,7 +30,7 @@ impl Store {
 
     /// etcd has no clock that tells the age of a key.
     pub(crate) async fn details(&self, lock: &LockKey) -> Result<LockDetails, BackendError> {
-        let entries = self.snapshot(lock, true, None).await?.entries;
+        let entries = self.snapshot(lock, Some(Reach::All), None).await?.entries;
         entries.check()?;
         let (waiters, mut seen) = (entries.waiters.iter(), HashSet::new());
         let waiters = waiters

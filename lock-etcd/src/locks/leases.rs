@@ -117,7 +117,9 @@ impl Leases {
 
     /// The remaining seconds, rounded down. Negative if the lease has ended.
     pub(super) async fn remaining(&self, id: i64) -> Result<i64, BackendError> {
-        let lease = self.client.call(LeaseTimeToLive { id }, Effect::None);
+        let lease = self
+            .client
+            .call(LeaseTimeToLive { id, keys: false }, Effect::None);
         match lease.await?.ttl {
             // A leader that has just stepped down answers that no lease ends.
             ttl if ttl > LONGEST_TTL => Err(BackendError::transient("etcd changes its leader")),

@@ -8,26 +8,29 @@ mod list;
 mod queue;
 mod releases;
 mod renewals;
+mod snapshot;
 mod turns;
+mod waiters;
 
 use lock_core::BackendError;
 
 use crate::client::messages::{Compare, KeyValue, RequestOp, Txn, TxnResponse};
 use crate::client::{Client, Effect, Keys};
 use crate::entry::Entries;
-use crate::layout::{Directory, Folder};
+use crate::layout::{Directory, Folder, Reach};
 pub(crate) use holders::longest;
 use leases::Leases;
 pub(crate) use queue::Ticket;
 use turns::Turns;
+use waiters::Waiters;
 
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) client: Client,
     pub(crate) folder: Folder,
     leases: Leases,
-    /// A late copy can give such a lease a key, so no holder may keep it alive.
-    waiter_leases: Leases,
+    /// A late copy can give the lease of a waiter a key, so no holder may keep it alive.
+    pub(crate) waiters: Waiters,
     moves: Turns,
 }
 
@@ -35,7 +38,7 @@ impl Store {
     pub(crate) fn new(client: Client, folder: Folder) -> Self {
         Self {
             leases: Leases::new(client.clone()),
-            waiter_leases: Leases::new(client.clone()),
+            waiters: Waiters::new(client.clone()),
             moves: Turns::new(),
             client,
             folder,
@@ -99,10 +102,19 @@ fn all(directory: &Directory) -> Keys {
 }
 
 fn reads(directory: &Directory) -> Vec<RequestOp> {
-    let prefixes = directory.prefixes();
-    prefixes
-        .map(|it| Keys::beginning_with(it.as_bytes()).get())
-        .collect()
+    let mut reads = match directory.queue() {
+        None => Vec::new(),
+        Some((queue, Reach::All)) => vec![Keys::beginning_with(queue).get()],
+        Some((queue, Reach::Before(last))) => vec![Keys::beginning_with(queue).get_up_to(*last)],
+        Some((queue, Reach::Last)) => vec![Keys::beginning_with(queue).get_newest(2)],
+        // A barrier is in the directory.
+        Some((queue, Reach::Keys(keys))) => {
+            let keys = keys.iter().filter(|key| key.starts_with(queue));
+            keys.map(|key| Keys::one(key).get()).collect()
+        }
+    };
+    reads.push(all(directory).get());
+    reads
 }
 
 /// Deletes a waiter's key and its barrier.

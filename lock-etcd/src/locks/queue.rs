@@ -10,14 +10,14 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use futures_util::future::join;
-use lock_core::{AcquireRequest, BackendError, BackendErrorKind, Busy, LockKey, Place};
+use lock_core::{AcquireRequest, BackendError, Busy, Moment, Place};
 
 use super::leases::seconds;
 use super::{Store, dequeue, reads};
 use crate::client::messages::KeyValue;
 use crate::client::{Effect, Keys};
 use crate::entry::{Entries, Waiter};
-use crate::layout::Directory;
+use crate::layout::{Directory, Reach};
 use crate::line::Line;
 
 /// Each attempt keeps the waiter's lease alive.
@@ -25,6 +25,13 @@ const RECHECK: Duration = Duration::from_secs(1);
 
 /// No wake-up tells of the end of a claim.
 const RECHECK_CLAIMED: Duration = Duration::from_millis(100);
+
+/// The round trips from the grant of a waiter's lease to its first keep-alive, beside the pause: to
+/// enter, to watch, and to read again.
+const ROUND_TRIPS_TO_STAY: u32 = 6;
+
+/// The greatest [`AcquireRequest::max_silence`]. A dead waiter delays the next one for so long.
+const LONGEST_SILENCE: Duration = Duration::from_secs(30);
 
 /// The content of a [`Place`].
 #[derive(Clone, Copy)]
@@ -37,7 +44,7 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    pub(super) fn new(request: &AcquireRequest<'_>, claim: i64) -> Self {
+    pub(super) fn new(request: &AcquireRequest<'_>) -> Self {
         // Unlike a seeded generator, the owner differs between forked processes.
         let id = RandomState::new().hash_one(request.owner);
         let waiter = Waiter {
@@ -48,8 +55,15 @@ impl Ticket {
         Self {
             waiter,
             ttl: seconds(request.max_silence),
-            claim,
+            claim: 0,
         }
+    }
+
+    /// The first request knows nothing of the latency, so its `max_silence` may be too short.
+    pub(super) fn allow_for(&mut self, round_trip: Duration) {
+        let travel = round_trip.saturating_mul(ROUND_TRIPS_TO_STAY);
+        let silence = travel.saturating_add(RECHECK).min(LONGEST_SILENCE);
+        self.ttl = self.ttl.max(seconds(silence));
     }
 
     pub(crate) fn parse(place: &Place) -> Option<Self> {
@@ -71,53 +85,7 @@ impl Ticket {
     }
 }
 
-/// A lock at one revision.
-pub(super) struct Snapshot {
-    pub(super) directory: Directory,
-    pub(super) entries: Entries,
-    pub(super) term: u64,
-    /// The revision of the lock's claim, or 0.
-    pub(super) claim: i64,
-}
-
 impl Store {
-    /// A user that has a permission for the lock's directory alone reads no queue and no claim.
-    pub(super) async fn snapshot(
-        &self,
-        lock: &LockKey,
-        has_queue: bool,
-        claim: Option<LockKey>,
-    ) -> Result<Snapshot, BackendError> {
-        if has_queue {
-            let directory = self.folder.directory_and_queue(lock);
-            let claim = claim.map(|it| self.folder.directory(&it).slot(0));
-            let mut reads = reads(&directory);
-            reads.extend(claim.iter().map(|it| Keys::one(it).get()));
-            match self.apply(reads).await {
-                Ok(response) => {
-                    let (term, mut keys) = (response.term(), response.into_keys());
-                    let claim = keys.pop_if(|it| Some(&it.key) == claim.as_ref());
-                    return Ok(Snapshot {
-                        entries: Entries::decode(&directory, keys),
-                        claim: claim.map_or(0, |it| it.create_revision),
-                        directory,
-                        term,
-                    });
-                }
-                Err(error) if error.kind() == BackendErrorKind::Permanent => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let directory = self.folder.directory(lock);
-        let (entries, term) = self.read(&directory).await?;
-        Ok(Snapshot {
-            directory,
-            entries,
-            term,
-            claim: 0,
-        })
-    }
-
     /// Puts the waiter at the back, and deletes its `old` key. Returns the directory after that.
     pub(crate) async fn enqueue(
         &self,
@@ -127,7 +95,11 @@ impl Store {
         old: Option<&KeyValue>,
     ) -> Result<Entries, BackendError> {
         // A lease that a former leader revokes only costs a place, so the term does not matter.
-        let (lease, _) = self.waiter_leases.reuse_or_grant(ttl, 0).await?;
+        let old_lease = old.map(|it| it.lease);
+        let lease = self
+            .waiters
+            .enter(directory, waiter.id, ttl, old_lease)
+            .await?;
         let key = directory.waiter(lease, waiter.is_barrier);
         let mut operations = dequeue(directory, old);
         // A late copy may have given this lease another key, which would block the waiter.
@@ -137,7 +109,10 @@ impl Store {
         operations.extend(reads(directory));
         let responses = self.apply(operations).await?.responses.into_iter();
         let found = responses.filter_map(|it| it.found).flat_map(|it| it.kvs);
-        Ok(Entries::decode(directory, found.collect()))
+        let entries = Entries::decode(directory, found.collect());
+        self.waiters
+            .set_position(waiter.id, Line::new(&entries, waiter).position());
+        Ok(entries)
     }
 
     /// The answer to a waiter that stays outside the queue for now.
@@ -154,18 +129,23 @@ impl Store {
             .with_listening(true))
     }
 
-    /// The answer to a waiter, which enters the queue or stays in it for `ttl` seconds.
+    /// The answer to a waiter, which enters the queue or stays in it for `max_silence`. Its attempt
+    /// has begun at `start`.
     pub(super) async fn busy_inside(
         &self,
         directory: &Directory,
         entries: &Entries,
         ticket: Ticket,
-        ttl: i64,
+        start: Moment,
+        max_silence: Duration,
     ) -> Result<Busy, BackendError> {
         let line = Line::new(entries, ticket.waiter);
         let stay = async {
             if let Some(own) = line.own.filter(|_| !line.must_go_back())
-                && self.client.keep_alive(own.lease, Effect::None).await?.ttl > 0
+                && self
+                    .waiters
+                    .stay(ticket.waiter.id, own.lease, start, max_silence)
+                    .await?
             {
                 if let Some(waiter) = line.next_write(ticket.waiter) {
                     let key = Keys::one(&directory.waiter(own.lease, waiter.is_barrier));
@@ -175,7 +155,8 @@ impl Store {
                 }
                 return Ok(());
             }
-            self.enqueue(directory, ticket.waiter, ttl, line.own)
+            let directory = directory.clone().with_reach(Reach::Last);
+            self.enqueue(&directory, ticket.waiter, seconds(max_silence), line.own)
                 .await
                 .map(drop)
         };
@@ -188,12 +169,17 @@ impl Store {
         directory: &Directory,
         waiter: Waiter,
     ) -> Result<(), BackendError> {
+        let position = self.waiters.position(waiter.id);
+        let reach = position.map_or(Reach::All, |it| Reach::Keys(it.keys));
+        let directory = &directory.clone().with_reach(reach);
         let (entries, _) = self.read(directory).await?;
         for (stored, _) in entries.waiters.iter().filter(|(_, it)| it.id == waiter.id) {
             let deletion = dequeue(directory, Some(stored));
             self.change(directory, [stored.is_unchanged()], deletion, Effect::None)
                 .await?;
         }
+        // Not earlier: the next waiter for this lock could get the same lease, and so the same key.
+        self.waiters.remove(waiter.id);
         Ok(())
     }
 }

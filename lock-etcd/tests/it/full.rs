@@ -1,4 +1,4 @@
-//! Many locks with a ttl of 10 s, on a cluster at a distance.
+//! Many locks with a ttl of 10 s, on a cluster at a distance, and many waiters.
 #![cfg(unix)]
 #![allow(
     clippy::unwrap_used,
@@ -9,6 +9,7 @@
     reason = "tests"
 )]
 
+mod crowds;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;
 

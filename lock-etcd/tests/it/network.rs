@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::future::ready;
 use std::io::Write as _;
 use std::process::Stdio;
+use std::sync::Mutex;
 
 use lock_core::{BackendError, LockBackend as _};
 use lock_etcd::EtcdBackend;
@@ -42,6 +43,24 @@ impl Deployment for OneMember {
     async fn client(&self, ports: &[u16]) -> Result<EtcdBackend, BackendError> {
         EtcdBackend::connect(url("", ports)).await
     }
+
+    /// Each `HEADERS` frame of HTTP/2 gets one that ends its stream, with gRPC's status `UNKNOWN`.
+    fn unknown_error(mut requests: &[u8]) -> Vec<u8> {
+        const FIELDS: &[u8] = b"\x88\x0f\x10\x10application/grpc\0\x0bgrpc-status\x012";
+        let mut answers = Vec::new();
+        while let Some(([_, high, low, kind, _, stream @ ..], rest)) =
+            requests.split_first_chunk::<9>()
+        {
+            if *kind == 1 {
+                let header = [0, 0, u8::try_from(FIELDS.len()).unwrap(), 1, 5];
+                answers.extend([&header[..], stream, FIELDS].concat());
+            }
+            requests = rest
+                .get(u16::from_be_bytes([*high, *low]).into()..)
+                .unwrap_or_default();
+        }
+        answers
+    }
 }
 
 struct WithUsers(EtcdServer);
@@ -67,6 +86,11 @@ impl Deployment for WithUsers {
         EtcdBackend::connect(url("root:root@", ports)).await
     }
 
+    async fn misconfigured_clients(&self, ports: &[u16]) -> Vec<(EtcdBackend, &'static str)> {
+        let client = EtcdBackend::connect_lazy(url("app:wrong@", ports));
+        vec![(client.unwrap(), "password")]
+    }
+
     async fn set_password(&self, password: &str) {
         let mut etcdctl = self.0.etcdctl();
         etcdctl.args("--user=root:root user passwd app --interactive=false".split(' '));
@@ -87,6 +111,44 @@ impl Deployment for WithUsers {
         let ask = move || ready(Ok::<_, Infallible>((String::new(), password.get())));
         let builder = EtcdBackend::builder(url("app@", ports));
         builder.with_credentials(ask).connect().await
+    }
+}
+
+struct Restored(Mutex<EtcdServer>);
+
+impl Deployment for Restored {
+    type Backend = EtcdBackend;
+    // They follow the revision, which only the operator can raise after a restore.
+    const TOKENS_OUTLAST_A_RESTORE: bool = false;
+
+    fn is_here() -> bool {
+        EtcdServer::is_here()
+    }
+
+    async fn start() -> Self {
+        Self(Mutex::new(EtcdServer::start()))
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![self.0.lock().unwrap().port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<EtcdBackend, BackendError> {
+        EtcdBackend::connect(url("", ports)).await
+    }
+
+    fn lazy_client(&self, ports: &[u16]) -> Result<EtcdBackend, BackendError> {
+        EtcdBackend::connect_lazy(url("", ports))
+    }
+
+    async fn back_up(&self) {
+        let mut server = self.0.lock().unwrap();
+        wait_until_saved(&server);
+        server.back_up();
+    }
+
+    async fn restore(&self) {
+        self.0.lock().unwrap().restore();
     }
 }
 
@@ -122,16 +184,21 @@ impl Deployment for ThreeMembers {
 
 mod one_member {
     super::deployment_cases!(
-        super::OneMember: connections, addresses, late_copies, distance, slowness, capacity, silence
+        super::OneMember: connections, addresses, late_copies, distance, slowness, capacity, silence,
+        broken_node
     );
 }
 
 mod with_users {
-    super::deployment_cases!(super::WithUsers: passwords, refusals);
+    super::deployment_cases!(super::WithUsers: passwords, refusals, misconfiguration);
+}
+
+mod restored {
+    super::deployment_cases!(super::Restored: restore);
 }
 
 mod three_members {
-    super::deployment_cases!(super::ThreeMembers: failover);
+    super::deployment_cases!(super::ThreeMembers: failover, demotion);
 }
 
 #[tokio::test]

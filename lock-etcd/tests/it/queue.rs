@@ -117,3 +117,94 @@ async fn a_release_wakes_only_the_first_waiter_and_a_dead_one_is_skipped() {
     assert!(is_granted(&client, request.with_place(Some(&waiters[2].1))).await);
     assert_eq!(keys_in("/queue/woken"), ["/queue/woken/fencelock-0"]);
 }
+
+/// The revisions in which the keys of the waiters for `name` were created, the oldest first.
+fn positions(name: &str) -> Vec<String> {
+    let queue = format!("/queue/{name}%queue/");
+    let fields = SHARED.cli(&["get", "--prefix", "--sort-by=CREATE", "-w=fields", &queue]);
+    let lines = fields.lines().filter(|it| it.contains("CreateRevision"));
+    lines.map(str::to_owned).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_distant_waiter_keeps_the_position_at_which_it_has_entered() {
+    need_etcd!();
+    for round_trip in [450, 900] {
+        let (name, proxy) = (format!("far-{round_trip}"), TcpProxy::start(SHARED.port()));
+        let _holder = take(&connect(&url()).await, &key(&name), LASTING).await;
+        let far = locks(&format!("etcd://{}/queue/", proxy.address())).await;
+        proxy.set_delay(SECOND * round_trip / 2000);
+        let (lock, mut waits) = (far.lock(name.as_str()), JoinSet::new());
+        waits.spawn(async move { lock.acquire().await });
+        eventually("it has entered", async || positions(&name).len() == 1).await;
+        let entered = positions(&name);
+        sleep(10 * SECOND).await;
+        assert_eq!(positions(&name), entered, "at {round_trip} ms");
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_subscription_does_not_enter_again() {
+    need_etcd!();
+    let (client, key) = (connect(&url()).await, key("again"));
+    let _holder = take(&client, &key, LASTING).await;
+    let (place, wakeups) = (enqueue(&client, &key).await, client.wakeups().unwrap());
+    let entered = positions("again");
+    drop(wakeups.subscribe(&key, Some(&place)).await.unwrap());
+    assert_eq!(positions("again"), entered);
+}
+
+fn leases_of(prefix: &str) -> Vec<String> {
+    leases_in(&SHARED.cli(&["get", "--prefix", "-w=fields", prefix]))
+}
+
+/// The waiter for `other` keeps the lease of all waiters of `process` alive.
+async fn with_a_shared_lease(folder: &str) -> (lock_core::Locks, JoinSet<()>) {
+    let url = format!("{}/{folder}/", SHARED.url());
+    take(&connect(&url).await, &key("other"), LASTING).await;
+    let (process, mut waits) = (locks(&url).await.with_wait(LASTING), JoinSet::new());
+    let other = process.lock("other");
+    waits.spawn(async move { drop(other.acquire().await) });
+    let queue = format!("/{folder}/other%queue/");
+    eventually("it has entered", async || keys_in(&queue).len() == 1).await;
+    (process, waits)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_that_is_not_polled_leaves_although_its_lease_lives_on() {
+    need_etcd!();
+    let (process, _waits) = with_a_shared_lease("unpolled").await;
+    let rival = locks(&format!("{}/unpolled/", SHARED.url()))
+        .await
+        .lock("k");
+    let (holder, lock) = (rival.acquire().await.unwrap(), process.lock("k"));
+    let mut abandoned = Box::pin(lock.acquire());
+    while keys_in("/unpolled/k%queue/").is_empty() {
+        timeout(SECOND / 2, &mut abandoned).await.unwrap_err();
+    }
+    holder.release().await.unwrap();
+    drop(rival.acquire().await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_no_waiter_owns_is_deleted_from_a_shared_lease() {
+    need_etcd!();
+    let (process, _waits) = with_a_shared_lease("stray").await;
+    let rival = locks(&format!("{}/stray/", SHARED.url())).await.lock("k");
+    let _holder = rival.acquire().await.unwrap();
+    let wait = process.lock("k").with_wait(2 * SECOND);
+    assert!(wait.acquire().await.unwrap_err().is_busy());
+    eventually("it has left", async || {
+        keys_in("/stray/k%queue/").is_empty()
+    })
+    .await;
+    // This is what a late copy of its request to enter does.
+    let lease = leases_of("/stray/other%queue/").remove(0);
+    let (key, value) = (
+        format!("/stray/k%queue/{lease}"),
+        "fencelock waiter=1 limit=1 barrier=false",
+    );
+    SHARED.cli(&["put", "--lease", &lease, &key, value]);
+    eventually("it is deleted", async || keys_in(&key).is_empty()).await;
+    assert_eq!(leases_of("/stray/other%queue/"), [lease]);
+}

@@ -42,6 +42,23 @@ async fn both_sides_check_the_certificate_of_the_other() {
         let error = EtcdBackend::connect(url).await.unwrap_err().to_string();
         assert!(error.contains(why), "{why}: {error}");
     }
+    let error = EtcdBackend::connect(url.replace(&cacert, &stranger)).await;
+    assert_eq!(error.unwrap_err().kind(), BackendErrorKind::Permanent);
     let error = EtcdBackend::connect_lazy(url.replace(&cert, "/no/such/file")).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Invalid);
+}
+
+#[tokio::test]
+async fn tls_to_a_port_without_it_names_the_scheme() {
+    need_etcd!();
+    let directory = Directory::new();
+    let cacert = directory.path().join("authority");
+    std::fs::write(&cacert, Authority::new().certificate()).unwrap();
+    let url = format!(
+        "etcds://localhost:{}?cacert={}",
+        SHARED.port(),
+        cacert.display()
+    );
+    let error = EtcdBackend::connect(url).await.unwrap_err().to_string();
+    assert!(error.contains("write etcd://"), "{error}");
 }
