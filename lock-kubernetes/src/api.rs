@@ -4,13 +4,15 @@ use std::error::Error;
 use std::io;
 use std::iter::successors;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_TYPE};
+use http::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
+use lock_core::backend::BackendErrorCause;
 use lock_core::{BackendError, BackendErrorKind};
 use lock_record::kit::REQUEST_LIMIT;
 use serde_json::Value;
@@ -43,17 +45,37 @@ pub(crate) struct Call {
     /// What follows `/leases` in the URL.
     pub(crate) rest: String,
     pub(crate) body: Vec<u8>,
+    /// The name of the Lease, or the query of a request that names none.
+    pub(crate) lease: String,
 }
 
 impl Call {
     pub(crate) fn get(rest: String) -> Self {
-        let (method, body) = (Method::GET, Vec::new());
-        Self { method, rest, body }
+        let (method, body, lease) = (
+            Method::GET,
+            Vec::new(),
+            rest.trim_start_matches('/').to_owned(),
+        );
+        Self {
+            method,
+            rest,
+            body,
+            lease,
+        }
     }
 
     pub(crate) fn with_lease(method: Method, rest: String, lease: &Value) -> Self {
         let body = lease.to_string().into_bytes();
-        Self { method, rest, body }
+        let lease = at(lease, "/metadata/name")
+            .as_str()
+            .unwrap_or(&rest)
+            .to_owned();
+        Self {
+            method,
+            rest,
+            body,
+            lease,
+        }
     }
 
     pub(crate) fn into_request(self, namespace: &str) -> Result<Request<Vec<u8>>, BackendError> {
@@ -67,10 +89,13 @@ impl Call {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     /// Null if the body is not JSON.
     pub(crate) body: Value,
+    /// The server has not handled the request, and asks for this pause.
+    pub(crate) retry_after: Option<Duration>,
 }
 
 impl Answer {
@@ -80,7 +105,11 @@ impl Answer {
         let read = async {
             let (header, body) = response.await?.into_parts();
             let body = body.collect().await?.to_bytes();
+            let seconds = header.headers.get(RETRY_AFTER);
+            let seconds = seconds.filter(|_| header.status == StatusCode::TOO_MANY_REQUESTS);
+            let seconds = seconds.and_then(|it| it.to_str().ok()?.parse().ok());
             Ok(Self {
+                retry_after: seconds.map(Duration::from_secs),
                 status: header.status,
                 body: serde_json::from_slice(&body).unwrap_or_default(),
             })
@@ -103,6 +132,8 @@ impl Answer {
         let message = message.unwrap_or("this is no answer of Kubernetes");
         let message = format!("the API server answers {status}: {message}");
         match status.as_u16() {
+            429 if self.retry_after.is_some() => BackendError::transient(message),
+            401 => BackendError::permanent(message).with_cause(BackendErrorCause::Credentials).with_advice("check the token or the certificate in the kubeconfig file, or the pod's service account"),
             408 | 429 => BackendError::unknown(message),
             300..500 => BackendError::permanent(message),
             _ => BackendError::unknown(message),
@@ -110,9 +141,16 @@ impl Answer {
     }
 }
 
-/// The error of a request that may have reached the server.
+/// The error of a request without an answer. Unless TLS has failed, it may have been applied.
 pub(crate) fn no_answer(error: &(dyn Error + 'static)) -> BackendError {
-    BackendError::unknown(format!("no answer from the API server: {}", cause(error)))
+    let cause = cause(error);
+    // rustls reports through I/O errors, and is no dependency with the application's client.
+    if cause.starts_with("invalid peer certificate") {
+        return BackendError::transient(format!("the API server is not trusted: {cause}"))
+            .with_cause(BackendErrorCause::Tls)
+            .with_advice("check certificate-authority in the kubeconfig file");
+    }
+    BackendError::unknown(format!("no answer from the API server: {cause}"))
 }
 
 /// The error of a request that changes nothing.

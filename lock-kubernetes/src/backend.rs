@@ -9,12 +9,11 @@ use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use lock_core::{BackendError, BackendErrorKind};
 use lock_record::RecordBackend;
-use lock_record::kit::REQUESTS_AT_ONCE;
-use tokio::sync::Semaphore;
 
 use crate::api::{Answer, Api, Body, BoxError, Call, no_answer};
 use crate::lease::is_dns_label;
 use crate::store::Leases;
+use crate::turns::Turns;
 
 /// Locks on the Leases of one namespace. See the [guide](crate::guide).
 #[derive(Debug)]
@@ -61,7 +60,7 @@ impl KubernetesBackend {
         let api = Arc::new(ApplicationClient {
             namespace,
             send,
-            turns: Semaphore::new(REQUESTS_AT_ONCE),
+            turns: Turns::new(),
         });
         Ok(Self(RecordBackend::new(Leases::new(api, None))))
     }
@@ -122,7 +121,7 @@ where
 struct ApplicationClient<F> {
     namespace: String,
     send: F,
-    turns: Semaphore,
+    turns: Turns,
 }
 
 #[async_trait]
@@ -136,7 +135,8 @@ where
     }
 
     async fn ask(self: Arc<Self>, call: Call) -> Result<Answer, BackendError> {
-        let _turn = self.turns.acquire().await;
-        Answer::of(self.open(call)).await
+        self.turns
+            .send(call, |call| Answer::of(self.open(call)))
+            .await
     }
 }

@@ -32,15 +32,15 @@ impl KubernetesBackendBuilder {
         self
     }
 
-    /// Reads the kubeconfig file or the pod's service account, and checks that the namespace exists
-    /// and that Leases may be created there.
+    /// Reads the kubeconfig file or the pod's service account, and checks that the namespace
+    /// exists. It warns if no Lease may be created there.
     ///
     /// # Errors
     ///
     /// | Kind | Cause |
     /// |---|---|
     /// | [`Invalid`](lock_core::BackendErrorKind::Invalid) | the URL is invalid |
-    /// | [`Permanent`](lock_core::BackendErrorKind::Permanent) | there is no usable configuration, the server refuses the credentials, or the permission or the namespace is missing |
+    /// | [`Permanent`](lock_core::BackendErrorKind::Permanent) | there is no usable configuration, the server is not trusted or refuses the credentials, or the namespace is missing |
     /// | [`Transient`](lock_core::BackendErrorKind::Transient) | the server does not answer |
     ///
     /// # Cancel safety
@@ -62,6 +62,13 @@ impl KubernetesBackendBuilder {
         let url = self.url?;
         if url.scheme != "kubernetes" || !url.path.is_empty() {
             return Err(invalid_url("write kubernetes:// or kubernetes://NAMESPACE"));
+        }
+        // Errors name the file, and a URL may have a password.
+        if url
+            .option("kubeconfig")
+            .is_some_and(|it| it.contains("://"))
+        {
+            return Err(invalid_url("kubeconfig must be the path of a file"));
         }
         let namespace = Some(url.name.clone()).filter(|name| !name.is_empty());
         let cluster = Cluster {

@@ -11,18 +11,19 @@ use http::{Response, StatusCode};
 use kube::client::AuthError;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
-use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::{Connect, Reconnecting};
+use lock_core::backend::kit::{Connect, LoginPauses, Reconnecting};
+use lock_core::backend::plaintext_password::{self, is_local};
+use lock_core::backend::{BackendErrorCause, SharedRuntime};
 use lock_core::{BackendError, BackendErrorKind};
-use lock_record::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
+use lock_record::kit::{REQUEST_LIMIT, send_over};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::api::{Answer, Api, Body, Call, cause};
 use crate::backend::{boxed, checked_namespace};
 use crate::proxy::is_exempt;
+use crate::turns::Turns;
 
 /// How long a credential plugin may take.
 const PLUGIN_LIMIT: Duration = Duration::from_secs(60);
@@ -85,6 +86,10 @@ impl Cluster {
         let namespace = self.namespace.as_ref().unwrap_or(&config.default_namespace);
         let namespace = checked_namespace(namespace.clone())?;
         let port = config.cluster_url.port_u16().unwrap_or(443);
+        let has_token = config.auth_info.token.is_some() || config.auth_info.token_file.is_some();
+        if has_token && config.cluster_url.scheme_str() == Some("http") && !is_local(&host) {
+            plaintext_password::warn(std::slice::from_ref(&host), "use an https:// server");
+        }
         let client = Client::try_from(config);
         Ok(Connection {
             client: client.map_err(|error| self.cannot_log_in(&error))?,
@@ -160,7 +165,9 @@ impl Connection {
 pub(crate) struct OwnClient {
     pool: Reconnecting<Cluster>,
     runtime: SharedRuntime,
-    turns: Semaphore,
+    turns: Turns,
+    /// Each request is a login.
+    pauses: LoginPauses,
 }
 
 impl OwnClient {
@@ -170,7 +177,8 @@ impl OwnClient {
         Ok(Self {
             pool: Reconnecting::on(runtime.clone(), cluster),
             runtime,
-            turns: Semaphore::new(REQUESTS_AT_ONCE),
+            turns: Turns::new(),
+            pauses: LoginPauses::default(),
         })
     }
 }
@@ -187,17 +195,26 @@ impl Api for OwnClient {
     async fn ask(self: Arc<Self>, call: Call) -> Result<Answer, BackendError> {
         let this = Arc::clone(&self);
         let request = send_over(&self.pool, &self.runtime, |open| async move {
-            let _turn = this.turns.acquire().await;
-            let answer = Answer::of(open.send(call))
-                .await
-                .map_err(|error| error.with_prefix(&open.server))?;
-            if answer.status == StatusCode::UNAUTHORIZED {
+            let answer = this
+                .turns
+                .send(call, |call| Answer::of(open.send(call)))
+                .await;
+            let answer = answer.map_err(|error| match error.known_cause() {
+                // This counts only until a request has worked.
+                Some(BackendErrorCause::Tls) => error.with_kind(BackendErrorKind::Permanent),
+                _ => error,
+            });
+            let answer = answer.map_err(|error| error.with_prefix(&open.server))?;
+            match answer.status {
                 // The kubeconfig file may have new credentials by now.
-                this.pool.discard(&open);
+                StatusCode::UNAUTHORIZED => this.pool.discard(&open),
+                // As an error, this replaces the pool: the address may lead to another server.
+                status if status.is_server_error() => {}
+                _ => return Ok(answer),
             }
-            Ok(answer)
+            Err(answer.into_error())
         });
-        request.await
+        self.pauses.run(self.pool.connector(), request).await
     }
 
     fn runtime(&self) -> Option<&Handle> {

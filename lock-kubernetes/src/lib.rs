@@ -28,6 +28,7 @@ mod lease;
 #[cfg(feature = "client")]
 mod proxy;
 mod store;
+mod turns;
 mod watch;
 
 pub use backend::KubernetesBackend;

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use futures_util::future::join;
 use http::{Method, StatusCode};
 use lock_core::backend::force::Finding;
+use lock_core::backend::kit::warn;
 use lock_core::{BackendError, Capabilities, LockKey, Wakeups};
 use lock_record::{Draft, RecordStore, Stamp, Stored};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -116,9 +117,20 @@ impl RecordStore for Leases {
         // fails here, the write repeats it.
         let name = "fencelock-clock";
         let lease = lease::empty(&json!({"name": name}));
-        let probe = join(self.fetch(call), self.check_update(name, &lease))
+        let answer = join(self.ask(call), self.check_update(name, &lease))
             .await
-            .0?;
+            .0;
+        let answer = answer.map_err(not_applied)?;
+        if answer.status == StatusCode::FORBIDDEN {
+            // A full quota, or a Role without `create`, must not stop a lock that has its Lease.
+            warn(
+                "the API server refuses to create a Lease, so new locks fail, and the lock of a dead \
+                 holder is free only for a waiter that has watched it for a whole ttl: check \
+                 the Role's verb `create`, and the namespace's quota of Leases",
+            );
+            return Ok(None);
+        }
+        let probe = answer.into_object().map_err(not_applied)?;
         Ok(lease::stamp(at(&probe, "/metadata/creationTimestamp")))
     }
 

@@ -1,11 +1,17 @@
-//! More candidates than the client has connections, at a distance from the API server.
+//! More candidates than the client has connections, at a distance from the API server, and more
+//! Leases than the server has seats for.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
+use kube::config::Kubeconfig;
 use lock_core::{Locks, Moment};
 use lock_kubernetes::KubernetesBackend;
 use lock_testkit::stall::{fail_unless_stalled, measure_store};
 use lock_testkit::tcp_proxy::TcpProxy;
+use serde_json::json;
 use tokio::time::sleep;
 
 use crate::server::{self, ApiServer};
@@ -63,4 +69,66 @@ async fn two_hundred_distant_elections_are_won_and_then_need_no_new_connection()
     if let (Err(failure), stall) = measure_store(&near, run).await {
         fail_unless_stalled(stall, TOLERATED_STALL, failure);
     }
+}
+
+/// The FlowSchema of the guide, with five seats and no queue.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_hundred_leases_stay_held_with_five_seats_and_few_refusals() {
+    let Some(server) = server::is_here().then(|| ApiServer::start("")) else {
+        return;
+    };
+    let (namespace, api) = (
+        server.new_namespace(),
+        "/apis/flowcontrol.apiserver.k8s.io/v1",
+    );
+    server.allow_only("app", &namespace);
+    let level = json!({"metadata": {"name": "five"}, "spec": {"type": "Limited", "limited": {
+        "nominalConcurrencyShares": 2, "borrowingLimitPercent": 0,
+        "limitResponse": {"type": "Reject"},
+    }}});
+    server.admin(
+        "POST",
+        &format!("{api}/prioritylevelconfigurations"),
+        &level.to_string(),
+    );
+    let schema = include_str!("../../src/guide.md")
+        .split("```yaml\n")
+        .nth(2)
+        .unwrap();
+    let schema = schema
+        .split("```")
+        .next()
+        .unwrap()
+        .replace("leader-election", "five");
+    let subject = schema
+        .lines()
+        .find(|it| it.contains("kind: ServiceAccount"))
+        .unwrap();
+    let schema = schema.replace(subject, "        - {kind: User, user: {name: app}}");
+    server.admin("POST", &format!("{api}/flowschemas"), &schema);
+
+    let file = Kubeconfig::read_from(server.kubeconfig("app", server.port(), &namespace));
+    let mut config = kube::Config::try_from(file.unwrap()).unwrap();
+    (config.proxy_url, config.default_retry) = (None, false);
+    let counts = Arc::new([AtomicU32::new(0), AtomicU32::new(0)]);
+    let client = (kube::Client::try_from(config).unwrap(), Arc::clone(&counts));
+    let backend =
+        KubernetesBackend::new(&namespace, client, |(client, counts), request| async move {
+            let response = client.send(request.map(Into::into)).await?;
+            counts[usize::from(response.status() == 429)].fetch_add(1, Ordering::Relaxed);
+            Ok::<_, kube::Error>(response)
+        });
+    let locks = Locks::new(backend.unwrap()).with_wait(4 * TTL);
+    let guards = try_join_all((0..200).map(async |it| locks.lock(("k", it)).acquire().await));
+    let guards = guards.await.unwrap();
+    sleep(3 * TTL).await;
+    let [served, refused] = [0, 1].map(|it| counts[it].load(Ordering::Relaxed));
+    println!("{served} requests are served, and {refused} refused");
+    assert!(guards.iter().all(|it| it.is_held()));
+    assert!(refused > 0, "the FlowSchema limits nothing");
+    assert!(
+        refused < served / 3,
+        "{refused} of {} are refused",
+        served + refused
+    );
 }

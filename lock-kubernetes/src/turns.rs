@@ -1,0 +1,84 @@
+//! Limits the requests in flight, and obeys `Retry-After`.
+//!
+//! API priority and fairness gives a client some seats, and refuses the requests beyond them. A
+//! refused request keeps its turn for a second. So the number of requests in flight falls to the
+//! number of seats, and those go on at full speed.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use http::Method;
+use lock_core::backend::kit::lock;
+use lock_core::{BackendError, Moment};
+use lock_record::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use crate::api::{Answer, Call};
+
+/// The least that the header can ask for, and the most that a renewal can wait.
+const SHORT_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct Turns {
+    turns: Arc<Semaphore>,
+    /// The recent refusals, by Lease.
+    refused: Mutex<HashMap<String, Refusal>>,
+}
+
+struct Refusal {
+    answer: Answer,
+    at: Moment,
+    /// An update was refused. It may be a renewal, whose repetition begins with a read.
+    is_urgent: bool,
+}
+
+impl Turns {
+    pub(crate) fn new() -> Self {
+        Self {
+            turns: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)),
+            refused: Mutex::default(),
+        }
+    }
+
+    /// Sends `call` in its turn. During the pause for its Lease, returns the refusal again.
+    pub(crate) async fn send<F: Future<Output = Result<Answer, BackendError>>>(
+        &self,
+        call: Call,
+        send: impl FnOnce(Call) -> F,
+    ) -> Result<Answer, BackendError> {
+        let (lease, mut is_urgent) = (call.lease.clone(), call.method == Method::PUT);
+        if let Some(last) = lock(&self.refused).get(&lease) {
+            is_urgent |= last.is_urgent;
+            let longest = if is_urgent {
+                SHORT_PAUSE
+            } else {
+                REQUEST_LIMIT
+            };
+            if Some(last.at.elapsed()) < last.answer.retry_after.map(|it| it.min(longest)) {
+                return Ok(last.answer.clone());
+            }
+        }
+        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        let answer = send(call).await?;
+        if answer.retry_after.is_some() {
+            Handle::current().spawn(async move {
+                sleep(SHORT_PAUSE).await;
+                drop(turn);
+            });
+            let (at, mut refused) = (Moment::now(), lock(&self.refused));
+            refused.retain(|_, it| it.at.until(&at) < REQUEST_LIMIT);
+            let answer = answer.clone();
+            refused.insert(
+                lease,
+                Refusal {
+                    answer,
+                    at,
+                    is_urgent,
+                },
+            );
+        }
+        Ok(answer)
+    }
+}
