@@ -13,10 +13,11 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use lock_core::BackendError;
+use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::Connect;
+use lock_core::backend::kit::{Connect, LoginPauses};
 use lock_core::backend::plaintext_password::is_local;
+use lock_core::{BackendError, BackendErrorKind};
 use lock_record::kit::{Url, invalid_url};
 use object_store::ObjectStore;
 use object_store::path::Path;
@@ -34,6 +35,7 @@ pub(crate) struct Bucket {
     new_client: NewClient,
     /// A client that replaces a silent one does not check the server again.
     check: OnceCell<bool>,
+    pauses: LoginPauses,
     /// That of the URL or of a variable, once a client is built. The clouds themselves need none.
     endpoint: OnceLock<String>,
     /// The `tokens::Provider` of all clients. Its type depends on the cloud.
@@ -74,6 +76,7 @@ impl Bucket {
             variables,
             new_client,
             check: OnceCell::new(),
+            pauses: LoginPauses::default(),
             endpoint: OnceLock::new(),
             tokens: OnceLock::new(),
         })
@@ -118,7 +121,18 @@ impl Connect for Bucket {
     async fn connect(&self) -> Result<Arc<Folder>, BackendError> {
         let client = (self.new_client)(self)?;
         let mut folder = Folder::new(client, self.folder.clone(), self.to_string());
-        folder.swaps_missing = *self.check.get_or_try_init(|| folder.check()).await?;
+        // The first requests stand for a login. None of them has reached an untrusted server.
+        let check = async {
+            folder
+                .check()
+                .await
+                .map_err(|error| match error.known_cause() {
+                    Some(BackendErrorCause::Tls) => error.with_kind(BackendErrorKind::Permanent),
+                    _ => error,
+                })
+        };
+        let check = || self.pauses.run(self, check);
+        folder.swaps_missing = *self.check.get_or_try_init(check).await?;
         Ok(Arc::new(folder))
     }
 

@@ -98,6 +98,17 @@ impl Server {
         self.process = Some(process);
     }
 
+    /// Restarts MinIO after a shell `script` has run in its directory, beside the folder `data`.
+    pub(crate) fn restart_after(&mut self, script: &str) {
+        self.process = None;
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", script])
+            .current_dir(self.directory.path());
+        assert!(shell.status().unwrap().success());
+        self.restart();
+    }
+
     pub(crate) fn port(&self) -> u16 {
         self.port.number()
     }

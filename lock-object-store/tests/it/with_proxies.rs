@@ -38,9 +38,35 @@ impl Deployment for OneServer {
     async fn client(&self, ports: &[u16]) -> Result<ObjectStoreBackend, BackendError> {
         connect(&Kind::Minio.shared().url(ports[0], &self.0)).await
     }
+
+    async fn misconfigured_clients(
+        &self,
+        ports: &[u16],
+    ) -> Vec<(ObjectStoreBackend, &'static str)> {
+        let url = Kind::Minio.shared().url(ports[0], &self.0);
+        let wrong = [KEYS[0], ("AWS_SECRET_ACCESS_KEY", "wrong")];
+        let client = |url: &str, keys| {
+            let builder = ObjectStoreBackend::builder(url).with_variables(keys);
+            builder.connect_lazy().unwrap()
+        };
+        vec![
+            (client(&url, wrong), "credentials"),
+            (
+                client(&url.replace("//locks", "//missing"), [KEYS[0], KEYS[1]]),
+                "bucket",
+            ),
+        ]
+    }
+
+    fn unknown_error(requests: &[u8]) -> Vec<u8> {
+        let count = String::from_utf8_lossy(requests)
+            .matches(" HTTP/1.1\r\n")
+            .count();
+        b"HTTP/1.1 599 Broken\r\nContent-Length: 0\r\n\r\n".repeat(count)
+    }
 }
 
-/// A MinIO that restarts with another secret key.
+/// A MinIO that restarts with another secret key, or with older data.
 struct Rotated(Mutex<Server>);
 
 impl Deployment for Rotated {
@@ -68,6 +94,24 @@ impl Deployment for Rotated {
             .await
     }
 
+    fn lazy_client(&self, ports: &[u16]) -> Result<ObjectStoreBackend, BackendError> {
+        let url = self.0.lock().unwrap().url(ports[0], "folder");
+        ObjectStoreBackend::builder(url)
+            .with_variables(KEYS)
+            .connect_lazy()
+    }
+
+    async fn back_up(&self) {
+        self.0.lock().unwrap().restart_after("cp -a data backup");
+    }
+
+    async fn restore(&self) {
+        self.0
+            .lock()
+            .unwrap()
+            .restart_after("rm -r data && mv backup data");
+    }
+
     async fn set_password(&self, password: &str) {
         let mut server = self.0.lock().unwrap();
         server.secret = format!("dummy-{password}");
@@ -85,7 +129,7 @@ impl Deployment for Rotated {
 }
 
 mod rotated {
-    lock_testkit::deployment_cases!(super::Rotated: refusals);
+    lock_testkit::deployment_cases!(super::Rotated: refusals, restore);
 }
 
 #[tokio::test]
@@ -136,7 +180,8 @@ async fn a_client_that_replaces_a_silent_one_needs_no_new_token() {
 // A bucket has one address.
 mod deployment {
     lock_testkit::deployment_cases!(
-        super::OneServer: connections, distance, slowness, capacity, silence
+        super::OneServer: connections, distance, slowness, capacity, silence, broken_node,
+        misconfiguration
     );
 
     /// Each case has many clients, so they run in turn.
