@@ -118,7 +118,7 @@ impl LockBackend for FileBackend {
 
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         let step = |content: &mut Content, _: &Reading| Ok(Step::unchanged(content.state.holder()));
-        self.client.change(key, IfMissing::Leave, step).await
+        self.client.change(key, IfMissing::OnlyRead, step).await
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -171,7 +171,7 @@ impl ForceRelease for FileBackend {
         let step = |content: &mut Content, now: &Reading| {
             Ok(Step::unchanged(content.state.details(now.wall())))
         };
-        let mut details = self.client.change(key, IfMissing::Leave, step).await?;
+        let mut details = self.client.change(key, IfMissing::OnlyRead, step).await?;
         // The queue needs pipes.
         details.waiters = details.waiters.filter(|_| cfg!(unix));
         Ok(details)
@@ -279,7 +279,7 @@ fn list(
 /// The bytes of a file. They are empty if it is missing.
 fn read(path: &Path) -> Result<Vec<u8>, BackendError> {
     for _ in 0..LIST_TRIES.0 {
-        let Some(file) = file::open(path)? else {
+        let Some(file) = file::open_to_read(path)? else {
             return Ok(Vec::new());
         };
         if let Some(mut file) = LockedFile::lock(file, path)? {

@@ -22,13 +22,18 @@ impl FileBackend {
     ///
     /// # Errors
     ///
-    /// [`Invalid`](BackendErrorKind::Invalid) for an empty path, and otherwise as
+    /// [`Invalid`](BackendErrorKind::Invalid) for an empty path or a URL, and otherwise as
     /// [`FileBackendBuilder::connect`].
     ///
     /// # Cancel safety
     ///
     /// The directory may or may not have been created.
     pub async fn open(directory: impl AsRef<Path>) -> Result<Self, BackendError> {
+        // Errors name the directory, and the URL of another store may have a password.
+        if directory.as_ref().to_string_lossy().contains("://") {
+            let message = "the directory for locks is a URL: pass that to `connect` or `builder`";
+            return Err(BackendError::new(BackendErrorKind::Invalid, message));
+        }
         // The locks must not move when the process changes its working directory.
         let path = std::path::absolute(directory).map_err(|error| {
             let message = format!("invalid directory for locks: {error}");

@@ -46,6 +46,8 @@ pub(crate) enum IfMissing {
     Create,
     /// The step gets an empty content, and must not change it.
     Leave,
+    /// The same, for a step that changes no content at all. An existing file is opened to read.
+    OnlyRead,
 }
 
 /// A step that was taken and written.
@@ -111,7 +113,11 @@ impl Client {
         if if_missing == IfMissing::Create || !self.directory.warn_if_missing() {
             self.directory.prepare_once()?;
         }
-        let file = match (file::open(path)?, if_missing) {
+        let file = match if_missing {
+            IfMissing::OnlyRead => file::open_to_read(path)?,
+            _ => file::open(path)?,
+        };
+        let file = match (file, if_missing) {
             (Some(file), _) => Some(file),
             (None, IfMissing::Create) => {
                 // Only new files make the directory grow.
@@ -119,7 +125,7 @@ impl Client {
                 drop(self.sweep_if_due());
                 self.directory.create(path)?
             }
-            (None, IfMissing::Leave) => {
+            (None, IfMissing::Leave | IfMissing::OnlyRead) => {
                 let mut empty = Content::default();
                 let step = step(&mut empty, &Reading::now())?;
                 return Ok(Some(Applied::new(step, empty)));

@@ -1,6 +1,6 @@
 //! Reading and writing one file under its file lock.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 use std::thread;
@@ -30,7 +30,16 @@ pub(crate) struct LockedFile<'a> {
 
 /// Opens the file at `path`. Returns `None` if there is none.
 pub(crate) fn open(path: &Path) -> Result<Option<File>, BackendError> {
-    let error = match os::open_options().read(true).write(true).open(path) {
+    open_with(os::open_options().read(true).write(true), path)
+}
+
+/// Like [`open`], and also works on a read-only mount.
+pub(crate) fn open_to_read(path: &Path) -> Result<Option<File>, BackendError> {
+    open_with(os::open_options().read(true), path)
+}
+
+fn open_with(options: &OpenOptions, path: &Path) -> Result<Option<File>, BackendError> {
+    let error = match options.open(path) {
         Ok(file) => return Ok(Some(file)),
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => error,

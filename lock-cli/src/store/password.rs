@@ -67,7 +67,11 @@ impl PasswordFile {
 
 fn read_credentials(file: &Path) -> io::Result<Credentials> {
     let failed = |why: &dyn Display| {
-        let file = file.display();
+        let mut file = file.to_string_lossy();
+        if file.contains("://") {
+            // It may contain the password itself.
+            file = "a URL in place of a file".into();
+        }
         io::Error::other(format!("cannot read a password from {file}: {why}"))
     };
     let bytes = read_credentials_file(file).map_err(|error| failed(&error))?;

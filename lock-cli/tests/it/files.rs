@@ -225,3 +225,31 @@ fn looking_creates_nothing_and_a_backup_by_hard_links_does_no_harm() {
     operator.sees("run -k k -- cp -al locks backup", 0, &[]);
     operator.sees("run -n -k k -- true", 0, &[]);
 }
+
+#[test]
+fn status_and_list_read_locks_on_a_read_only_mount() {
+    let mount =
+        "mkdir -p -m 700 locks && mount --bind locks locks && mount -o remount,ro,bind locks";
+    let script = format!(
+        r#""$FENCELOCK" run --key k --label kept --every 22h -- true
+        {mount} || exit
+        "$FENCELOCK" status --key k --json | grep -c kept
+        "$FENCELOCK" list | grep -c kept
+        "$FENCELOCK" run --key other -- true"#
+    );
+    if let Some(output) = Shell::new().run_isolated(mount, &script) {
+        assert_lines(&output, &["1", "1", "Read-only file system"]);
+    }
+}
+
+#[test]
+fn a_url_in_place_of_a_file_is_not_repeated() {
+    let script = r#"
+        "$FENCELOCK" status --key k --password-file redis://:hunter2@localhost
+        "$FENCELOCK" status --key k --url 'kubernetes://?kubeconfig=https://a:hunter2%40localhost'"#;
+    let output = Shell::new().run(&[], script);
+    assert!(
+        output.contains("a URL in place of a file") && !output.contains("hunter2"),
+        "{output}"
+    );
+}

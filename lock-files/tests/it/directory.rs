@@ -142,3 +142,11 @@ async fn root_leaves_only_files_of_the_owner_of_the_directory() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn a_url_in_place_of_a_directory_is_refused_and_not_repeated() {
+    let url = Folder::new().path.join("redis://:hunter2@localhost");
+    let error = FileBackend::open(url).await.unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Invalid);
+    assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");
+}
