@@ -5,9 +5,10 @@ use lock_testkit::{deployment, deployment_cases};
 use crate::suite::support::fixture::url_at;
 use crate::suite::support::*;
 
-struct Sentinels(RedisSentinel);
+/// With `STAYS_WRITABLE`, no error tells a client that its server was demoted.
+struct Sentinels<const STAYS_WRITABLE: bool>(RedisSentinel);
 
-impl deployment::Deployment for Sentinels {
+impl<const STAYS_WRITABLE: bool> deployment::Deployment for Sentinels<STAYS_WRITABLE> {
     type Backend = Backend;
 
     async fn start() -> Self {
@@ -41,12 +42,24 @@ impl deployment::Deployment for Sentinels {
         // A replica that is linked would pass the wake-ups of the new primary on.
         let unlinked = new.cli(&["ACL", "SETUSER", "replication", "off"]);
         assert_eq!(unlinked.text(), "OK");
-        // A former primary accepts writes until the sentinels reach it.
-        old.cli(&["CONFIG", "SET", "replica-read-only", "no"]);
+        if STAYS_WRITABLE {
+            old.cli(&["CONFIG", "SET", "replica-read-only", "no"]);
+            // Clients poll the sentinels. The guide gives them a second after most have switched.
+            let ask = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", RedisSentinel::NAME];
+            let knows = |it: &RedisServer| it.cli(&ask).array()[1].text() == new.port().to_string();
+            while !self.0.sentinels.iter().all(knows) {
+                sleep(100 * MS).await;
+            }
+            sleep(3 * SECOND).await;
+        }
         // The sentinels would do this only after ten seconds, and close all connections.
         let demoted = old.cli(&["REPLICAOF", "127.0.0.1", &new.port().to_string()]);
         assert!(demoted.text().starts_with("OK"), "{demoted:?}");
     }
 }
 
-deployment_cases!(Sentinels: addresses, failover, demotion);
+deployment_cases!(Sentinels<false>: addresses, failover);
+
+mod stays_writable {
+    super::deployment_cases!(super::Sentinels<true>: demotion);
+}
