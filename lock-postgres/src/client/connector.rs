@@ -14,7 +14,9 @@ use lock_core::__plaintext_password as plaintext_password;
 use lock_core::BackendError;
 use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Resolver, first_to_answer, warn};
+use lock_core::backend::kit::{
+    CredentialsSource, LoginPauses, LoginTimeout, Resolver, first_to_answer, warn,
+};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Error, NoTls, Socket};
@@ -55,6 +57,8 @@ pub(crate) struct Connector {
     password_file: Option<PasswordFile>,
     /// The time limit of one address.
     login_timeout: LoginTimeout,
+    /// Only here: a pool of the application may have other settings at its next login.
+    pauses: LoginPauses,
     /// The index of the host that has answered last.
     last_host: AtomicUsize,
 }
@@ -132,6 +136,7 @@ impl Connector {
             credentials: None,
             password_file: None,
             login_timeout,
+            pauses: LoginPauses::default(),
             last_host: AtomicUsize::new(0),
         }
     }
@@ -318,7 +323,8 @@ impl Driver for Connector {
         let mut hosts: Vec<_> = hosts.iter().enumerate().collect();
         hosts.rotate_left(self.last_host.load(Ordering::Relaxed));
         let open = |(index, host)| async move { Ok((index, self.open_host(host).await?)) };
-        let (index, (client, messages)) = self.first_to_answer(&hosts, open).await?;
+        let login = self.first_to_answer(&hosts, open);
+        let (index, (client, messages)) = self.pauses.run(self, login).await?;
         self.last_host.store(index, Ordering::Relaxed);
         let started = ClientConnection::start(client, messages, on_message);
         let failed = |failure| self.cannot_connect(&BackendError::from(failure));

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lock_core::BackendError;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::{Connect, LoginPauses, keep_hedging, lock};
+use lock_core::backend::kit::{Connect, keep_hedging, lock};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -39,7 +39,6 @@ struct Shared {
     /// Some poolers refuse `PREPARE`, or close the connection then.
     accepts_prepare: OnceLock<bool>,
     abandoned: AbandonedSessions,
-    pauses: LoginPauses,
 }
 
 /// An open connection of our own.
@@ -73,7 +72,6 @@ impl Server {
             epoch: watch::Sender::new(0),
             accepts_prepare: OnceLock::new(),
             abandoned: AbandonedSessions::default(),
-            pauses: LoginPauses::default(),
         });
         let max_stuck = MAX_STUCK;
         Self { shared, max_stuck }
@@ -107,13 +105,12 @@ impl Server {
     /// Opens a connection on the current runtime. If this fails, nothing was sent.
     async fn open(&self, on_message: OnMessage) -> Result<Session, BackendError> {
         let epoch = *self.shared.epoch.borrow();
-        let login = self.shared.driver.open(on_message);
         Ok(Session {
             epoch,
             turns: Turns::default(),
             used: Mutex::default(),
             is_abandoned: AtomicBool::new(false),
-            connection: self.shared.pauses.run(self, login).await?,
+            connection: self.shared.driver.open(on_message).await?,
             server: self.clone(),
         })
     }
