@@ -29,9 +29,12 @@ pub(crate) struct Tree {
     pub(crate) started: Option<u64>,
     /// The process of `fencelock run`. `None` once it is gone.
     pub(crate) reaper: Option<Pid>,
-    /// The sessions that one of the [`USER_SWITCHERS`] has started for the job. A search forgets
-    /// those that are empty, because the system can then reuse their IDs.
+    /// The sessions that one of the [`USER_SWITCHERS`] has started for the job. One that is empty in
+    /// two searches in a row is forgotten, because the system can then reuse its ID.
     pub(crate) sessions: HashSet<i32>,
+    /// The sessions without a member at the last search. One search can miss the child of a process
+    /// that forks and ends meanwhile.
+    seemed_empty: HashSet<i32>,
     /// The members at the last search. Their start times tell them from a reused pid.
     known: HashSet<(i32, u64)>,
 }
@@ -84,6 +87,7 @@ impl Tree {
             started,
             reaper,
             sessions: HashSet::new(),
+            seemed_empty: HashSet::new(),
             known: HashSet::new(),
         }
     }
@@ -201,10 +205,16 @@ impl Tree {
         {
             members.extend(others.extract_if(.., |it| it.parent == parent));
         }
-        self.sessions
-            .retain(|session| members.iter().any(|it| it.session == *session));
+        self.forget_empty_sessions(&members);
         self.known = members.iter().map(|it| (it.id, it.started)).collect();
         members
+    }
+
+    fn forget_empty_sessions(&mut self, members: &[Process]) {
+        let is_empty = |session: &i32| members.iter().all(|it| it.session != *session);
+        self.sessions
+            .retain(|session| !is_empty(session) || !self.seemed_empty.contains(session));
+        self.seemed_empty = self.sessions.iter().copied().filter(is_empty).collect();
     }
 
     /// Whether `process` belongs to the job even if its parent does not.
@@ -272,5 +282,30 @@ impl Process {
 
     fn file(&self, name: &str) -> Vec<u8> {
         fs::read(format!("/proc/{}/{name}", self.id)).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_outlasts_one_search_that_misses_its_members() {
+        let mut tree = Tree::new(process::getpid(), None, None);
+        tree.sessions.insert(7);
+        let child = [Process {
+            id: 8,
+            parent: 1,
+            group: 7,
+            session: 7,
+            started: 0,
+            switches_user: false,
+            is_zombie: false,
+        }];
+        let none = &[][..];
+        for (found, is_kept) in [(none, true), (&child, true), (none, true), (none, false)] {
+            tree.forget_empty_sessions(found);
+            assert_eq!(tree.sessions.contains(&7), is_kept);
+        }
     }
 }
