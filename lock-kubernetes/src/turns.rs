@@ -30,7 +30,7 @@ pub(crate) struct Turns {
 struct Refusal {
     answer: Answer,
     at: Moment,
-    /// An update was refused. It may be a renewal, whose repetition begins with a read.
+    /// An update was refused. It may be a renewal, and the retry of a renewal begins with a read.
     is_urgent: bool,
 }
 

@@ -48,7 +48,8 @@ impl MysqlBackend {
         let field = |path| format!("JSON_EXTRACT(CONVERT(record USING utf8mb4), '$.{path}')");
         let number = |path| format!("CAST({} AS UNSIGNED)", field(path));
         let (first, last) = (number("tokens[0]"), number("tokens[1]"));
-        // An exclusive holder has no limit in the record. With readers, all limits are the same.
+        // An exclusive holder has no limit in the record. Without the limit of readers, only that
+        // of a semaphore leaves a digit.
         let limits = format!(
             "REPLACE({}, '{UNLIMITED}', '')",
             field("holders[*].at_most")

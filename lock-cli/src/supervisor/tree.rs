@@ -29,8 +29,8 @@ pub(crate) struct Tree {
     pub(crate) started: Option<u64>,
     /// The process of `fencelock run`. `None` once it is gone.
     pub(crate) reaper: Option<Pid>,
-    /// The sessions that one of the [`USER_SWITCHERS`] has started for the job. One that is empty in
-    /// two searches in a row is forgotten, because the system can then reuse its ID.
+    /// The sessions that one of the [`USER_SWITCHERS`] has started for the job. A session is
+    /// forgotten after two searches in a row have found it empty: the system can reuse its ID.
     pub(crate) sessions: HashSet<i32>,
     /// The sessions without a member at the last search. One search can miss the child of a process
     /// that forks and ends meanwhile.

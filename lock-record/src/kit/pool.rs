@@ -14,8 +14,8 @@ pub const REQUESTS_AT_ONCE: usize = 32;
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs `request` with the client of `pool`, on `runtime`, so that it goes on while the caller's
-/// runtime is blocked. A client whose requests stay without an answer, or fail in an unknown way,
-/// is replaced with all its connections: otherwise each silent one would cost an operation timeout.
+/// runtime is blocked. If requests get no answer or an unknown error, the client is replaced with
+/// all its connections. Otherwise each silent connection would cost an operation timeout.
 ///
 /// # Errors
 ///

@@ -14,7 +14,7 @@ use crate::types::error::{BackendError, BackendErrorCause, BackendErrorKind};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
-/// An operator who creates the missing user need not wait longer than this.
+/// The client notices a corrected setting within this time.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// With this pause, 100 broken handshakes take a day. MySQL blocks a host after so many.
