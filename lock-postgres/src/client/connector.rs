@@ -400,6 +400,10 @@ fn password_in(file: &PasswordFile, host: &Config) -> Option<Vec<u8>> {
 
 /// Whether an error of [`connect_failed`] is about the password. No other host is sent it then.
 fn is_wrong_password(error: &BackendError) -> bool {
+    // `without_misplaced_password` has removed the source.
+    if error.source().is_none() {
+        return error.known_cause() == Some(BackendErrorCause::Credentials);
+    }
     let cause = error.source().and_then(|it| it.downcast_ref::<Error>());
     cause
         .and_then(Error::code)
