@@ -124,6 +124,12 @@ impl Watchdog {
         }
     }
 
+    /// The last moment for SIGKILL.
+    fn latest_kill(&self) -> u64 {
+        let deadline = self.deadline.unwrap_or(u64::MAX);
+        deadline.saturating_sub(self.margin)
+    }
+
     fn next_action(&mut self, now: u64) -> Action {
         let terminate_at = self
             .deadline
@@ -136,12 +142,7 @@ impl Watchdog {
             let left = terminate_at.map_or(u64::MAX, |at| at.saturating_sub(now));
             return Action::Wait(Duration::from_nanos(left).min(MAX_SLEEP));
         };
-        let latest = self
-            .deadline
-            .map(|deadline| deadline.saturating_sub(self.margin));
-        let kill_at = ending
-            .saturating_add(self.grace)
-            .min(latest.unwrap_or(u64::MAX));
+        let kill_at = ending.saturating_add(self.grace).min(self.latest_kill());
         if now >= kill_at {
             return Action::Kill;
         }
@@ -207,11 +208,13 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
         {
             tree.reaper = None;
         }
-        if now() > searched.saturating_add(SEARCH_INTERVAL) {
+        // On a busy machine, a search can take longer than the margin.
+        let may_search = || killed.is_some() || now() < watchdog.latest_kill();
+        if may_search() && now() > searched.saturating_add(SEARCH_INTERVAL) {
             tree.iter_mut().for_each(Tree::remember_members);
             searched = now();
         }
-        if watchdog.ending.is_some() && tree.as_mut().is_none_or(Tree::has_ended) {
+        if watchdog.ending.is_some() && may_search() && tree.as_mut().is_none_or(Tree::has_ended) {
             if let Some(outlived_run) = outlived_run
                 && let Ok(Some(message)) = reader.join()
             {
@@ -219,18 +222,19 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
             }
             return if watchdog.by_deadline { BY_DEADLINE } else { 0 };
         }
-        let mut signal = |signal| tree.iter_mut().for_each(|tree| tree.signal_all(signal));
         pause = match watchdog.next_action(now()) {
             Action::Wait(pause) => pause,
             Action::Terminate => {
-                signal(Signal::TERM);
-                // A stopped process handles SIGTERM only after it continues.
-                signal(Signal::CONT);
+                if let Some(tree) = &mut tree {
+                    tree.signal_all(Signal::TERM);
+                    // A stopped process handles SIGTERM only after it continues.
+                    tree.signal_known(Signal::CONT);
+                }
                 POLL_INTERVAL
             }
             Action::Kill => {
                 killed.get_or_insert_with(now);
-                signal(Signal::KILL);
+                tree.iter_mut().for_each(|it| it.signal_all(Signal::KILL));
                 POLL_INTERVAL
             }
         };

@@ -111,17 +111,24 @@ impl Tree {
         let _ = process::kill_process(self.root, signal);
     }
 
-    /// Signals each process once.
+    /// Signals each process once, or twice with SIGKILL.
     pub(crate) fn signal_all(&mut self, signal: Signal) {
-        // A search takes time, which the last signal before the deadline does not have.
-        if signal != Signal::KILL {
+        if signal == Signal::KILL {
+            // A search takes time, which the last signal before the deadline does not have.
+            self.signal_known(signal);
+        } else {
             self.follow_sessions();
         }
+        self.remember_members();
+        self.signal_known(signal);
+    }
+
+    /// Signals the command's group, and the other members of the last search.
+    pub(crate) fn signal_known(&self, signal: Signal) {
         self.signal_group(signal);
-        let others = self
-            .members()
-            .into_iter()
-            .filter(|it| !self.has_in_group(it));
+        let others = self.known.iter().filter_map(|(id, started)| {
+            Process::read(*id).filter(|it| it.started == *started && !self.has_in_group(it))
+        });
         for member in others.filter_map(|it| Pid::from_raw(it.id)) {
             let _ = process::kill_process(member, signal);
         }
@@ -157,7 +164,7 @@ impl Tree {
         ))
     }
 
-    /// Searches now, for the case that `run` is killed later.
+    /// Searches now, for [`signal_known`](Self::signal_known) and for the case that `run` is killed.
     pub(crate) fn remember_members(&mut self) {
         self.members();
     }
@@ -288,6 +295,31 @@ impl Process {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn sigkill_reaches_known_members_without_a_search_but_no_reused_pid() {
+        use std::os::unix::process::ExitStatusExt as _;
+        use std::process::Command;
+
+        let start = || Command::new("sleep").arg("100").spawn().unwrap();
+        let mut children = [start(), start(), start()];
+        let [root, member, stranger] = children.each_ref().map(Pid::from_child);
+        let identity = |pid: Pid| {
+            let process = Process::read(pid.as_raw_nonzero().get()).unwrap();
+            (process.id, process.started)
+        };
+        // Without a start time, a search finds nothing.
+        let mut tree = Tree::new(root, None, None);
+        tree.known = HashSet::from([identity(member), (identity(stranger).0, 0)]);
+        tree.signal_all(Signal::KILL);
+        let signals = children.each_mut().map(|child| {
+            process::kill_process(Pid::from_child(child), Signal::TERM).unwrap();
+            child.wait().unwrap().signal().unwrap()
+        });
+        let expected = [Signal::TERM, Signal::KILL, Signal::TERM];
+        assert_eq!(signals, expected.map(Signal::as_raw));
+    }
 
     #[test]
     fn a_session_outlasts_one_search_that_misses_its_members() {
