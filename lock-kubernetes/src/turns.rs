@@ -82,3 +82,39 @@ impl Turns {
         Ok(answer)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+    use serde_json::Value;
+    use tokio::time::advance;
+
+    use super::*;
+
+    /// Whether a request for one Lease reaches the server, which refuses it for 5 s.
+    async fn is_sent(turns: &Turns, method: Method) -> bool {
+        let (call, mut is_sent) = (Call::get("/lease".to_owned()), false);
+        let answer = turns.send(Call { method, ..call }, async |_| {
+            is_sent = true;
+            Ok(Answer {
+                status: StatusCode::TOO_MANY_REQUESTS,
+                body: Value::Null,
+                retry_after: Some(Duration::from_secs(5)),
+            })
+        });
+        assert_eq!(answer.await.unwrap().status, StatusCode::TOO_MANY_REQUESTS);
+        is_sent
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_refused_update_also_a_read_waits_only_for_the_short_pause() {
+        for (refused, is_short) in [(Method::PUT, true), (Method::GET, false)] {
+            let turns = Turns::new();
+            assert!(is_sent(&turns, refused).await);
+            advance(SHORT_PAUSE / 2).await;
+            assert!(!is_sent(&turns, Method::GET).await);
+            advance(SHORT_PAUSE / 2).await;
+            assert_eq!(is_sent(&turns, Method::GET).await, is_short);
+        }
+    }
+}
