@@ -130,6 +130,11 @@ impl Watchdog {
         deadline.saturating_sub(self.margin)
     }
 
+    /// On a busy machine a search for the job's processes is slow, and must not delay SIGKILL.
+    fn has_time_to_search(&self, now: u64) -> bool {
+        now.saturating_add(self.margin) < self.latest_kill()
+    }
+
     fn next_action(&mut self, now: u64) -> Action {
         let terminate_at = self
             .deadline
@@ -208,8 +213,7 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
         {
             tree.reaper = None;
         }
-        // On a busy machine, a search can take longer than the margin.
-        let may_search = || killed.is_some() || now() < watchdog.latest_kill();
+        let may_search = || killed.is_some() || watchdog.has_time_to_search(now());
         if may_search() && now() > searched.saturating_add(SEARCH_INTERVAL) {
             tree.iter_mut().for_each(Tree::remember_members);
             searched = now();
@@ -326,6 +330,14 @@ mod tests {
             assert_eq!(watchdog.next_action(killed), Action::Kill, "{deadline:?}");
             assert!(!watchdog.by_deadline);
         }
+    }
+
+    #[test]
+    fn no_search_begins_shortly_before_the_last_moment_for_sigkill() {
+        let mut watchdog = watchdog();
+        assert!(watchdog.has_time_to_search(9000));
+        watchdog.receive(Message::Deadline(5000), 0);
+        assert!(watchdog.has_time_to_search(4799) && !watchdog.has_time_to_search(4800));
     }
 
     #[test]

@@ -116,10 +116,10 @@ impl Tree {
         if signal == Signal::KILL {
             // A search takes time, which the last signal before the deadline does not have.
             self.signal_known(signal);
+            self.remember_members();
         } else {
             self.follow_sessions();
         }
-        self.remember_members();
         self.signal_known(signal);
     }
 
@@ -309,8 +309,8 @@ mod tests {
             let process = Process::read(pid.as_raw_nonzero().get()).unwrap();
             (process.id, process.started)
         };
-        // Without a start time, a search finds nothing.
-        let mut tree = Tree::new(root, None, None);
+        // With this start time, a search finds nothing, and forgets the known members.
+        let mut tree = Tree::new(root, Some(u64::MAX), None);
         tree.known = HashSet::from([identity(member), (identity(stranger).0, 0)]);
         tree.signal_all(Signal::KILL);
         let signals = children.each_mut().map(|child| {
