@@ -90,7 +90,9 @@ impl RedisCluster {
                 let others = self.nodes.iter().zip(&self.ids);
                 for (other, id) in others.filter(|_| shaking.is_empty()) {
                     if known.iter().all(|line| line.id != *id) {
-                        ok(&node.cli(&["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string()]));
+                        let meet = ["CLUSTER", "MEET", "127.0.0.1", &other.port().to_string()];
+                        // After a broken connection, the next round sends it again.
+                        node.try_cli(&meet).iter().for_each(ok);
                     }
                 }
             }
