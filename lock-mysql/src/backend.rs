@@ -9,9 +9,12 @@ use lock_core::BackendError;
 use lock_core::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Reconnecting};
 use lock_core::backend::{SharedRuntime, plaintext_password};
 use lock_record::RecordBackend;
+use tokio::sync::watch;
 
 use crate::login::{LOGIN_TIMEOUT, Login};
+use crate::ordered::OrderedRecords;
 use crate::pool::Server;
+use crate::queue::Queue;
 use crate::store::Rows;
 use crate::table::{DEFINITION, Table};
 use crate::url::{Mode, Url};
@@ -19,7 +22,7 @@ use crate::url::{Mode, Url};
 /// A lock backend on MySQL or MariaDB: see the [`guide`](crate::guide). Clones share their
 /// connections.
 #[derive(Debug, Clone)]
-pub struct MysqlBackend(pub(crate) Arc<RecordBackend<Rows>>);
+pub struct MysqlBackend(pub(crate) OrderedRecords);
 
 lock_record::forward_backend!(MysqlBackend);
 
@@ -67,9 +70,11 @@ impl MysqlBackend {
         Ok(())
     }
 
-    /// Changes nothing: waiters always poll on this store.
+    /// Makes waiters poll, so that they need no connections of their own. They then ignore the
+    /// [FIFO order](crate::guide#waiting) of other clients.
     #[must_use]
-    pub const fn without_wakeups(self) -> Self {
+    pub const fn without_wakeups(mut self) -> Self {
+        self.0.has_wakeups = false;
         self
     }
 }
@@ -133,16 +138,22 @@ impl MysqlBackendBuilder {
             credentials,
             timeout: LoginTimeout::growing(LOGIN_TIMEOUT),
             pauses: LoginPauses::counting_handshakes(),
+            at_limit: watch::Sender::default(),
         };
         login.tls()?;
         let no_thread = || BackendError::transient("the system has no thread left");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         let table = Table::new(Reconnecting::on(runtime.clone(), Server(Arc::new(login))));
-        let backend = RecordBackend::new(Rows::new(table, runtime));
-        Ok(MysqlBackend(Arc::new(match self.margin {
-            Some(margin) => backend.with_margin(margin),
-            None => backend,
-        })))
+        let queue = Queue::new(table.clone(), runtime.clone());
+        let records = RecordBackend::new(Rows::new(table, runtime));
+        Ok(MysqlBackend(OrderedRecords {
+            records: Arc::new(match self.margin {
+                Some(margin) => records.with_margin(margin),
+                None => records,
+            }),
+            queue,
+            has_wakeups: true,
+        }))
     }
 }
 

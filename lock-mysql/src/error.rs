@@ -28,6 +28,10 @@ impl Failure {
         matches!(self, Self::Refused(code) if matches!(meaning(*code), (Unknown, ..)))
     }
 
+    pub(crate) const fn is_limit(&self) -> bool {
+        matches!(self, Self::Refused(code) if is_limit(*code))
+    }
+
     /// A deadlock: another client has written the row.
     pub(crate) const fn is_lost_race(&self) -> bool {
         matches!(self, Self::Refused(1213))
@@ -64,12 +68,17 @@ const fn is_read_only(code: u16) -> bool {
     matches!(code, READ_ONLY | DEMOTED | 1036 | 1792 | 1836 | 1874)
 }
 
+/// A limit of the server or the account, such as that of connections.
+const fn is_limit(code: u16) -> bool {
+    matches!(code, 1040 | 1203 | 1226)
+}
+
 /// The kind of the error with this code, its text, and advice.
 const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
     match code {
         _ if is_read_only(code) => (Transient, "the server is read-only", "name the primary"),
         1020 | 1205 | 1213 => (Transient, "another session has locked the row or table", ""),
-        1040 | 1203 | 1226 => (
+        _ if is_limit(code) => (
             Transient,
             "too many connections or statements",
             "raise the server's limit",

@@ -10,6 +10,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `backend` | the public types |
+//! | `ordered`, `queue`, `line`, `watch` | FIFO order and wake-ups |
 //! | `store`, `diagnosis` | the `RecordStore`, and the findings of `check` |
 //! | `table` | the statements |
 //! | `pool`, `login`, `tls`, `wire` | connections |
@@ -19,13 +20,17 @@ mod backend;
 mod check;
 mod diagnosis;
 mod error;
+mod line;
 mod login;
+mod ordered;
 mod pool;
+mod queue;
 mod store;
 mod table;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 mod url;
+mod watch;
 mod wire;
 
 pub use backend::{MysqlBackend, MysqlBackendBuilder};

@@ -7,7 +7,7 @@ use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::{
     CredentialsSource, LoginPauses, LoginTimeout, Resolver, first_to_answer, invalid_url,
 };
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::{BackendError, BackendErrorKind, Moment};
 use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin as _, Context};
 use mysql_common::constants::CapabilityFlags as Flags;
 use mysql_common::io::ParseBuf;
@@ -16,6 +16,7 @@ use mysql_common::packets::{
 };
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 use crate::error::{Failure, READ_ONLY};
 use crate::tls::{self, Tls};
@@ -50,6 +51,8 @@ pub(crate) struct Login {
     pub(crate) credentials: Option<CredentialsSource>,
     pub(crate) timeout: LoginTimeout,
     pub(crate) pauses: LoginPauses,
+    /// When the server has last refused a login because of its limit of connections.
+    pub(crate) at_limit: watch::Sender<Option<Moment>>,
 }
 
 impl Login {
@@ -75,7 +78,13 @@ impl Login {
         if user.is_empty() {
             user.clone_from(&self.url.user);
         }
-        let login = async { Ok(self.dial(&user, &password).await?) };
+        let login = async {
+            let wire = self.dial(&user, &password).await;
+            if wire.as_ref().is_err_and(Failure::is_limit) {
+                self.at_limit.send_replace(Some(Moment::now()));
+            }
+            Ok(wire?)
+        };
         let timed_out = |limit| BackendError::transient(format!("no answer within {limit:?}"));
         self.timeout.run(login, timed_out).await.map_err(|error| {
             // No request was sent, and the next credentials or certificates may be right.

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use lock_core::backend::kit::{Connect, PendingReply, Reconnecting};
 use lock_core::{BackendError, Moment};
-use mysql_common::constants::Command;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::error::Failure;
@@ -20,9 +19,9 @@ use crate::wire::{Reply, Wire};
 
 /// The connections besides the first one, and how long each of them stays.
 const FURTHER: usize = 7;
-const FURTHER_LASTS: Duration = Duration::from_secs(30);
+pub(crate) const FURTHER_LASTS: Duration = Duration::from_secs(30);
 
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Request = (String, oneshot::Sender<Result<Reply, Failure>>);
 
@@ -33,6 +32,8 @@ pub(crate) struct Pool {
     queue: Weak<Queue>,
     further: Arc<Semaphore>,
     runtime: Handle,
+    /// Its sender is in the queue.
+    alive: watch::Receiver<()>,
 }
 
 /// It ends with the last connection.
@@ -43,6 +44,7 @@ struct Queue {
     replies: AtomicUsize,
     /// How long the last successful statement took, in milliseconds.
     latency: AtomicU64,
+    alive: watch::Sender<()>,
 }
 
 /// A timeout is no sign of silence if the server has answered another statement meanwhile, or if no
@@ -74,12 +76,14 @@ impl Connect for Server {
             load: AtomicUsize::new(0),
             replies: AtomicUsize::new(0),
             latency: AtomicU64::new(0),
+            alive: watch::Sender::new(()),
         });
         let pool = Pool {
             requests,
             queue: Arc::downgrade(&queue),
             further: Arc::new(Semaphore::new(FURTHER)),
             runtime: Handle::current(),
+            alive: queue.alive.subscribe(),
         };
         pool.runtime.spawn(queue.serve(wire, Duration::MAX));
         Ok(pool)
@@ -131,6 +135,12 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
 }
 
 impl Pool {
+    /// Resolves when the last connection has ended.
+    pub(crate) fn ended(&self) -> impl Future<Output = ()> + use<> {
+        let mut alive = self.alive.clone();
+        async move { drop(alive.changed().await) }
+    }
+
     /// `None` after the last connection has ended.
     fn replies(&self) -> Option<usize> {
         Some(self.queue.upgrade()?.replies.load(Ordering::Relaxed))
@@ -170,8 +180,7 @@ impl Queue {
             };
             let Ok(Some((text, caller))) = request else {
                 drop(self);
-                // Otherwise the server logs an aborted connection.
-                return drop(timeout(PACE, wire.command(Command::COM_QUIT, "")).await);
+                return wire.quit().await;
             };
             let mut reply = Ok(Reply::default());
             if !caller.is_closed() {

@@ -8,14 +8,14 @@ use lock_core::{BackendError, Capabilities, LockKey};
 use lock_record::{Draft, RecordStore, Stamp, Stored};
 
 use crate::diagnosis::diagnose;
-use crate::table::{Table, Write};
+use crate::table::{Table, Version, Write};
 
 /// One in so many new rows starts a cleaning.
 const CLEANING: u64 = 64;
 
 /// A connection runs one statement at a time. At high latency the batches must grow, and not their
 /// number: otherwise statements time out in the pool's queue.
-const MAX_BATCH: usize = 128;
+pub(crate) const MAX_BATCH: usize = 128;
 const BATCHES_IN_FLIGHT: usize = 2;
 
 /// A longer write goes alone, so that a batch stays below 1 MiB, a usual `max_allowed_packet`. A
@@ -26,9 +26,9 @@ const MAX_BATCHED_BYTES: usize = 3000;
 pub(crate) struct Rows {
     pub(crate) table: Table,
     runtime: SharedRuntime,
-    reads: Batches<(), LockKey, Option<Stored<u64>>>,
+    reads: Batches<(), LockKey, Option<Stored<Version>>>,
     /// Grouped by whether they create a row.
-    writes: Batches<bool, Write, Option<u64>>,
+    writes: Batches<bool, Write, Option<Version>>,
 }
 
 impl Rows {
@@ -41,7 +41,7 @@ impl Rows {
         }
     }
 
-    async fn send(&self, write: Write) -> Result<Option<u64>, BackendError> {
+    async fn send(&self, write: Write) -> Result<Option<Version>, BackendError> {
         let (pending, creates) = (self.writes.begin(), write.expected.is_none());
         let bytes = write
             .key
@@ -69,7 +69,7 @@ async fn write_batch(
     table: Table,
     _creates: bool,
     writes: Vec<Write>,
-) -> Vec<Result<Option<u64>, BackendError>> {
+) -> Vec<Result<Option<Version>, BackendError>> {
     vec![table.write(&writes).await; writes.len()]
 }
 
@@ -77,7 +77,7 @@ async fn read_batch(
     table: Table,
     (): (),
     keys: Vec<LockKey>,
-) -> Vec<Result<Option<Stored<u64>>, BackendError>> {
+) -> Vec<Result<Option<Stored<Version>>, BackendError>> {
     match table.read(&keys).await {
         Ok(rows) => keys
             .iter()
@@ -89,9 +89,9 @@ async fn read_batch(
 
 #[async_trait]
 impl RecordStore for Rows {
-    type Version = u64;
+    type Version = Version;
 
-    async fn read(&self, key: &LockKey) -> Result<Option<Stored<u64>>, BackendError> {
+    async fn read(&self, key: &LockKey) -> Result<Option<Stored<Version>>, BackendError> {
         let pending = self.reads.begin();
         if !pending.is_alone()
             && let Some(answer) = self.reads.join((), key.clone(), &self.table, read_batch)
@@ -105,16 +105,21 @@ impl RecordStore for Rows {
     async fn write(
         &self,
         key: &LockKey,
-        expected: Option<&u64>,
+        expected: Option<&Version>,
         draft: Draft<'_>,
-    ) -> Result<Option<u64>, BackendError> {
+    ) -> Result<Option<Version>, BackendError> {
         let write = Write {
             key: key.clone(),
             record: draft.text.to_owned(),
             lasts: draft.lasts(),
-            expected: expected.copied(),
+            expected: expected.map(|it| it.number),
         };
-        let version = self.send(write).await?;
+        let is_held = !write.lasts.is_zero();
+        let mut version = self.send(write).await?;
+        if let Some(version) = &mut version {
+            // A waiter can enter the queue at any time while the lock is held.
+            version.is_reserved |= is_held;
+        }
         if expected.is_none() && getrandom::u64().is_ok_and(|it| it.is_multiple_of(CLEANING)) {
             let table = self.table.clone();
             self.runtime
@@ -128,12 +133,16 @@ impl RecordStore for Rows {
         self.table.now().await.map(Some)
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<Stored<u64>>, BackendError> {
+    async fn list(&self, prefix: &str) -> Result<Vec<Stored<Version>>, BackendError> {
         Ok(self.table.list(prefix).await?.into_values().collect())
     }
 
     async fn diagnose(&self, _key: &LockKey) -> Vec<Finding> {
         diagnose(&self.table).await
+    }
+
+    fn is_reserved(&self, version: &Version) -> bool {
+        version.is_reserved
     }
 
     fn capabilities(&self) -> Capabilities {

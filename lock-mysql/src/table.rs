@@ -30,6 +30,10 @@ const UNLESS_DEMOTED: &str = "(~0 + (CONCAT(@@read_only) NOT IN ('0', 'OFF') \
 /// How long a row stays after its end, in microseconds.
 const DAY: u64 = 86_400_000_000;
 
+/// A lock that has been free for this long ignores its turn, in microseconds. Otherwise many frozen
+/// waiters, or a session that a proxy keeps open, could block it.
+const MAX_RESERVED: u64 = 10_000_000;
+
 pub(crate) const DEFINITION: &str = include_str!("table.sql");
 
 const LAYOUT: &str = "InnoDB, PRIMARY KEY (name), ends:bigint,name:varbinary(512),\
@@ -40,6 +44,7 @@ const LAYOUT: &str = "InnoDB, PRIMARY KEY (name), ends:bigint,name:varbinary(512
 pub(crate) struct Table {
     pub(crate) server: Reconnecting<Server>,
     is_checked: Arc<AtomicBool>,
+    asks_for_turns: Arc<AtomicBool>,
 }
 
 #[derive(Clone)]
@@ -51,13 +56,22 @@ pub(crate) struct Write {
     pub(crate) expected: Option<u64>,
 }
 
-type RowsByName = HashMap<String, Stored<u64>>;
+/// The version of a row, and what the server has said about its queue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Version {
+    pub(crate) number: u64,
+    /// Whether a waiter has the turn, or may have it.
+    pub(crate) is_reserved: bool,
+}
+
+type RowsByName = HashMap<String, Stored<Version>>;
 
 impl Table {
     pub(crate) fn new(server: Reconnecting<Server>) -> Self {
         Self {
             server,
             is_checked: Arc::default(),
+            asks_for_turns: Arc::default(),
         }
     }
 
@@ -119,14 +133,49 @@ impl Table {
 
     /// The first read checks the layout: with another primary key, two clients could insert a lock.
     pub(crate) async fn read(&self, keys: &[LockKey]) -> Result<RowsByName, BackendError> {
-        let names = Vec::from_iter(keys.iter().map(|key| Hex(key.as_str()).to_string())).join(",");
-        let rows = self
-            .select(format!("FORCE INDEX (PRIMARY) WHERE name IN ({names})"))
-            .await?;
+        let rows = self.select(with_names(keys)).await?;
         if !self.is_checked.load(Ordering::Relaxed) {
             self.compare_layout().await?;
         }
         Ok(rows)
+    }
+
+    /// The versions of the rows that exist, by name.
+    pub(crate) async fn versions(
+        &self,
+        keys: &[LockKey],
+    ) -> Result<HashMap<String, u64>, BackendError> {
+        let text = format!("SELECT name, version FROM {self} {}", with_names(keys));
+        let version = |row: Vec<String>| {
+            let [name, version] = row.try_into().unwrap_or_default();
+            Ok((name, number(&version)?))
+        };
+        let rows = self.query(text).await?.rows;
+        rows.into_iter().map(version).collect()
+    }
+
+    /// From now on, reads and releases tell whether a waiter has the turn. A backend without
+    /// wake-ups never asks, so it works behind a proxy that refuses named locks.
+    pub(crate) fn ask_for_turns(&self) {
+        self.asks_for_turns.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a waiter may have the turn of a row, as an SQL expression.
+    fn is_turn_used(&self) -> String {
+        if !self.asks_for_turns.load(Ordering::Relaxed) {
+            return "TRUE".to_owned();
+        }
+        format!("IS_USED_LOCK({}) IS NOT NULL", self.turn("name"))
+    }
+
+    /// The named lock that the first waiter for the row `name` has. Both are SQL expressions. All
+    /// databases of a server share their named locks, whose names have at most 64 characters.
+    pub(crate) fn turn(&self, name: impl Display) -> String {
+        let scope = format!("{}/{}/", self.url().database, self.url().table);
+        format!(
+            "CONCAT('fence:t:', SHA2(CONCAT({}, {name}), 224))",
+            Hex(&scope)
+        )
     }
 
     pub(crate) async fn list(&self, prefix: &str) -> Result<RowsByName, BackendError> {
@@ -138,10 +187,18 @@ impl Table {
     }
 
     async fn select(&self, clauses: String) -> Result<RowsByName, BackendError> {
-        let text = format!("SELECT name, record, version, written FROM {self} {clauses}");
+        let text = format!(
+            "SELECT name, record, version, written, \
+             {} AND ends > {NOW} - {MAX_RESERVED} FROM {self} {clauses}",
+            self.is_turn_used()
+        );
         let stored = |row: Vec<String>| {
-            let [name, record, version, written] = row.try_into().unwrap_or_default();
-            let stored = Stored::new(Some(record), number(&version)?, Some(stamp(&written)?));
+            let [name, record, version, written, reserved] = row.try_into().unwrap_or_default();
+            let version = Version {
+                number: number(&version)?,
+                is_reserved: reserved == "1",
+            };
+            let stored = Stored::new(Some(record), version, Some(stamp(&written)?));
             Ok((name, stored))
         };
         self.query(text)
@@ -154,17 +211,22 @@ impl Table {
 
     /// Sends writes that all create a row, or all replace one. Returns the new version if all were
     /// applied. Otherwise some may have been, and lock-record finds out which.
-    pub(crate) async fn write(&self, writes: &[Write]) -> Result<Option<u64>, BackendError> {
+    pub(crate) async fn write(&self, writes: &[Write]) -> Result<Option<Version>, BackendError> {
         let version = new_version()?;
         let text = if writes.iter().all(|write| write.expected.is_none()) {
             self.insert(writes, version)
         } else {
             self.update(writes, version)
         };
-        match self.query(text).await {
-            Err(failure) if failure.is_lost_race() => Ok(None),
-            reply => Ok((reply?.changed.try_into() == Ok(writes.len())).then_some(version)),
-        }
+        let reply = match self.query(text).await {
+            Err(failure) if failure.is_lost_race() => return Ok(None),
+            reply => reply?,
+        };
+        let version = Version {
+            number: version,
+            is_reserved: reply.insert_id != 0,
+        };
+        Ok((reply.changed.try_into() == Ok(writes.len())).then_some(version))
     }
 
     fn insert(&self, writes: &[Write], version: u64) -> String {
@@ -194,11 +256,18 @@ impl Table {
             times += &format!("WHEN {row} THEN {} ", write.lasts.as_micros());
             rows.push(row);
         }
+        // A release tells whether a waiter has the turn, so that the next attempt needs no read.
+        // The term is zero in both cases, so a replica that repeats the statement gets the same row.
+        let mut report = String::new();
+        if writes.iter().any(|write| write.lasts.is_zero()) {
+            let is_used = self.is_turn_used();
+            report = format!(" + IF({is_used}, LAST_INSERT_ID(LENGTH(name)) = 0, 0)");
+        }
         // The version comes last, because later assignments see the new value.
         let rows = rows.join(" OR ");
         format!(
             "UPDATE {self} FORCE INDEX (PRIMARY) SET record = CASE {records}END, written = {NOW}, \
-             ends = {NOW} + CASE {times}END, version = {version} + {UNLESS_DEMOTED} \
+             ends = {NOW} + CASE {times}END{report}, version = {version} + {UNLESS_DEMOTED} \
              WHERE {rows}"
         )
     }
@@ -227,6 +296,11 @@ impl Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}`", self.url().table)
     }
+}
+
+fn with_names(keys: &[LockKey]) -> String {
+    let names = Vec::from_iter(keys.iter().map(|key| Hex(key.as_str()).to_string())).join(",");
+    format!("FORCE INDEX (PRIMARY) WHERE name IN ({names})")
 }
 
 /// MySQL cannot return a version that it has chosen. A random one also outlasts a deletion.

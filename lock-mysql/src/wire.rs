@@ -1,6 +1,7 @@
 //! Packets and text queries over one connection.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use mysql_common::constants::Command;
@@ -8,8 +9,12 @@ use mysql_common::io::ParseBuf;
 use mysql_common::proto::MySerialize;
 use mysql_common::proto::codec::PacketCodec;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::timeout;
 
 use crate::error::Failure;
+
+/// The write of a few bytes waits only if the peer no longer reads.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -20,6 +25,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub(crate) struct Reply {
     pub(crate) rows: Vec<Vec<String>>,
     pub(crate) changed: u64,
+    /// The argument of `LAST_INSERT_ID` in an `UPDATE`, or 0.
+    pub(crate) insert_id: u64,
 }
 
 pub(crate) struct Wire {
@@ -78,19 +85,32 @@ impl Wire {
         self.write(&packet).await
     }
 
-    pub(crate) async fn command(&mut self, command: Command, text: &str) -> io::Result<()> {
+    async fn command(&mut self, command: Command, text: &str) -> io::Result<()> {
         self.codec.reset_seq_id();
         self.write(&[&[command as u8], text.as_bytes()].concat())
             .await
     }
 
+    /// Says goodbye. Otherwise the server logs an aborted connection.
+    pub(crate) async fn quit(mut self) {
+        let _ = timeout(QUIT_TIMEOUT, self.command(Command::COM_QUIT, "")).await;
+    }
+
     pub(crate) async fn query(&mut self, text: &str) -> Result<Reply, Failure> {
-        self.command(Command::COM_QUERY, text).await?;
+        self.start_query(text).await?;
+        self.reply().await
+    }
+
+    pub(crate) async fn start_query(&mut self, text: &str) -> Result<(), Failure> {
+        Ok(self.command(Command::COM_QUERY, text).await?)
+    }
+
+    pub(crate) async fn reply(&mut self) -> Result<Reply, Failure> {
         let mut reply = Reply::default();
         if let [0, rest @ ..] = &self.read().await?[..] {
-            reply.changed = ParseBuf(rest)
-                .checked_eat_lenenc_int()
-                .ok_or_else(unexpected)?;
+            let mut fields = ParseBuf(rest);
+            let mut number = || fields.checked_eat_lenenc_int().ok_or_else(unexpected);
+            (reply.changed, reply.insert_id) = (number()?, number()?);
             return Ok(reply);
         }
         // The definitions of the columns.

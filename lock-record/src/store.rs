@@ -77,6 +77,16 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         None
     }
 
+    /// For a store with a queue of its own: whether a waiter had the turn when the store returned
+    /// `version`. An attempt is then granted only if it has a
+    /// [`place`](lock_core::AcquireRequest::place). The default is `false`.
+    ///
+    /// For the version of a write, `true` only makes the next attempt read the record.
+    fn is_reserved(&self, version: &Self::Version) -> bool {
+        let _ = version;
+        false
+    }
+
     /// The capabilities that depend on the store: `survives_restart`, `any_runtime`, `one_machine`
     /// and `pause`. The backend decides the others. The default declares none.
     fn capabilities(&self) -> Capabilities {

@@ -51,6 +51,7 @@ impl Mysql {
 impl Fixture for Mysql {
     type Backend = MysqlBackend;
     const RECORD_STORE: bool = true;
+    const GAPS: &[Gap] = &[];
 
     async fn start() -> Self {
         Self::new(Some(start()), true)

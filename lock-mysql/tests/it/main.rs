@@ -14,6 +14,7 @@ mod failover;
 mod latency;
 mod operations;
 mod plugins;
+mod queue;
 mod settings;
 mod support;
 #[cfg(feature = "tls-ring")]

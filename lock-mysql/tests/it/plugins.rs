@@ -77,4 +77,10 @@ async fn a_lock_outlasts_a_galera_node_that_leaves_its_cluster() {
     assert!(guard.is_held());
     let rival = Locks::new(MysqlBackend::connect(url(good.port())).await.unwrap());
     assert!(rival.lock("k").try_acquire().await.unwrap_err().is_busy());
+    let release = async {
+        sleep(5 * SECOND).await;
+        guard.release().await.unwrap();
+    };
+    let waiter = rival.lock("k");
+    assert!(tokio::join!(waiter.acquire(), release).0.unwrap().is_held());
 }

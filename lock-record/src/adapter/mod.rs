@@ -34,7 +34,7 @@ use view::View;
 const DEFAULT_MARGIN: Duration = Duration::from_secs(2);
 
 /// Makes a [`LockBackend`] of a [`RecordStore`], with fencing tokens, readers, semaphores,
-/// hand-overs and [`ForceRelease`]. Waiters are served in no order.
+/// hand-overs and [`ForceRelease`]. It keeps no queue of waiters.
 ///
 /// The [crate documentation](crate) has an example, and says when an entry ends.
 pub struct RecordBackend<S: RecordStore> {

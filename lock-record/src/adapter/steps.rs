@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::backend::kit::Combiner;
 use lock_core::{
-    AcquireRequest, Attempt, BackendError, LockKey, Owner, Ownership, Renew, RenewRequest,
+    AcquireRequest, Attempt, BackendError, Busy, LockKey, Owner, Ownership, Renew, RenewRequest,
 };
 
 use super::RecordBackend;
@@ -22,6 +22,7 @@ struct Try {
     ttl: Duration,
     tokens: u16,
     at_most: u32,
+    has_place: bool,
 }
 
 type Renewal = (Owner, Duration, Renew);
@@ -55,6 +56,7 @@ impl<S: RecordStore> RecordBackend<S> {
             ttl: request.ttl,
             tokens: request.tokens,
             at_most: request.at_most,
+            has_place: request.place.is_some(),
         };
         let send = |tries: Vec<Try>| async move {
             let replaced: Option<Vec<_>> = tries.iter().map(|it| it.from.clone()).collect();
@@ -160,6 +162,11 @@ impl Try {
             .with_from(self.from.as_ref())
             .with_tokens(self.tokens)
             .with_at_most(self.at_most);
+        let is_repeated = state.entries.iter().any(|it| it.owner == self.owner);
+        if state.is_reserved && !self.has_place && self.from.is_none() && !is_repeated {
+            let busy = Busy::new(state.holder().unwrap_or_default());
+            return Ok(Step::unchanged(Attempt::Busy(busy)));
+        }
         let mut step = state.attempt(&request, now, || None)?;
         // The answer names the entry that lasts longest. A semaphore has room when the first one
         // ends, and no wake-up tells of that.

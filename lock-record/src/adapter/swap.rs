@@ -118,6 +118,8 @@ impl<S: RecordStore> RecordBackend<S> {
                     view.state(moment, time)
                 };
             }
+            let version = view.version.as_ref();
+            state.is_reserved = version.is_some_and(|it| self.store.is_reserved(it));
             removed = state.entries.iter().map(|it| it.owner.clone()).collect();
             // Another program may have made the record, as Helm does with a Lease.
             let is_first = view.record.tokens.is_none() && matches!(purpose, Purpose::Attempt);

@@ -16,6 +16,8 @@ pub struct LockState<N> {
     pub entries: Vec<Entry<N>>,
     /// The store's queue, sorted by the text of the places.
     pub waiters: Vec<Waiter>,
+    /// See [`RecordStore::is_reserved`](crate::RecordStore::is_reserved).
+    pub(crate) is_reserved: bool,
 }
 
 /// The entry of one holder.
@@ -109,6 +111,7 @@ impl<N> LockState<N> {
             tokens,
             entries,
             waiters,
+            is_reserved: false,
         }
     }
 

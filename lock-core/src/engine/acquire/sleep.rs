@@ -71,6 +71,10 @@ impl<'a> Sleeper<'a> {
         matches!(self.session().subscription, Subscription::Active(..))
     }
 
+    pub(super) fn has_place(&mut self) -> bool {
+        self.session().place.is_some()
+    }
+
     /// Waits for the first release of an attempt without an answer, at most for one timeout.
     pub(super) async fn wait_for_release(&mut self, released: oneshot::Receiver<()>) {
         timer::timeout(self.begin_request(), released).await;

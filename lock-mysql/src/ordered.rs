@@ -1,0 +1,80 @@
+//! Joins the records, which decide who holds a lock, and the queue, which decides who is next.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use lock_core::{
+    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend as _, LockKey, Owner,
+    Ownership, Place, Wakeups,
+};
+use lock_record::RecordBackend;
+
+use crate::line::HEARTBEAT;
+use crate::queue::Queue;
+use crate::store::Rows;
+
+/// Replaces the methods of [`RecordBackend`] that concern waiters.
+#[derive(Debug, Clone)]
+pub(crate) struct OrderedRecords {
+    pub(crate) records: Arc<RecordBackend<Rows>>,
+    pub(crate) queue: Queue,
+    pub(crate) has_wakeups: bool,
+}
+
+impl OrderedRecords {
+    pub(crate) async fn try_acquire(
+        &self,
+        request: AcquireRequest<'_>,
+    ) -> Result<Attempt, BackendError> {
+        if self.has_wakeups {
+            self.records.store().table.ask_for_turns();
+        }
+        let yields = self.has_wakeups && self.queue.yields(&request);
+        // The records grant a reserved lock to a request with any place.
+        let first = (!yields).then(|| Place::new(""));
+        let attempt = self.records.try_acquire(request.with_place(first.as_ref()));
+        let mut attempt = attempt.await?;
+        match &mut attempt {
+            Attempt::Granted(grant) => {
+                let token = grant.fencing.map(|tokens| tokens.last());
+                self.queue.granted(&request, token).await;
+            }
+            Attempt::Busy(busy) if self.has_wakeups && request.waits && request.from.is_none() => {
+                busy.place = self.queue.wait(&request, busy.holder.fencing).await;
+                if busy.place.is_some() {
+                    busy.recheck = Some(busy.recheck.map_or(HEARTBEAT, |it| it.min(HEARTBEAT)));
+                }
+            }
+            Attempt::Busy(_) => {}
+        }
+        Ok(attempt)
+    }
+
+    pub(crate) async fn release(
+        &self,
+        key: &LockKey,
+        owner: &Owner,
+    ) -> Result<Ownership, BackendError> {
+        let ownership = self.records.release(key, owner).await?;
+        self.queue.released(owner);
+        Ok(ownership)
+    }
+
+    /// `order` does not hold: only five waiters of a client have places, and a waiter cannot pass
+    /// another one even if the lock has room for both.
+    pub(crate) fn capabilities(&self) -> Capabilities {
+        self.records.capabilities().with_wakeups(self.has_wakeups)
+    }
+
+    pub(crate) fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        self.has_wakeups.then(|| Arc::new(self.queue.clone()) as _)
+    }
+}
+
+impl Deref for OrderedRecords {
+    type Target = RecordBackend<Rows>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.records
+    }
+}

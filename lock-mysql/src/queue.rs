@@ -1,0 +1,325 @@
+//! The places of this client's waiters, and the few connections on which their lines run.
+//!
+//! A waiter gets a place with its first busy answer, and a line with its second. Without a free
+//! connection it gets no place. It then ignores the order, because it would starve otherwise.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::{Subscribers, lock};
+use lock_core::{
+    AcquireRequest, BackendError, FencingToken, LockKey, Moment, Owner, Place, Wakeup, Wakeups,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::line::{Ended, HEARTBEAT, Line, Stage, Wish};
+use crate::login::{Login, PACE};
+use crate::pool::FURTHER_LASTS;
+use crate::table::{Hex, Table};
+use crate::watch::{MAX_INTERVAL, Watcher};
+
+const MAX_CONNECTIONS: usize = 5;
+
+/// The other connections stay for waiters.
+const MAX_BELLS: usize = 2;
+
+#[derive(Clone)]
+pub(crate) struct Queue(Arc<Shared>);
+
+struct Shared {
+    table: Table,
+    runtime: SharedRuntime,
+    watcher: Arc<Watcher>,
+    /// The subscribers, by place.
+    waiters: Subscribers,
+    connections: Arc<Semaphore>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    lines: Vec<LineHandle>,
+    /// The connections that wait for their next line.
+    idle: Vec<oneshot::Sender<Line>>,
+    failed: Option<Moment>,
+    places: u64,
+}
+
+/// Dropping it ends the line.
+struct LineHandle {
+    place: Place,
+    started: Moment,
+    /// The owner of the lock, once the waiter has it.
+    holder: Option<Owner>,
+    wish: watch::Sender<Wish>,
+    stage: watch::Receiver<Stage>,
+}
+
+impl Queue {
+    pub(crate) fn new(table: Table, runtime: SharedRuntime) -> Self {
+        Self(Arc::new(Shared {
+            watcher: Watcher::new(table.clone(), runtime.clone()),
+            table,
+            runtime,
+            waiters: Subscribers::default(),
+            connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            state: Mutex::default(),
+        }))
+    }
+
+    /// Whether `request` must let the waiters in the server's queue go first. It also keeps the
+    /// request's place alive.
+    pub(crate) fn yields(&self, request: &AcquireRequest<'_>) -> bool {
+        let state = self.state();
+        let Some(line) = state.line(request.place) else {
+            return !request.waits || self.has_room(&state);
+        };
+        line.wish.send_modify(|wish| {
+            (wish.since, wish.max_silence) = (Moment::now(), request.max_silence);
+        });
+        match *line.stage.borrow() {
+            // A login may hang for longer than the caller waits.
+            Stage::Connecting => line.started.elapsed() < request.max_silence,
+            Stage::Queued | Stage::Passed => true,
+            Stage::First => false,
+        }
+    }
+
+    /// Returns the place of a waiter that has found its lock busy, with this `token`.
+    pub(crate) async fn wait(
+        &self,
+        request: &AcquireRequest<'_>,
+        token: Option<FencingToken>,
+    ) -> Option<Place> {
+        let stage = {
+            let mut state = self.state();
+            if let Some(line) = state.line(request.place) {
+                line.wish.send_modify(|wish| wish.token = token);
+                return request.place.cloned();
+            }
+            if !self.has_room(&state) {
+                return None;
+            }
+            let Some(place) = request.place else {
+                state.places = state.places.wrapping_add(1);
+                return Some(Place::new(state.places.to_string()));
+            };
+            self.start_line(&mut state, request, place, token)?
+        };
+        reach(stage, Stage::Queued, request.patience).await;
+        request.place.cloned()
+    }
+
+    /// Passes the turn on, after `request` was granted with this `token`.
+    pub(crate) async fn granted(&self, request: &AcquireRequest<'_>, token: Option<FencingToken>) {
+        let stage = {
+            let mut state = self.state();
+            let bells = state.lines.iter().filter(|it| it.holder.is_some()).count();
+            let Some(mut line) = state.remove(request.place) else {
+                return;
+            };
+            let stage = line.stage.clone();
+            // The release of one of several holders may not make room.
+            if request.at_most == 1 && bells < MAX_BELLS && *stage.borrow() == Stage::First {
+                line.wish
+                    .send_modify(|wish| (wish.token, wish.is_holder) = (token, true));
+                line.holder = Some(request.owner.clone());
+                state.lines.push(line);
+            }
+            stage
+        };
+        pass_turn(stage, request.patience).await;
+    }
+
+    /// Releases the bell of `owner`, after its release.
+    pub(crate) fn released(&self, owner: &Owner) {
+        let lines = &mut self.state().lines;
+        lines.retain(|line| line.holder.as_ref() != Some(owner));
+    }
+
+    /// The state, without the lines and connections that have ended.
+    fn state(&self) -> MutexGuard<'_, State> {
+        let mut state = lock(&self.0.state);
+        state.lines.retain(|line| !line.wish.is_closed());
+        state.idle.retain(|connection| !connection.is_closed());
+        state
+    }
+
+    fn login(&self) -> &Arc<Login> {
+        &self.0.table.server.connector().0
+    }
+
+    fn has_room(&self, state: &State) -> bool {
+        let at_limit = *self.login().at_limit.borrow();
+        let may_log_in = state.failed.is_none_or(|at| at.elapsed() > PACE)
+            && at_limit.is_none_or(|at| at.elapsed() > FURTHER_LASTS);
+        !state.idle.is_empty() || may_log_in && self.0.connections.available_permits() > 0
+    }
+
+    fn start_line(
+        &self,
+        state: &mut State,
+        request: &AcquireRequest<'_>,
+        place: &Place,
+        token: Option<FencingToken>,
+    ) -> Option<watch::Receiver<Stage>> {
+        let (shared, name) = (&self.0, Hex(request.key.as_str()));
+        let wish = watch::Sender::new(Wish {
+            since: Moment::now(),
+            max_silence: request.max_silence,
+            token,
+            is_holder: false,
+        });
+        let (reports, stage) = watch::channel(Stage::Connecting);
+        let line = Line {
+            key: request.key.clone(),
+            place: place.clone(),
+            turn: shared.table.turn(&name),
+            wish: wish.subscribe(),
+            stage: reports,
+            watcher: Arc::clone(&shared.watcher),
+            waiters: shared.waiters.clone(),
+        };
+        if let Some(connection) = state.idle.pop() {
+            connection.send(line).ok()?;
+        } else {
+            let permit = Arc::clone(&shared.connections).try_acquire_owned().ok()?;
+            let connection = Connection {
+                login: Arc::clone(self.login()),
+                queue: Arc::downgrade(shared),
+                _permit: permit,
+            };
+            let pool_ended = shared.table.server.current()?.ended();
+            shared
+                .runtime
+                .handle()
+                .spawn(connection.run(line, pool_ended));
+        }
+        state.lines.push(LineHandle {
+            place: place.clone(),
+            started: Moment::now(),
+            holder: None,
+            wish,
+            stage: stage.clone(),
+        });
+        Some(stage)
+    }
+}
+
+impl State {
+    fn position(&self, place: Option<&Place>) -> Option<usize> {
+        let waits_at = |line: &LineHandle| line.holder.is_none() && Some(&line.place) == place;
+        self.lines.iter().position(waits_at)
+    }
+
+    fn line(&self, place: Option<&Place>) -> Option<&LineHandle> {
+        self.lines.get(self.position(place)?)
+    }
+
+    fn remove(&mut self, place: Option<&Place>) -> Option<LineHandle> {
+        Some(self.lines.swap_remove(self.position(place)?))
+    }
+}
+
+/// Waits until a line has passed its turn on, if it has the turn. Otherwise the caller's next
+/// attempt could find the lock busy because of the caller itself.
+async fn pass_turn(stage: watch::Receiver<Stage>, patience: Option<Duration>) {
+    if *stage.borrow() == Stage::First {
+        reach(stage, Stage::Passed, patience).await;
+    }
+}
+
+/// Waits briefly for a line to reach a stage. The caller's answer matters more than the order.
+async fn reach(mut stage: watch::Receiver<Stage>, wanted: Stage, patience: Option<Duration>) {
+    let limit = patience.map_or(MAX_INTERVAL, |it| it.mul_f64(0.125).min(MAX_INTERVAL));
+    let _ = timeout(limit, stage.wait_for(|stage| *stage >= wanted)).await;
+}
+
+#[async_trait]
+impl Wakeups for Queue {
+    async fn subscribe(
+        &self,
+        key: &LockKey,
+        place: Option<&Place>,
+    ) -> Result<Box<dyn Wakeup>, BackendError> {
+        if let Some(place) = place {
+            return Ok(Box::new(self.0.waiters.subscribe([place.as_str()], ())));
+        }
+        let row = self.0.watcher.watch(key);
+        // The first answer is no change. If it is late, it causes one needless attempt.
+        let _ = timeout(MAX_INTERVAL, row.woken()).await;
+        Ok(Box::new(row))
+    }
+
+    async fn leave(&self, _key: &LockKey, place: &Place) -> Result<(), BackendError> {
+        let stage = self.state().remove(Some(place)).map(|line| line.stage);
+        if let Some(stage) = stage {
+            pass_turn(stage, None).await;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Queue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Queue").finish_non_exhaustive()
+    }
+}
+
+/// A connection that runs one line after the other. It does not keep its backend alive.
+struct Connection {
+    login: Arc<Login>,
+    queue: Weak<Shared>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Connection {
+    /// Ends with the pool, whose successor may be on another server. Also ends when a login finds
+    /// the server's connections used up, because renewals need them more.
+    async fn run(self, line: Line, pool_ended: impl Future<Output = ()>) {
+        let (mut line, mut at_limit) = (Some(line), self.login.at_limit.subscribe());
+        let ended = tokio::select! {
+            biased;
+            ended = self.serve(&mut line) => ended,
+            () = pool_ended => Err(Ended::Cancelled),
+            _ = at_limit.changed() => Err(Ended::Cancelled),
+        };
+        if let (Err(Ended::Failed), Some(queue)) = (&ended, self.queue.upgrade()) {
+            lock(&queue.state).failed = Some(Moment::now());
+        }
+        // The waiter's next attempt must find the line gone.
+        if let Some((waiters, place)) = line.map(|it| (it.waiters, it.place)) {
+            waiters.wake(place.as_str());
+        }
+        if ended.is_err() {
+            // The session counts until the server has noticed its end.
+            sleep(HEARTBEAT.saturating_mul(2)).await;
+        }
+    }
+
+    async fn serve(&self, line: &mut Option<Line>) -> Result<(), Ended> {
+        let mut wire = self.login.open().await.map_err(|_| Ended::Failed)?;
+        while let Some(current) = line {
+            current.run(&mut wire).await?;
+            *line = None;
+            let (idle, next) = oneshot::channel();
+            if let Some(queue) = self.queue.upgrade() {
+                lock(&queue.state).idle.push(idle);
+            } else {
+                break;
+            }
+            *line = tokio::select! {
+                biased;
+                // An idle server only tells of the end of the connection.
+                _ = wire.read() => return Ok(()),
+                next = timeout(FURTHER_LASTS, next) => next.ok().and_then(Result::ok),
+            };
+        }
+        wire.quit().await;
+        Ok(())
+    }
+}
