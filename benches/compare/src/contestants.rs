@@ -27,6 +27,21 @@ pub(crate) fn uncontended(workload: &mut impl Workload) {
     workload.add::<rivals::DistributedLock>();
 }
 
+/// For a guard that is dropped, beside releases that are awaited.
+pub(crate) fn dropped(workload: &mut impl Workload) {
+    workload.add::<raw::Redis>();
+    workload.add::<ours::Dropped>();
+    workload.add::<ours::OnRedis>();
+    workload.add::<rivals::Rslock>();
+}
+
+/// For processes that ask for one key again at once.
+pub(crate) fn lingering(workload: &mut impl Workload) {
+    workload.add::<rivals::Rslock>();
+    workload.add::<rivals::RslockEvery<10>>();
+    workload.add::<ours::Lingering>();
+}
+
 /// For a lock over several servers.
 pub(crate) fn quorum(workload: &mut impl Workload) {
     workload.add::<raw::RedisOnAll>();

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::measure::number;
 use crate::plot;
 use crate::rotation::Outcome;
-use crate::workloads::contended::{HELD, SLOW_WAIT};
+use crate::workloads::contended::{CHANGES, HELD, LONGEST_WAIT, SLOW_WAIT};
 use crate::workloads::pairs::{PAIRS, TIME};
 
 /// One figure in several workloads: a plot, and some rows of the table.
@@ -53,7 +53,10 @@ const HEADLINES: &[Headline] = &[
         is_more_better: false,
         workloads: &[
             ("redis-one", "Redis"),
+            ("redis-new", "Redis, new keys"),
+            ("redis-dropped", "Redis, 0.5 ms away, our guard is dropped"),
             ("postgres-one", "PostgreSQL"),
+            ("postgres-new", "PostgreSQL, new keys"),
             ("mysql-one", "MariaDB"),
             ("etcd-one", "etcd"),
             ("files-one", "files"),
@@ -80,9 +83,17 @@ const HEADLINES: &[Headline] = &[
         workloads: CROWDS,
     },
     Headline {
+        file: "crowd-changes",
+        title: "High contention: changes of the holder",
+        figure: CHANGES,
+        unit: "changes/s",
+        is_more_better: true,
+        workloads: CROWDS,
+    },
+    Headline {
         file: "crowd-wait",
         title: "High contention: maximum acquire latency",
-        figure: "maximum latency, ms",
+        figure: LONGEST_WAIT,
         unit: "milliseconds",
         is_more_better: false,
         workloads: CROWDS,
@@ -95,7 +106,20 @@ const CROWDS: &[(&str, &str)] = &[
         "Redis, 64 tasks in 8 processes (mostly in-process hand-offs)",
     ),
     ("redis-crowd-processes", "Redis, 64 processes"),
+    ("redis-crowd-linger", "Redis, 64 processes, with linger"),
+    ("mysql-crowd", "MariaDB, 8 processes hold for 20 ms"),
     ("etcd-crowd", "etcd, 16 processes"),
+];
+
+/// The beginnings of the names of bare requests, and of locks that are built into a store. They
+/// show the least that a lock can cost, and are no libraries.
+const FLOORS: [&str; 6] = [
+    "raw ",
+    "two durable updates",
+    "advisory lock",
+    "GET_LOCK",
+    "etcd's lock call",
+    "File::lock",
 ];
 
 /// The outcome of each workload that has run.
@@ -111,12 +135,12 @@ impl Headline {
     fn panels<'a>(&self, outcomes: &'a Outcomes) -> Vec<plot::Panel<'a>> {
         let panel = |(workload, heading): &(&'static str, &'static str)| {
             let outcome = outcomes.get(workload)?;
-            let store = workload.split('-').next()?;
-            let is_shown = |name: &&str| match name.strip_prefix("fencelock ") {
-                Some(variant) => variant == format!("({store})"),
-                None => {
-                    !name.ends_with(", again") && !["raw fred", "a token in a list"].contains(name)
-                }
+            let ours = outcome.names().find(|it| it.starts_with("fencelock "))?;
+            let is_shown = |name: &&str| {
+                let is_variant = name.starts_with("fencelock ") && *name != ours;
+                let is_control =
+                    name.ends_with(", again") || ["raw fred", "a token in a list"].contains(name);
+                !is_variant && !is_control
             };
             let bar = |name| Some((name, outcome.spread(name, self.figure)?.median));
             let mut bars: Vec<_> = outcome.names().filter(is_shown).filter_map(bar).collect();
@@ -136,9 +160,9 @@ impl Headline {
     }
 }
 
-/// The table of all headlines: fencelock beside the best of the others.
+/// The table of all headlines: fencelock beside the best other library, and the floors.
 pub(crate) fn table(outcomes: &Outcomes) -> String {
-    let mut text = "| | fencelock | Best other | Which |\n|---|---:|---:|---|\n".to_owned();
+    let mut text = "| | fencelock | Best other library | Floors |\n|---|---:|---|---|\n".to_owned();
     for headline in HEADLINES {
         text += &format!("| **{}** ({}) | | | |\n", headline.title, headline.axis());
         let sign = if headline.is_more_better { 1.0 } else { -1.0 };
@@ -146,16 +170,18 @@ pub(crate) fn table(outcomes: &Outcomes) -> String {
             let Some(((_, ours), others)) = bars.split_first() else {
                 continue;
             };
-            let best = others
-                .iter()
+            let is_floor = |bar: &&(&str, f64)| FLOORS.iter().any(|it| bar.0.starts_with(it));
+            let (floors, libraries): (Vec<_>, Vec<_>) = others.iter().partition(is_floor);
+            let best = libraries
+                .into_iter()
                 .max_by(|one, other| (sign * one.1).total_cmp(&(sign * other.1)));
-            if let Some((name, best)) = best {
-                text += &format!(
-                    "| {heading} | {} | {} | {name} |\n",
-                    number(*ours),
-                    number(*best)
-                );
-            }
+            let cell = |(name, value): &(&str, f64)| format!("{} ({name})", number(*value));
+            text += &format!(
+                "| {heading} | {} | {} | {} |\n",
+                number(*ours),
+                best.map(cell).unwrap_or_default(),
+                Vec::from_iter(floors.into_iter().map(cell)).join("; ")
+            );
         }
     }
     text

@@ -1,5 +1,7 @@
 //! Readings of the clocks, and the summary of many readings.
 
+use std::collections::HashMap;
+use std::fs;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -28,6 +30,34 @@ impl Stopwatch {
             wall: self.wall.elapsed(),
             cpu: cpu().saturating_sub(self.cpu),
         }
+    }
+}
+
+/// The CPU time of each child of a process. It needs Linux.
+pub(crate) struct ChildrenCpu {
+    parent: u32,
+    nanoseconds: HashMap<String, u64>,
+}
+
+impl ChildrenCpu {
+    pub(crate) fn read(parent: u32) -> Self {
+        let children = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"));
+        let time = |child: &str| {
+            let fields = fs::read_to_string(format!("/proc/{child}/schedstat")).ok()?;
+            Some((child.to_owned(), fields.split(' ').next()?.parse().ok()?))
+        };
+        let children = children.unwrap_or_default();
+        Self {
+            parent,
+            nanoseconds: children.split_whitespace().filter_map(time).collect(),
+        }
+    }
+
+    /// The CPU time since the reading, of the children that still run.
+    pub(crate) fn elapsed(&self) -> Duration {
+        let since = |(child, now): (String, u64)| now - self.nanoseconds.get(&child).unwrap_or(&0);
+        let now = Self::read(self.parent).nanoseconds;
+        Duration::from_nanos(now.into_iter().map(since).sum())
     }
 }
 

@@ -37,6 +37,19 @@ pub(crate) enum Habit {
     /// They hold it for [`WORK`]. Then they pause at random, on average for as long as one turn of
     /// all of them takes. So together they want the lock nearly all of the time.
     Working,
+    /// They hold it for four times [`WORK`], and ask for it again at once.
+    Holding,
+}
+
+impl Habit {
+    /// How long an exclusive holder works.
+    pub(crate) fn work(self) -> Option<Duration> {
+        match self {
+            Self::Greedy | Self::Reading => None,
+            Self::Working => Some(WORK),
+            Self::Holding => Some(WORK * 4),
+        }
+    }
 }
 
 /// Waiters that take one lock again and again.
@@ -101,7 +114,7 @@ impl Crowd {
         // connections and prepare the statements that only waiting needs.
         let warm_up = match self.habit {
             Habit::Working => self.duration,
-            Habit::Greedy | Habit::Reading => Duration::ZERO,
+            Habit::Greedy | Habit::Reading | Habit::Holding => Duration::ZERO,
         };
         let start = now() + warm_up;
         let end = start + self.duration;
@@ -193,7 +206,13 @@ pub(crate) fn run(arguments: &[String]) {
         panic!("the program itself starts the processes of waiters");
     };
     let number = |text: &String| text.parse::<usize>().expect("a number");
-    let mut habits = [Habit::Greedy, Habit::Reading, Habit::Working].into_iter();
+    let mut habits = [
+        Habit::Greedy,
+        Habit::Reading,
+        Habit::Working,
+        Habit::Holding,
+    ]
+    .into_iter();
     let mut part = Part {
         contestant: contestant.clone(),
         target: Target::new(url.clone()),
@@ -209,6 +228,10 @@ pub(crate) fn run(arguments: &[String]) {
     if url.starts_with("etcd:") {
         return contestants::etcd::contended(&mut part);
     }
+    #[cfg(feature = "mysql")]
+    if url.starts_with("mysql:") {
+        return contestants::mysql::contended(&mut part);
+    }
     if part.habit == Habit::Reading {
         contestants::shared(&mut part);
     } else if part.target.urls().len() > 1 {
@@ -217,6 +240,7 @@ pub(crate) fn run(arguments: &[String]) {
         contestants::contended_on_postgres(&mut part);
     } else {
         contestants::contended(&mut part);
+        part.add::<contestants::ours::Lingering>();
     }
 }
 
@@ -306,9 +330,9 @@ async fn take_until<C: Client>(
         if is_reader {
             // The holds of readers overlap, so the lock is hardly ever free by itself.
             sleep(pause).await;
-        } else if habit == Habit::Working {
+        } else if let Some(work) = habit.work() {
             // tokio's timer would add a millisecond.
-            tokio::task::block_in_place(|| thread::sleep(WORK));
+            tokio::task::block_in_place(|| thread::sleep(work));
         }
         grants.push(Grant {
             waiter,

@@ -17,6 +17,12 @@ pub(crate) fn uncontended(workload: &mut impl Workload) {
     workload.add::<GetLock>();
 }
 
+/// For workloads with waiters.
+pub(crate) fn contended(workload: &mut impl Workload) {
+    workload.add::<GetLock>();
+    workload.add::<OnMysql>();
+}
+
 /// fencelock with `mysql`.
 #[derive(Clone)]
 struct OnMysql(Locks);

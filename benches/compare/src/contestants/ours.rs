@@ -1,11 +1,12 @@
 //! fencelock, with each of its stores.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use fencelock::tokio_postgres::{self, NoTls};
 use fencelock::{
-    FredBackend, LockBackend, LockGuard, Locks, MemoryBackend, PostgresBackend, Quorum,
-    RedisBackend, Released, RenewalPolicy,
+    FredBackend, LocalHandoff, LockBackend, LockGuard, Locks, MemoryBackend, PostgresBackend,
+    Quorum, RedisBackend, Released, RenewalPolicy,
 };
 
 use crate::client::{Client, PATIENCE, Target};
@@ -148,6 +149,57 @@ impl Client for OnRedisUnrenewed {
 
     async fn give_back(&self, guard: LockGuard) {
         give_back(guard).await;
+    }
+}
+
+/// fencelock with `redis`, which keeps a released lock for a task that comes back.
+#[derive(Clone)]
+pub(crate) struct Lingering(Locks);
+
+impl Client for Lingering {
+    type Held = LockGuard;
+
+    const SENDS: &[&str] = OnRedis::SENDS;
+
+    fn name() -> String {
+        "fencelock (redis), linger".to_owned()
+    }
+
+    async fn connect(target: &Target) -> Self {
+        let handoff = LocalHandoff::default().with_linger(Duration::from_millis(1));
+        Self(OnRedis::connect(target).await.0.with_local_handoff(handoff))
+    }
+
+    async fn take(&self, key: &str) -> LockGuard {
+        take(&self.0, key).await
+    }
+
+    async fn give_back(&self, guard: LockGuard) {
+        give_back(guard).await;
+    }
+}
+
+/// fencelock with `redis`, which releases in the background.
+#[derive(Clone)]
+pub(crate) struct Dropped(Locks);
+
+impl Client for Dropped {
+    type Held = LockGuard;
+
+    fn name() -> String {
+        "fencelock (redis), dropped guard".to_owned()
+    }
+
+    async fn connect(target: &Target) -> Self {
+        Self(OnRedis::connect(target).await.0)
+    }
+
+    async fn take(&self, key: &str) -> LockGuard {
+        take(&self.0, key).await
+    }
+
+    async fn give_back(&self, guard: LockGuard) {
+        drop(guard);
     }
 }
 

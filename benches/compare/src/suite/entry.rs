@@ -41,6 +41,7 @@ pub(super) fn pairs<'a>(
         keys,
         count: arguments.size(count),
         figure,
+        server_process: None,
         runs: Vec::new(),
     }
 }

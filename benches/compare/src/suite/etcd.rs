@@ -3,7 +3,7 @@
 use super::entry::{Entry, GRANTS, pairs};
 use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
-use crate::workloads::contended::GAP;
+use crate::workloads::contended::{GAP, LONGEST_WAIT};
 use crate::workloads::etcd;
 use crate::workloads::pairs::{Keys, TIME};
 
@@ -17,7 +17,8 @@ pub(super) const ENTRIES: &[Entry] = &[
         name: "etcd-one",
         note: "It needs `--features etcd`. Each write waits for the disk. The raw client sends a \
                new lease, a transaction and a deletion. fencelock reads first, and uses the lease \
-               of its last release again. etcd's lock call has one lease for all its locks.",
+               of its last release again. etcd's lock call has one lease for all its locks, which \
+               is granted before the timing.",
         run: |environment, arguments| {
             let pairs = pairs(environment, arguments, 1, Keys::OneEach, 100, TIME);
             etcd::one(pairs, arguments)
@@ -30,7 +31,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         run: |environment, arguments| etcd::crowd(environment, arguments, 16),
         goals: &[
             Goal::of(OURS, GAP, AtMost(2.5)).over(LOCK_CALL),
-            Goal::of(OURS, "maximum latency, ms", AtMost(2.0)).over(LOCK_CALL),
+            Goal::of(OURS, LONGEST_WAIT, AtMost(2.0)).over(LOCK_CALL),
             Goal::of(OURS, GRANTS, AtLeast(1.0)).over(LOCK_CALL),
         ],
     },

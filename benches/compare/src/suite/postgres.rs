@@ -9,7 +9,7 @@ use crate::contestants;
 use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
 use crate::network::Network;
-use crate::rotation::{Environment, Outcome, rotate, rotate_cold};
+use crate::rotation::{Environment, Outcome, Run, rotate, rotate_cold};
 use crate::server::PostgresServer;
 use crate::waiters::{Crowd, Habit};
 use crate::workloads::contended::Contended;
@@ -32,9 +32,35 @@ pub(super) const ENTRIES: &[Entry] = &[
         goals: &[Goal::of(ON_POSTGRES, TIME, AtMost(1.3)).over(RAW_POSTGRES)],
     },
     Entry {
+        name: "postgres-new",
+        note: "Each pair has a key that was never used.",
+        run: |environment, arguments| {
+            let pairs = pairs(environment, arguments, 1, Keys::New, 200, TIME);
+            on_postgres(pairs, "one task, new keys", arguments.repetitions(20))
+        },
+        goals: &[],
+    },
+    Entry {
+        name: "postgres-unlogged",
+        note: "The tables are unlogged, which shows the costs besides the disk. \
+               Do not keep real locks in such a table.",
+        run: |environment, arguments| {
+            let pairs = pairs(environment, arguments, 1, Keys::OneEach, 200, TIME);
+            let (server, name) = postgres();
+            let runs = contestants_on(&server, pairs);
+            for table in ["fencelock", "bare", "tokens"] {
+                server.sql(&format!("ALTER TABLE IF EXISTS {table} SET UNLOGGED"));
+            }
+            let title = format!("{name}: one task, one key, unlogged tables");
+            rotate(&title, runs, arguments.repetitions(40))
+        },
+        goals: &[],
+    },
+    Entry {
         name: "postgres-many",
         note: "Each grant waits for the disk that has the folder for temporary files. \
-               distributed-lock needs a connection for each lock.",
+               distributed-lock needs a connection for each lock. The bare advisory locks are a \
+               floor: 16 tasks share a session, which no library can do, because a wait blocks it.",
         run: |environment, arguments| {
             let pairs = pairs(environment, arguments, 64, Keys::OneEach, 25, PAIRS);
             let repetitions = arguments.repetitions(8);
@@ -77,11 +103,18 @@ fn postgres() -> (PostgresServer, String) {
     (server, format!("PostgreSQL {version}"))
 }
 
-fn on_postgres(mut pairs: Pairs<'_>, title: &str, repetitions: usize) -> Outcome {
+fn on_postgres(pairs: Pairs<'_>, title: &str, repetitions: usize) -> Outcome {
     let (server, name) = postgres();
+    let runs = contestants_on(&server, pairs);
+    rotate(&format!("{name}: {title}"), runs, repetitions)
+}
+
+fn contestants_on<'a>(server: &PostgresServer, mut pairs: Pairs<'a>) -> Vec<Run<'a>> {
+    let process = server.sql("SELECT split_part(pg_read_file('postmaster.pid'), E'\\n', 1)");
+    pairs.server_process = Some(process.parse().expect("a process ID"));
     pairs.target = Target::new(server.url());
     contestants::on_postgres(&mut pairs);
-    rotate(&format!("{name}: {title}"), pairs.runs, repetitions)
+    pairs.runs
 }
 
 fn contended_on_postgres(environment: &Environment, arguments: &Arguments) -> Outcome {

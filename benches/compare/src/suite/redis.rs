@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::entry::{CPU, Entry, FAIRNESS, OURS, UNSERVED, WORK_NOTE, pairs, working};
+use super::entry::{CPU, Entry, FAIRNESS, GRANTS, OURS, UNSERVED, WORK_NOTE, pairs, working};
 use crate::arguments::Arguments;
 use crate::client::Target;
 use crate::contestants;
@@ -11,7 +11,7 @@ use crate::goal::Goal;
 use crate::network::Network;
 use crate::rotation::{Environment, Outcome, rotate, rotate_cold};
 use crate::waiters::{Crowd, Habit};
-use crate::workloads::contended::{Contended, GAP, HELD, SLOW_WAIT};
+use crate::workloads::contended::{CHANGES, Contended, GAP, HELD, LONGEST_WAIT, SLOW_WAIT};
 use crate::workloads::flow;
 use crate::workloads::flow::{IN_USE, ONE_CLIENT, OWN_CLIENTS, RECOVERY};
 use crate::workloads::held::Held;
@@ -24,7 +24,7 @@ const RAW: &str = "raw redis-rs";
 const RAW_FRED: &str = "raw fred";
 const OURS_ON_FRED: &str = "fencelock (fred)";
 const RSLOCK: &str = "rslock";
-const CHANGES: &str = "owner changes/s";
+const LINGERING: &str = "fencelock (redis), linger";
 const COMMANDS: &str = "commands per acquisition";
 
 pub(super) const ENTRIES: &[Entry] = &[
@@ -45,6 +45,31 @@ pub(super) const ENTRIES: &[Entry] = &[
             Goal::of(OURS_ON_FRED, TIME, AtMost(1.3)).over(RAW_FRED),
             Goal::of(OURS_ON_FRED, CPU, AtMost(1.25)).over(RAW_FRED),
         ],
+    },
+    Entry {
+        name: "redis-new",
+        note: "Each pair has a key that was never used.",
+        run: |environment, arguments| {
+            let mut pairs = pairs(environment, arguments, 1, Keys::New, 400, TIME);
+            contestants::uncontended(&mut pairs);
+            let repetitions = arguments.repetitions(16);
+            rotate("Redis: one task, new keys", pairs.runs, repetitions)
+        },
+        goals: &[],
+    },
+    Entry {
+        name: "redis-dropped",
+        note: "fencelock's guard is dropped, so its release runs in the background. The others \
+               wait for theirs, although a bare client could leave it unawaited too.",
+        run: |environment, arguments| {
+            let network = Network::start(environment.server.port());
+            let mut pairs = pairs(environment, arguments, 1, Keys::New, 100, TIME);
+            pairs.target = Target::new(network.url.clone());
+            contestants::dropped(&mut pairs);
+            let title = "Redis, 0.5 ms away: one task drops its guard";
+            rotate(title, pairs.runs, arguments.repetitions(12))
+        },
+        goals: &[],
     },
     Entry {
         name: "redis-many",
@@ -84,7 +109,9 @@ pub(super) const ENTRIES: &[Entry] = &[
                subscriptions included.",
         run: |environment, arguments| {
             let title = "Redis: 64 waiters, each in a process of its own";
-            contended(environment, arguments, title, 64)
+            let mut crowd = greedy(environment, arguments, 64);
+            contestants::contended(&mut crowd);
+            rotate(title, crowd.runs, arguments.repetitions(6))
         },
         goals: &[
             Goal::of(OURS, CHANGES, AtLeast(2.0)).over("rslock, 10 ms"),
@@ -95,15 +122,30 @@ pub(super) const ENTRIES: &[Entry] = &[
         ],
     },
     Entry {
+        name: "redis-crowd-linger",
+        note: "With `LocalHandoff::with_linger`, a task that asks again at once keeps the lock for \
+               a limited time.",
+        run: |environment, arguments| {
+            let title = "Redis: 64 waiters, each in a process of its own, with linger";
+            let mut crowd = greedy(environment, arguments, 64);
+            crowd.crowd.duration *= 3;
+            contestants::lingering(&mut crowd);
+            rotate(title, crowd.runs, arguments.repetitions(4))
+        },
+        goals: &[
+            Goal::of(LINGERING, GRANTS, AtLeast(3.0)).over(RSLOCK),
+            Goal::of(LINGERING, LONGEST_WAIT, AtMost(1.0)).over("rslock, 10 ms"),
+            Goal::of(LINGERING, FAIRNESS, AtLeast(0.98)),
+        ],
+    },
+    Entry {
         name: "redis-crowd-tasks",
         note: "Within a process the lock goes from waiter to waiter without asking the server.",
         run: |environment, arguments| {
-            contended(
-                environment,
-                arguments,
-                "Redis: 64 waiters in 8 processes",
-                8,
-            )
+            let title = "Redis: 64 waiters in 8 processes";
+            let mut crowd = greedy(environment, arguments, 8);
+            contestants::contended(&mut crowd);
+            rotate(title, crowd.runs, arguments.repetitions(6))
         },
         goals: &[
             Goal::of(OURS, CHANGES, AtLeast(30.0)).over("rslock, 10 ms"),
@@ -231,13 +273,12 @@ pub(super) const ENTRIES: &[Entry] = &[
     },
 ];
 
-fn contended(
-    environment: &Environment,
+fn greedy<'a>(
+    environment: &'a Environment,
     arguments: &Arguments,
-    title: &str,
     processes: usize,
-) -> Outcome {
-    let mut contended = Contended {
+) -> Contended<'a> {
+    Contended {
         environment,
         url: environment.server.url(),
         far_url: None,
@@ -248,9 +289,7 @@ fn contended(
             duration: Duration::from_millis(arguments.size(1000) as u64),
         },
         runs: Vec::new(),
-    };
-    contestants::contended(&mut contended);
-    rotate(title, contended.runs, arguments.repetitions(6))
+    }
 }
 
 const FLOOR: &str = "a token in a list";

@@ -13,6 +13,11 @@ pub(crate) const HELD: &str = "utilization, %";
 /// The p99 acquire latency.
 pub(crate) const SLOW_WAIT: &str = "p99 latency, ms";
 
+pub(crate) const LONGEST_WAIT: &str = "maximum latency, ms";
+
+/// Grants to another waiter than the last holder.
+pub(crate) const CHANGES: &str = "owner changes/s";
+
 /// The median time from the start of a release to the grant in another process that was waiting.
 pub(crate) const GAP: &str = "release to grant, ms";
 
@@ -58,7 +63,7 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
     let changes = owners.chunk_by(|one, next| one == next).count();
     let seconds = crowd.duration.as_secs_f64();
     let mut sample = Sample::new();
-    if crowd.habit == Habit::Working {
+    if crowd.habit.work().is_some() {
         let held = grants
             .all
             .iter()
@@ -84,11 +89,11 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
     if let Some(gaps) = Spread::of(gaps.collect()) {
         sample.set(GAP, gaps.median);
     }
-    sample.set("owner changes/s", changes as f64 / seconds);
+    sample.set(CHANGES, changes as f64 / seconds);
     sample.set("throughput, ops/s", owners.len() as f64 / seconds);
     sample.set("Jain index", jain(&by_waiter));
     sample.set("never served", unserved as f64);
-    sample.set("maximum latency, ms", longest_wait(&grants.all));
+    sample.set(LONGEST_WAIT, longest_wait(&grants.all));
     if let Some(each) = grants.commands {
         sample.set("commands per acquisition", each);
     }
