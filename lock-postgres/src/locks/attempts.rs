@@ -1,5 +1,6 @@
 //! Attempts. Exclusive ones without a place go out together, and that answers most of them. The
-//! others need the general statement.
+//! others need the general statement. An attempt that goes alone has a shorter statement if its
+//! lock is uncontended, and so has a waiter that was woken.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -80,16 +81,21 @@ impl Store {
             let one = Request(request.key.clone(), request.owner.clone(), request.ttl);
             let join = |one| self.attempts.join((), one, &self.database, send_together);
             let answer = if pending.is_alone() {
-                let answers = send_together(Arc::clone(&self.database), (), vec![one]).await;
-                answers.into_iter().next().transpose()?.flatten()
+                self.attempt_alone(one).await?
             } else if let Some(answer) = join(one) {
                 answer.await?
             } else {
                 None
             };
-            let busy = |holder, now| Ok(self.busy(request, queueing, Busy::new(holder), now));
+            let busy = |holder, now| {
+                self.contention.note_contended(request.key);
+                Ok(self.busy(request, queueing, Busy::new(holder), now))
+            };
             match answer {
-                Some(Answer::Granted(token)) => return Ok(self.granted(token, queueing)),
+                Some(Answer::Granted(token)) => {
+                    self.contention.note_grant(request.key);
+                    return Ok(self.granted(token, queueing));
+                }
                 Some(Answer::Held(holder, now)) => return busy(holder, now),
                 Some(Answer::Passing(now)) if queueing != Queueing::Ignores => {
                     return busy(Holder::new(), now);
@@ -97,8 +103,33 @@ impl Store {
                 _ => {}
             }
         }
+        self.contention.note_contended(request.key);
         // Boxed, because it is large.
         Box::pin(self.attempt_in_turn(request, queueing)).await
+    }
+
+    /// Sends an attempt at once. `None` if it needs the general statement.
+    async fn attempt_alone(&self, request: Request) -> Result<Option<Answer>, BackendError> {
+        let Request(key, owner, ttl) = &request;
+        if self.contention.is_uncontended(key) {
+            let arguments = vec![key.into(), owner.into(), (*ttl).into()];
+            let rows = self.database.run(Route::Any, &statement::GRANT, arguments);
+            let rows = match rows.await {
+                Err(failure) if failure.is_conflict() => return Ok(None),
+                rows => rows?,
+            };
+            if let Some(row) = rows.first() {
+                let was_migrated = row.is_true(1);
+                if was_migrated {
+                    self.database.note_layout(Layout::Migrated);
+                }
+                return Ok(Some(Answer::Granted(FencingToken::new(row.unsigned(0)))));
+            }
+            // Noted now, because the caller's time may end before the next answer.
+            self.contention.note_contended(key);
+        }
+        let answers = send_together(Arc::clone(&self.database), (), vec![request]).await;
+        Ok(answers.into_iter().next().transpose()?.flatten())
     }
 
     async fn attempt_in_turn(

@@ -2,6 +2,7 @@
 
 mod attempts;
 mod blockers;
+mod contention;
 mod found;
 mod general;
 mod operator;
@@ -14,6 +15,7 @@ use lock_core::backend::kit::{AbortOnDrop, Batches, Combiner};
 use lock_core::{BackendError, Holder, LockKey, Ownership, Renew, RenewRequest};
 
 pub(crate) use self::attempts::{Queueing, read_place};
+use self::contention::Contention;
 use self::found::Found;
 use crate::connections::{FURTHER, Route};
 use crate::database::{Database, Transport};
@@ -31,12 +33,13 @@ pub(crate) struct Store {
     pub(crate) database: Arc<Database>,
     /// `None` is the answer to a request that must be sent alone.
     attempts: Batches<(), attempts::Request, Option<attempts::Answer>>,
-    releases: Batches<(), releases::Request, Option<Ownership>>,
+    releases: Batches<releases::Form, releases::Request, Option<Ownership>>,
     /// The statements that wait for a row. Renewals do not wait for their turns.
     attempts_by_key: Combiner<general::Group, general::Try, general::Outcome>,
     releases_by_key: Combiner<(), releases::Request, Ownership>,
-    /// Whether the last attempt was exclusive, and no short release has missed since. A miss costs
-    /// a round trip.
+    contention: Contention,
+    /// For contended locks: whether the last attempt was exclusive, and `sql/free.sql` has not
+    /// missed since. A miss costs a round trip.
     expects_short_release: AtomicBool,
     _cleaning: Option<AbortOnDrop>,
 }
@@ -48,6 +51,7 @@ impl Store {
         Arc::new(Self {
             releases_by_key: Combiner::beside(&attempts_by_key),
             attempts_by_key,
+            contention: Contention::new(),
             expects_short_release: AtomicBool::new(false),
             attempts: Batches::new(MAX_TOGETHER).with_max_in_flight(FURTHER / 2),
             releases: Batches::new(MAX_TOGETHER).with_max_in_flight(FURTHER / 2),

@@ -1,5 +1,12 @@
 //! Releases, and waiters that leave the queue. Those that are ready together share a statement.
+//!
+//! | Lock | Alone | In a batch |
+//! |---|---|---|
+//! | uncontended | `free_uncontended.sql` | `free_batch.sql` |
+//! | exclusive, with exclusive waiters | `free.sql` | `release.sql` |
+//! | any other, and after a miss of those above | `release.sql` | `release.sql` |
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,6 +28,13 @@ pub(super) struct Request {
     /// 0 for a release.
     place: i64,
     wakes: bool,
+}
+
+/// The statement of a batch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Form {
+    Uncontended,
+    General,
 }
 
 impl Store {
@@ -58,10 +72,7 @@ impl Store {
         let key = &request.key;
         if !pending.is_alone()
             && !self.releases_by_key.is_busy(key)
-            && let Some(answer) = self
-                .releases
-                .join((), request.clone(), &self.database, together)
-            && let Some(ownership) = answer.await?
+            && let Some(ownership) = self.remove_in_batch(&request).await?
         {
             return Ok(ownership);
         }
@@ -69,6 +80,27 @@ impl Store {
         self.releases_by_key
             .run((key, ()), request.clone(), Duration::MAX, send)
             .await
+    }
+
+    /// `None` if the request must be sent alone.
+    async fn remove_in_batch(&self, request: &Request) -> Result<Option<Ownership>, BackendError> {
+        let join = |form| {
+            self.releases
+                .join(form, request.clone(), &self.database, together)
+        };
+        if request.owner.is_some()
+            && self.contention.is_uncontended(&request.key)
+            && let Some(answer) = join(Form::Uncontended)
+        {
+            if let Some(ownership) = answer.await? {
+                return Ok(Some(ownership));
+            }
+            self.contention.note_contended(&request.key);
+        }
+        match join(Form::General) {
+            Some(answer) => answer.await,
+            None => Ok(None),
+        }
     }
 
     async fn remove_all(
@@ -103,25 +135,37 @@ impl Store {
             .collect()
     }
 
-    /// Sends the short statement, if it probably fits. Returns whether it has released the lock.
+    /// Sends a short statement, if one probably fits. Returns whether it has released the lock.
     async fn free(&self, requests: &[Request]) -> Result<bool, Failure> {
         let [
             Request {
                 key,
                 owner: Some(owner),
-                wakes: true,
+                wakes,
                 ..
             },
         ] = requests
         else {
             return Ok(false);
         };
-        if !self.is_migrated() || !self.expects_short_release.swap(false, Ordering::Relaxed) {
+        let run = |statement| {
+            let arguments = vec![key.into(), owner.into(), message(key, *wakes)];
+            self.database.run(Route::Any, statement, arguments)
+        };
+        if self.contention.is_uncontended(key) {
+            let is_released = !run(&statement::FREE_UNCONTENDED).await?.is_empty();
+            if !is_released {
+                self.contention.note_contended(key);
+            }
+            return Ok(is_released);
+        }
+        if !wakes
+            || !self.is_migrated()
+            || !self.expects_short_release.swap(false, Ordering::Relaxed)
+        {
             return Ok(false);
         }
-        let arguments = vec![key.into(), owner.into(), message(key, true)];
-        let rows = self.database.run(Route::Any, &statement::FREE, arguments);
-        let is_released = !rows.await?.is_empty();
+        let is_released = !run(&statement::FREE).await?.is_empty();
         self.expects_short_release
             .store(is_released, Ordering::Relaxed);
         Ok(is_released)
@@ -131,15 +175,27 @@ impl Store {
 /// Sends a batch. A row that another transaction has locked is left out, and delays no other.
 async fn together(
     database: Arc<Database>,
-    (): (),
+    form: Form,
     requests: Vec<Request>,
 ) -> Vec<Result<Option<Ownership>, BackendError>> {
-    let arguments = arguments(&requests, true);
-    match database
-        .run(Route::Any, &statement::RELEASE_UNLOCKED, arguments)
-        .await
-    {
+    let (statement, arguments) = match form {
+        Form::Uncontended => (
+            &statement::FREE_BATCH,
+            vec![
+                Argument::array(&requests, |one| (&one.key).into()),
+                Argument::array(&requests, |one| one.owner.as_ref().into()),
+                Argument::array(&requests, |one| message(&one.key, one.wakes)),
+            ],
+        ),
+        Form::General => (&statement::RELEASE_UNLOCKED, arguments(&requests, true)),
+    };
+    match database.run(Route::Any, statement, arguments).await {
         Err(failure) if failure.has_code(code::LIMIT_EXCEEDED) => vec![Ok(None); requests.len()],
+        Ok(rows) if form == Form::Uncontended => {
+            let released: HashSet<_> = rows.iter().map(|row| row.unsigned(0)).collect();
+            let answer = |number| Ok(released.contains(&number).then_some(Ownership::Held));
+            (1..).take(requests.len()).map(answer).collect()
+        }
         Ok(rows) => rows.iter().map(ownership).collect(),
         Err(failure) => failed_together(failure, requests.len()),
     }

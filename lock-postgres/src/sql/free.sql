@@ -2,7 +2,7 @@
 -- release.sql for a migrated table, and sends the same messages. $1: key, $2: owner, $3: payload.
 -- Returns no row if nothing has changed.
 UPDATE :table AS l SET owner = NULL, ends = clock_timestamp()
-WHERE key = $1 AND (SELECT :is_ready) AND owner = $2 AND owner <> :shared
+WHERE key = $1 AND (SELECT :begins_release) AND owner = $2 AND owner <> :shared
   AND ends > clock_timestamp() AND jsonb_path_exists(waiters, '$[*] ? (@.at_most > 1)') IS NOT TRUE
 RETURNING
   concat(
@@ -15,5 +15,4 @@ RETURNING
       CASE WHEN waiters IS NOT NULL THEN pg_notify('fencelock', $3 || ' 0') END,
       pg_notify('fencelock', $3)
     ) END
-  ),
-  set_config('synchronous_commit', 'off', true)
+  )

@@ -73,8 +73,15 @@ pub(crate) static ATTEMPT: Statement = statement!(
         NUMBER
     ]
 );
+pub(crate) static GRANT: Statement = statement!("grant", &[BYTES, BYTES, NUMBER]);
 pub(crate) static TAKE: Statement = statement!("take", &[BYTES, BYTES, NUMBER, NUMBER]);
 pub(crate) static FREE: Statement = statement!("free", &[BYTES, BYTES, Type::TEXT]);
+pub(crate) static FREE_UNCONTENDED: Statement =
+    statement!("free_uncontended", &[BYTES, BYTES, Type::TEXT]);
+pub(crate) static FREE_BATCH: Statement = statement!(
+    "free_batch",
+    &[Type::BYTEA_ARRAY, Type::BYTEA_ARRAY, Type::TEXT_ARRAY]
+);
 pub(crate) static RENEW: Statement = statement!("renew", RENEWALS);
 pub(crate) static RENEW_UNLOCKED: Statement = statement!("renew", RENEWALS).skipping_locked_rows();
 pub(crate) static RELEASE: Statement = statement!("release", RELEASES);
@@ -100,13 +107,17 @@ pub(crate) static CLEAN: Statement = statement!("clean", &[]);
 pub(crate) const HAS_CHOSEN_SCHEMA: &str = include_str!("../sql/parts/has_chosen_schema.sql");
 
 /// Each part uses only those after it.
-const PARTS: [(&str, &str); 10] = [
+const PARTS: [(&str, &str); 11] = [
     (":last_entry", include_str!("../sql/parts/last_entry.sql")),
     (":entries", include_str!("../sql/parts/entries.sql")),
     (":queue", include_str!("../sql/parts/queue.sql")),
     (":locked_row", include_str!("../sql/parts/locked_row.sql")),
     (":columns", include_str!("../sql/parts/columns.sql")),
     (":is_free", include_str!("../sql/parts/is_free.sql")),
+    (
+        ":begins_release",
+        include_str!("../sql/parts/begins_release.sql"),
+    ),
     (":has_chosen_schema", HAS_CHOSEN_SCHEMA),
     (":passing", "interval '250 ms'"),
     // Processes without the migration take it for an exclusive holder with the label `shared`.

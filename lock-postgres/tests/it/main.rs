@@ -32,6 +32,7 @@ mod processes;
 mod queue;
 mod renewals;
 mod schemas;
+mod short_statements;
 mod starvation;
 mod support;
 mod table;
