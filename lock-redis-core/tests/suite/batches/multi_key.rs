@@ -74,12 +74,13 @@ async fn take_and_release(server: &RedisServer, backend: &Backend, keys: &[LockK
 }
 
 #[tokio::test]
-async fn free_locks_are_taken_with_msetex() {
+async fn free_locks_are_taken_with_msetex_and_released_with_mget() {
     let server = RedisServer::start();
     let backend = client_with_rights(&server, &optional_rights(&server, "")).await;
     let (keys, mut newest) = (ten_locks(), [0; 10]);
-    // Also the lock that goes alone needs two `SET`.
+    // Also the lock that goes alone needs two `SET`, and a `GETRANGE`.
     let writes = if has_msetex(&server) { [2, 2] } else { [0, 20] };
+    let reads = if server.is_before_redis_7() { 10 } else { 1 };
     // No counter exists at first, then all do, and then all but one.
     for round in 0..3 {
         if round == 2 {
@@ -98,6 +99,7 @@ async fn free_locks_are_taken_with_msetex() {
         for answer in join_all(locks().map(|(key, owner)| backend.release(key, owner))).await {
             still_held(answer);
         }
+        assert_eq!(calls(&server, "getrange"), reads);
         assert_eq!(calls(&server, "publish"), 10);
         assert!(entries(&server).is_empty() && refusals(&server).is_empty());
     }
