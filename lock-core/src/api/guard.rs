@@ -231,7 +231,8 @@ impl LockGuard {
     ///
     /// If another task of this process waits, it gets the lock directly, within the limits of
     /// [`LocalHandoff`](crate::LocalHandoff), and the store is not asked. The call then yields
-    /// once, so that the other task runs first.
+    /// once, so that the other task runs first. Nor is the store asked yet if the lock
+    /// [lingers](crate::LocalHandoff::with_linger).
     ///
     /// # Errors
     ///

@@ -286,9 +286,11 @@ impl Locks {
         is_done && !store.has_unrecorded_job.load(Ordering::SeqCst)
     }
 
-    /// Waits until no request is in flight, at most for `limit`. Returns whether that is so.
+    /// Releases the leases that linger. Then waits until no request is in flight, at most for
+    /// `limit`, and returns whether that is so.
     #[cfg(feature = "blocking")]
     pub(crate) async fn idle_within(&self, limit: Duration) -> bool {
+        self.context.leases().iter().for_each(Lease::end_linger);
         let idle = pin!(self.context.store.idle());
         timer::timeout(limit, idle).await.is_some()
     }

@@ -80,7 +80,7 @@ impl<L: Holding + Scheduled> Context<L> {
     }
 
     /// All leases that are held, and some that have just ended.
-    fn leases(&self) -> Vec<Arc<L>> {
+    pub(crate) fn leases(&self) -> Vec<Arc<L>> {
         let schedules = unpoisoned(self.schedules.read());
         let leases = schedules.iter().flat_map(|(_, schedule)| schedule.items());
         leases.collect()

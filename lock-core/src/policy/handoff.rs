@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use crate::types::error::LockError;
 use crate::types::fencing::MAX_TOKENS;
 
 /// How often a released lock passes directly to the next waiter of the same process.
 ///
 /// The waiters for a lock in one process form a queue. When the lock is released, the first of them
 /// can get it without a round trip to the store. It gets a fencing token of its own, and the
-/// store's entry stays as it is.
+/// store's entry stays as it is. With [`with_linger`](Self::with_linger), so can a task that asks
+/// just after the release.
 ///
 /// # Fairness
 ///
@@ -37,6 +39,7 @@ use crate::types::fencing::MAX_TOKENS;
 pub struct LocalHandoff {
     at_most: u16,
     within: Duration,
+    linger: Duration,
 }
 
 /// Another name of [`LocalHandoff`].
@@ -63,6 +66,7 @@ impl LocalHandoff {
         Self {
             at_most: times,
             within: Duration::from_millis(5),
+            linger: Duration::ZERO,
         }
     }
 
@@ -70,6 +74,67 @@ impl LocalHandoff {
     #[must_use]
     pub const fn within(mut self, time: Duration) -> Self {
         self.within = time;
+        self
+    }
+
+    /// Keeps a contended lock for up to `linger` after its release, for a task of this process that
+    /// asks for it again. Default: zero, which turns this off.
+    ///
+    /// Use it if several processes take one lock in a loop, and throughput matters more than the
+    /// latency of a single call. Without it, each turn of such a loop moves the lock to another
+    /// process. With it, a process takes its turns in a row without a request, within the limits of
+    /// [`at_most`](Self::at_most) and [`within`](Self::within). Each guard has a greater fencing
+    /// token. A millisecond is enough for a loop without pauses.
+    ///
+    /// A lock lingers only if the store has answered its `acquire` with "busy" before the grant. So
+    /// a lock that was free is released at once, and so is a shared lock. No lock lingers on a
+    /// store that grants one fencing token at a time, or that does not work on
+    /// [any runtime](crate::backend::Capabilities::any_runtime).
+    ///
+    /// The next `acquire` with the same ttl and label takes the lingering lock, and so does a
+    /// `try_acquire` that has this option. For any other caller of this process, the lock is first
+    /// released at the store.
+    ///
+    /// # Costs
+    ///
+    /// - Other processes wait longer. Each process ahead of a waiter can keep the lock for `within`
+    ///   and one more hold.
+    /// - If no task comes back, the lock is unused for `linger`, and for up to 2 ms more because
+    ///   timers are coarse. Then both the library's thread and the holder's runtime send the
+    ///   release, because that runtime may be blocked.
+    /// - `release` returns before the store is free. If you then tell another process that the work
+    ///   is done, its `try_acquire` may find the lock busy.
+    /// - `release` does not ask the store, so it cannot report that the entry was lost.
+    ///
+    /// A [`shutdown`](crate::Locks::shutdown), the end of the runtime, and the drop of the last
+    /// blocking `Locks` release a lingering lock.
+    ///
+    /// **Warning:** `std::process::exit` does none of these. Call `shutdown` before it, or a lock
+    /// that you have released may stay busy until its ttl ends.
+    ///
+    /// # Valid values
+    ///
+    /// `linger` must not exceed `within` or the operation timeout, and hand-offs must be on.
+    /// Otherwise each call for the lock fails with [`LockError::Invalid`].
+    ///
+    /// ```
+    /// # extern crate lock_core as fencelock;
+    /// use std::time::Duration;
+    /// use fencelock::{LocalHandoff, LockError, Locks};
+    ///
+    /// async fn drain(locks: &Locks) -> Result<(), LockError> {
+    ///     let handoff = LocalHandoff::default().with_linger(Duration::from_millis(1));
+    ///     let lock = locks.lock("outbox").with_local_handoff(handoff);
+    ///     for _message in 0..1000 {
+    ///         let guard = lock.acquire().await?;
+    ///         guard.release().await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[must_use]
+    pub const fn with_linger(mut self, linger: Duration) -> Self {
+        self.linger = linger;
         self
     }
 
@@ -89,6 +154,29 @@ impl LocalHandoff {
 
     pub(crate) fn max_times(&self) -> u16 {
         self.at_most
+    }
+
+    pub(crate) fn linger(&self) -> Duration {
+        self.linger
+    }
+
+    /// Refuses a linger that the other limits would cut short. The operation timeout bounds it,
+    /// because a lingering lease is not renewed, and delays its release.
+    pub(crate) fn check(&self, op_timeout: Duration) -> Result<(), LockError> {
+        let (linger, longest) = (self.linger, self.within.min(op_timeout));
+        let advice = if linger.is_zero() {
+            return Ok(());
+        } else if !self.is_enabled() {
+            "use zero, because hand-offs are off".to_owned()
+        } else if linger > longest {
+            format!("use at most {longest:?}, the shorter of `within` and the operation timeout")
+        } else {
+            return Ok(());
+        };
+        Err(LockError::invalid(
+            "linger",
+            format!("{linger:?}; {advice}"),
+        ))
     }
 
     /// The number of fencing tokens that a grant needs for itself and its hand-offs.

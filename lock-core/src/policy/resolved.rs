@@ -68,6 +68,7 @@ impl ResolvedOptions {
             }
             Some(timeout) => timeout,
         };
+        handoff.check(op_timeout)?;
         let min_validity = match options.min_validity() {
             None => divide(ttl, 2),
             Some(least) if least >= longest => {
@@ -174,6 +175,7 @@ impl ResolvedOptions {
         self.names_key
     }
 
+    /// The limits of hand-offs, without the linger. A lease has that in its `HandoffChain`.
     pub(crate) fn local_handoff(&self) -> LocalHandoff {
         LocalHandoff::at_most(self.handoff_times).within(Duration::from_nanos(self.handoff_within))
     }

@@ -196,6 +196,8 @@ pub(crate) struct Odd {
     pub(crate) shuffles: bool,
     /// Wake-ups arrive so late that the releasing task can try again first.
     pub(crate) wakes_late: bool,
+    /// Every grant has a single fencing token, however many were requested.
+    pub(crate) grants_one_token: bool,
 }
 
 impl Odd {
@@ -206,6 +208,7 @@ impl Odd {
             restless: false,
             shuffles: false,
             wakes_late: false,
+            grants_one_token: false,
         }
     }
 }
@@ -213,6 +216,10 @@ impl Odd {
 #[async_trait]
 impl LockBackend for Odd {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
+        let request = match self.grants_one_token {
+            true => request.with_tokens(1),
+            false => request,
+        };
         let answer = self.inner.try_acquire(request).await;
         assert!(
             !self.panics_once.swap(false, Ordering::SeqCst),

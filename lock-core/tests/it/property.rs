@@ -19,8 +19,8 @@ use std::time::Duration;
 use lock_core::{DistributedLock, GuardPolicy, LocalHandoff, RenewalPolicy};
 use lock_testkit::Op;
 use proptest::prelude::*;
-use steps::{Fault, Step, crowded_step, mixed_step, stalling_step, step};
-use world::run;
+use steps::{Fault, Step, crowded_step, lingering_steps, mixed_step, stalling_step, step};
+use world::{endless, run, run_with};
 
 const MS: Duration = Duration::from_millis(1);
 const TTL: Duration = Duration::from_millis(100);
@@ -133,5 +133,15 @@ proptest! {
     ) {
         let renewal = if renewed { RenewalPolicy::default() } else { RenewalPolicy::never() };
         run(steps, renewal, wakeups, true);
+    }
+
+    #[test]
+    fn traces_with_lingering_leases(
+        steps in prop::collection::vec(lingering_steps(), 8..32),
+        wakeups: bool,
+        renewed: bool,
+    ) {
+        let renewal = if renewed { RenewalPolicy::default() } else { RenewalPolicy::never() };
+        run_with(steps.concat(), renewal, wakeups, endless().with_linger(OP));
     }
 }

@@ -18,7 +18,7 @@
 //! ```
 //!
 //! All locks are released when `main` returns. `std::process::exit` drops nothing, so release them
-//! before.
+//! before. If they may [linger](crate::LocalHandoff::with_linger), call [`Locks::shutdown`].
 //!
 //! A call blocks its thread until it is answered, within the same time limits as the async call.
 //!

@@ -32,8 +32,13 @@ pub(super) enum Purpose {
     /// The caller asks for a lock of a set. It takes no place in the store's queue, but tries again
     /// after a failure.
     Batch,
-    /// The caller waits for the lock, and has done so `since` this time.
-    Wait { since: Moment, slot: Option<Slot> },
+    /// The caller waits for the lock, and has done so `since` this time. It `was_busy` if the store
+    /// has said so to an earlier attempt.
+    Wait {
+        since: Moment,
+        slot: Option<Slot>,
+        was_busy: bool,
+    },
 }
 
 /// An attempt that was not granted. Boxed where it is returned, to keep the result small.
@@ -63,6 +68,8 @@ struct PendingAttempt {
     /// Whether the caller waits if the lock is busy. If not, it does not use the place that its
     /// queue may have: the next waiter needs it.
     waits: bool,
+    /// How long the lease may linger after its release.
+    linger: Duration,
     sent: Moment,
 }
 
@@ -82,11 +89,15 @@ impl Acquirer<'_> {
             Err(error) => return Err(FailedAttempt::error(error, Duration::ZERO, None, head)),
         };
         let waits = matches!(purpose, Purpose::Wait { .. });
+        let linger = match purpose {
+            Purpose::Wait { was_busy: true, .. } => self.linger(),
+            _ => Duration::ZERO,
+        };
         let (from, repeats_since, slot) = match purpose {
             Purpose::Single => (None, None, None),
             Purpose::TakeOver(from) => (Some(from), None, None),
             Purpose::Batch => (None, Some(now), None),
-            Purpose::Wait { since, slot } => (None, Some(since), slot),
+            Purpose::Wait { since, slot, .. } => (None, Some(since), slot),
         };
         let timeout = self.begin_attempt(head.as_ref(), now, repeats_since);
         let budget = Budget::since(now, timeout).in_slot(slot);
@@ -99,6 +110,7 @@ impl Acquirer<'_> {
             from,
             at_most: self.at_most,
             waits,
+            linger,
             sent: now,
         };
         Shield::new(self.schedule.runtime(), run_attempt(attempt, budget, head)).await
@@ -253,11 +265,12 @@ impl PendingAttempt {
         budget: Budget,
     ) -> impl Future<Output = Outcome<Attempt>> {
         let options = &self.options;
-        // Fencing tokens for later hand-offs are needed only if there is a waiter for them.
+        // Fencing tokens for later hand-offs are needed only if there is a waiter for them, or if
+        // the lease may linger for one.
         let expects_handoff = head.as_mut().is_some_and(|head| {
             head.next_waiter_satisfies(|next| next.allow_handoff(options, &self.owner))
         });
-        let tokens = if expects_handoff {
+        let tokens = if expects_handoff || !self.linger.is_zero() {
             options.local_handoff().tokens()
         } else {
             1
@@ -285,6 +298,7 @@ impl PendingAttempt {
             self.owner,
             grant.fencing,
             self.options,
+            self.linger,
             self.sent,
             now,
         )

@@ -8,22 +8,21 @@
 //! | File | Contents |
 //! |---|---|
 //! | `attempt.rs` | one request to the store |
+//! | `single.rs` | a caller that tries once |
 //! | `wait.rs` | when to send the next one, and when to give up |
 //! | `pause.rs` | the length of the pause between two attempts, as a pure function |
 //! | `sleep.rs` | what the head waits for: a wake-up, the end of its pause, or a slot in the window |
 //! | `claim.rs` | how a waiter gets its turn on a store without a queue |
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
 
 use crate::engine::lease::{Context, Entered, NewLease, QueueHead, Schedule};
-use crate::engine::queue::{AttemptFailure, EnterError, HandoffRequirements};
-use crate::policy::{LocalHandoff, LockOptions, ResolvedOptions, RetryCounter};
+use crate::engine::queue::{AttemptFailure, HandoffRequirements};
+use crate::policy::{GuardPolicy, LockOptions, ResolvedOptions, RetryCounter};
 use crate::runtime::clock::Moment;
-use crate::runtime::timer;
 use crate::telemetry::loss_log::LossLog;
 use crate::telemetry::{self, WaitingCaller};
 use crate::types::error::{LockError, LossReason};
@@ -37,10 +36,12 @@ mod claim;
 #[allow(clippy::unwrap_used, clippy::panic, reason = "tests with helpers")]
 mod entropy_tests;
 mod pause;
+mod single;
 mod sleep;
 mod wait;
 
 use attempt::{FailedAttempt, Purpose};
+use single::SingleTurn;
 use wait::RetryLoop;
 
 /// A caller that wants a lock, after its options were checked.
@@ -137,74 +138,6 @@ impl<'a> Acquirer<'a> {
         reporter.finish(result)
     }
 
-    async fn attempt_once(&self, purpose: Purpose, start: Moment) -> Result<NewLease, LockError> {
-        let entered = self.enter_once(start).await;
-        let (head, now) = entered.map_err(|failure| failure.into_error(self.key))?;
-        let result = self.attempt(Some(head), purpose, now).await;
-        result.map_err(|failed| failed.failure.into_error(self.key))
-    }
-
-    /// Becomes the queue head for a single attempt, and returns when it must be sent. If this
-    /// process has just released the lock, waits for the answer for at most one operation timeout.
-    async fn enter_once(&self, start: Moment) -> Result<(QueueHead, Moment), AttemptFailure> {
-        let (mut now, timeout) = (start, self.resolved.op_timeout());
-        let (queues, releases) = (&self.context.queues, &self.context.store.pending_releases);
-        // Rare futures are boxed, so that the future of a lock that is free stays small.
-        if releases.is_pending(self.key) {
-            Box::pin(releases.answered(self.key, timeout)).await;
-            now = Moment::now();
-        }
-        let entered = if self.is_shared() {
-            queues
-                .check_shared(self.key, now)
-                .map(|()| QueueHead::detached(queues, self.key))
-        } else {
-            queues.try_enter(self.key, now, timeout)
-        };
-        match entered {
-            Ok(head) => Ok((head, now)),
-            Err(EnterError::Busy(failure)) => Err(failure),
-            Err(EnterError::Releasing) => {
-                let left = timeout.saturating_sub(start.until(&now));
-                Box::pin(self.enter_after_release(now, left)).await
-            }
-        }
-    }
-
-    /// Waits until the store has answered the release of the previous holder, because the lock is
-    /// busy before. Takes at most `limit`.
-    async fn enter_after_release(
-        &self,
-        start: Moment,
-        limit: Duration,
-    ) -> Result<(QueueHead, Moment), AttemptFailure> {
-        let (queues, timeout) = (&self.context.queues, self.resolved.op_timeout());
-        let requirements = HandoffRequirements {
-            // An attempt asks the store. It does not accept a lease.
-            handoff: LocalHandoff::never(),
-            ..self.requirements()
-        };
-        let entered = queues.enter_or_enqueue(self.key, start, timeout, requirements);
-        let mut waiter = match entered {
-            Entered::Head(head) => return Ok((head, start)),
-            Entered::Waiter(waiter) => waiter,
-        };
-        let offered = timer::timeout(limit, pin!(waiter.offered())).await;
-        match offered {
-            Some(Some(head)) => {
-                if !head.pause.is_zero() {
-                    timer::sleep(head.pause).await;
-                }
-                Ok((head, Moment::now()))
-            }
-            Some(None) => {
-                let key = self.key.clone();
-                Err(AttemptFailure::Error(LockError::Closed { key }))
-            }
-            None => Err(waiter.last_failure()),
-        }
-    }
-
     async fn take_over(&self, from: &Owner, start: Moment) -> Result<NewLease, LockError> {
         // Without the wait queue: only the ticket's owner can have the lock.
         let result = self
@@ -233,7 +166,8 @@ impl<'a> Acquirer<'a> {
         let is_single = self.options.retry().is_single();
         let entered = if is_single {
             match self.enter_once(start).await {
-                Ok((head, at)) => {
+                Ok(SingleTurn::Accepted(lease)) => return Ok(lease),
+                Ok(SingleTurn::Attempt(head, at)) => {
                     now = at;
                     Entered::Head(head)
                 }
@@ -250,6 +184,7 @@ impl<'a> Acquirer<'a> {
                     Purpose::Wait {
                         since: start,
                         slot: None,
+                        was_busy: false,
                     }
                 };
                 match self.attempt(Some(head), purpose, now).await {
@@ -272,10 +207,14 @@ impl<'a> Acquirer<'a> {
         let mut retries = RetryLoop::new(self, start);
         // When the head last stopped waiting. `None` for a task that has just become the head.
         let mut ready_at = None;
+        let mut was_busy = false;
         loop {
             let head = match next {
-                // Boxed, because most waiters get a hand-off and never wait for the store.
-                NextStep::Wait(failed) => Box::pin(retries.wait_for_retry(*failed)).await?,
+                NextStep::Wait(failed) => {
+                    was_busy |= matches!(failed.failure, AttemptFailure::Busy { .. });
+                    // Boxed, because most waiters get a hand-off and never wait for the store.
+                    Box::pin(retries.wait_for_retry(*failed)).await?
+                }
                 NextStep::Attempt(entered) => {
                     let mut head = match entered {
                         Entered::Head(head) => head,
@@ -297,6 +236,7 @@ impl<'a> Acquirer<'a> {
                         let purpose = Purpose::Wait {
                             since: start,
                             slot: retries.slot.take(),
+                            was_busy,
                         };
                         match self.attempt(Some(head), purpose, now).await {
                             Ok(lease) => {
@@ -335,7 +275,7 @@ impl<'a> Acquirer<'a> {
             if !is_allowed || !matches {
                 return None;
             }
-            lease.accept(&self.schedule, self.key, self.resolved, now)
+            lease.accept(&self.schedule, self.key, self.resolved, self.linger(), now)
         });
         let Some((call, lease)) = accepted else {
             // This returns the lease.
@@ -366,6 +306,17 @@ impl<'a> Acquirer<'a> {
     /// Whether others may hold the lock at the same time.
     fn is_shared(&self) -> bool {
         self.at_most != 1
+    }
+
+    /// How long a contended lease of this caller may linger after its release.
+    fn linger(&self) -> Duration {
+        // On other stores, the end of the runtime could not release a lingering lease.
+        let any_runtime = self.context.store.capabilities.any_runtime;
+        if any_runtime && !self.is_shared() && self.resolved.guard() == GuardPolicy::Release {
+            self.options.local_handoff().linger()
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// What this caller requires of a lease that is handed off to it.

@@ -13,6 +13,8 @@
 //!    - The waiter leaves, or does not run in time. The lease is then
 //!      [offered again](Lease::offer_again) or released.
 //!    - A [shutdown](Lease::shut_down) releases the lease.
+//!
+//! Without a waiter, the lease may wait for one: see `linger.rs`.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -23,7 +25,7 @@ use crate::engine::client::InFlightCall;
 use crate::engine::queue::{AfterUnlock, HandoffRequirements, Holding, OFFER_TIMEOUT};
 use crate::policy::{GuardPolicy, ResolvedOptions, validity};
 use crate::runtime::clock::{Deadline, Moment};
-use crate::runtime::duration::divide;
+use crate::runtime::duration::{divide, nanos};
 use crate::telemetry;
 use crate::types::error::LossReason;
 use crate::types::fencing::{FencingRange, FencingToken};
@@ -36,19 +38,42 @@ pub(super) struct HandoffChain {
     /// When the store granted the lock.
     since: Moment,
     handoffs: u16,
+    /// The shortest linger of all holders since then, in microseconds to keep a lease small.
+    linger: u32,
 }
 
 impl HandoffChain {
-    pub(super) fn new(since: Moment) -> Self {
-        Self { since, handoffs: 0 }
+    pub(super) fn new(since: Moment, linger: Duration) -> Self {
+        Self {
+            since,
+            handoffs: 0,
+            linger: micros(linger),
+        }
     }
 
-    fn next(self) -> Self {
+    fn next(self, linger: Duration) -> Self {
         Self {
             since: self.since,
             handoffs: self.handoffs.saturating_add(1),
+            linger: self.linger.min(micros(linger)),
         }
     }
+
+    /// How long a lease that is released `now` may linger; `None` if it must not.
+    pub(super) fn linger(&self, options: &ResolvedOptions, now: Moment) -> Option<Duration> {
+        if self.linger == 0 {
+            return None;
+        }
+        let (limits, elapsed) = (options.local_handoff(), self.since.until(&now));
+        let left = limits.max_time().saturating_sub(elapsed);
+        let linger = Duration::from_micros(self.linger.into()).min(left);
+        limits.allows(self.handoffs, elapsed).then_some(linger)
+    }
+}
+
+/// Rounds up, and saturates.
+fn micros(time: Duration) -> u32 {
+    u32::try_from(nanos(time).div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
 impl Holding for Lease {
@@ -76,18 +101,18 @@ impl Holding for Lease {
             self.shut_down();
             return;
         };
-        // Prefer the current runtime for a release: it is running, while the previous holder's
-        // runtime may be blocked or gone.
-        let here = self.context.schedule(&self.key).ok();
-        let schedule = here.as_ref().unwrap_or(&self.schedule);
         let call = self.context.store.call();
-        self.reschedule(&call, || self.offer_again(slot, schedule));
+        self.reschedule(&call, || self.offer_again(slot));
+    }
+
+    fn waiter_arrived(self: &Arc<Self>) {
+        self.end_linger();
     }
 }
 
 impl Lease {
-    /// Hands the lease off to the next waiter. Returns whether the lease is on offer now, from this
-    /// call or an earlier one. If not, the caller must release it.
+    /// Hands the lease off to the next waiter. Returns whether the lease is on offer or lingers
+    /// now, from this call or an earlier one. If not, the caller must release it.
     ///
     /// A hand-off needs a valid lease, with no request in flight or of unknown outcome. The entry
     /// must not last longer than the waiter's ttl.
@@ -108,7 +133,7 @@ impl Lease {
     fn hand_off(self: &Arc<Self>, now: Moment) -> bool {
         let after = {
             let mut state = self.state();
-            if state.entry == EntryState::Offered {
+            if matches!(state.entry, EntryState::Offered | EntryState::Lingering) {
                 // `release` has offered the lease already. Its future was dropped, and now the
                 // guard is dropped too. The waiter may still accept the lease.
                 return true;
@@ -125,7 +150,7 @@ impl Lease {
                 return false;
             }
             let Some(after) = self.offer(&mut state, now) else {
-                return false;
+                return self.try_linger(state, now);
             };
             self.end(&mut state, LossReason::Released);
             self.schedule_offer_check(&mut state, now);
@@ -197,8 +222,8 @@ impl Lease {
         }
     }
 
-    /// Accepts the lease for a new guard with `options`, which starts `now`. Returns `None` if the
-    /// lease is not on offer any more.
+    /// Accepts the lease for a new guard with `options` and `linger`, which starts `now`. Returns
+    /// `None` if the lease is not on offer any more.
     ///
     /// The new lease is not scheduled yet. The caller must pass the returned call to
     /// [`activate`](Self::activate).
@@ -207,6 +232,7 @@ impl Lease {
         schedule: &Arc<Schedule>,
         key: &LockKey,
         options: ResolvedOptions,
+        linger: Duration,
         now: Moment,
     ) -> Option<(InFlightCall, Arc<Self>)> {
         let fencing = self.next_fencing()?;
@@ -229,7 +255,7 @@ impl Lease {
             key: key.clone(),
             owner: self.owner.clone(),
             fencing,
-            chain: self.chain.next(),
+            chain: self.chain.next(linger),
             options,
             changed: OnceLock::new(),
             state: Mutex::new(state),
@@ -258,36 +284,38 @@ impl Lease {
         self.deadline().left(now)
     }
 
-    /// Offers a lease that was not accepted to another waiter, or releases it on the runtime of
-    /// `schedule`.
-    fn offer_again(self: &Arc<Self>, slot: HeadSlot, schedule: &Arc<Schedule>) {
-        let now = Moment::now();
-        let after = {
-            let mut state = self.state();
-            if state.entry != EntryState::Offered {
-                // Unlock the state before `slot` is dropped, because that drop wakes the next
-                // waiter.
-                drop(state);
-                return;
-            }
-            if let Some(slot) = state.schedule_slot.take() {
-                self.schedule.remove(slot);
-            }
-            state.queue_generation = slot.into_generation();
-            let is_valid = state.validity.remaining(now) > SIGNAL_LEAD;
-            let after = if is_valid && !self.context.store.is_closed() {
-                self.offer(&mut state, now)
-            } else {
-                None
-            };
-            if after.is_some() {
-                self.schedule_offer_check(&mut state, now);
-            }
-            after
-        };
-        match after {
-            Some(after) => after.run(),
-            None => self.release_on(schedule, LossReason::Released),
+    /// Offers a lease that was not accepted to another waiter, or releases it.
+    fn offer_again(self: &Arc<Self>, slot: HeadSlot) {
+        let mut state = self.state();
+        if state.entry != EntryState::Offered {
+            // Unlock the state before `slot` is dropped, because that drop wakes the next waiter.
+            drop(state);
+            return;
         }
+        state.queue_generation = slot.into_generation();
+        self.offer_or_release(state);
+    }
+
+    /// Offers a lease whose guard has ended to the next waiter, or releases it. The caller must
+    /// have a call in flight, because the lease leaves its schedule.
+    pub(super) fn offer_or_release(self: &Arc<Self>, mut state: StateGuard<'_>) {
+        let now = Moment::now();
+        if let Some(slot) = state.schedule_slot.take() {
+            self.schedule.remove(slot);
+        }
+        if state.validity.remaining(now) > SIGNAL_LEAD
+            && !self.context.store.is_closed()
+            && let Some(after) = self.offer(&mut state, now)
+        {
+            self.schedule_offer_check(&mut state, now);
+            drop(state);
+            return after.run();
+        }
+        drop(state);
+        // Prefer the current runtime: it is running, while the previous holder's runtime may be
+        // blocked or gone.
+        let here = self.context.schedule(&self.key).ok();
+        let schedule = here.as_ref().unwrap_or(&self.schedule);
+        self.release_on(schedule, LossReason::Released);
     }
 }

@@ -18,6 +18,7 @@
 //! | `permit.rs` | one request at a time for each lease |
 //! | `update.rs` | extending and shortening the entry |
 //! | `handoff.rs` | the hand-off of the lease to the next waiter of this process |
+//! | `linger.rs` | a released lease that waits for a task to come back |
 //! | `release.rs` | the end: released by the holder or a shutdown, left to expire, or moved to another process |
 //! | `closed.rs` | the end of a job, which records its success before the release |
 //! | `keep.rs` | the end of work that runs once per period |
@@ -49,6 +50,7 @@ use crate::types::owner::Owner;
 pub(crate) mod closed;
 mod handoff;
 mod keep;
+mod linger;
 mod permit;
 mod release;
 mod renewal;
@@ -135,7 +137,8 @@ impl Drop for NewLease {
 }
 
 impl Lease {
-    /// A lease that was requested at `sent` and granted at `now`. It is not scheduled yet.
+    /// A lease that was requested at `sent` and granted at `now`. It is not scheduled yet, and may
+    /// `linger` for this time after its release.
     #[allow(clippy::too_many_arguments, reason = "the parts of a grant")]
     pub(crate) fn new(
         context: Arc<Context>,
@@ -144,6 +147,7 @@ impl Lease {
         owner: Owner,
         fencing: Option<FencingRange>,
         options: ResolvedOptions,
+        linger: Duration,
         sent: Moment,
         now: Moment,
     ) -> Arc<Self> {
@@ -153,7 +157,7 @@ impl Lease {
             key,
             owner,
             fencing,
-            chain: HandoffChain::new(now),
+            chain: HandoffChain::new(now, linger),
             options,
             changed: OnceLock::new(),
             state: Mutex::new(State::new(Validity::new(sent, options.ttl()), sent)),
@@ -389,7 +393,17 @@ mod tests {
         let owner = Owner::fresh(None).unwrap();
         let options = ResolvedOptions::new(&crate::LockOptions::default()).unwrap();
         let before = Moment::now();
-        let lease = Lease::new(context, schedule, key, owner, None, options, before, before);
+        let lease = Lease::new(
+            context,
+            schedule,
+            key,
+            owner,
+            None,
+            options,
+            Duration::ZERO,
+            before,
+            before,
+        );
         lease.store().losses.granted();
         tokio::time::advance(options.ttl() / 2).await;
         let (now, how) = (Moment::now(), crate::Renew::AtLeast);

@@ -182,14 +182,15 @@ impl Lease {
             ..
         } = self.close(reason)
         {
-            drop(self.cleanup(schedule, latest_expiry, Some(successor)));
+            let cleanup = self.cleanup(schedule, latest_expiry, Some(successor));
             if !Arc::ptr_eq(schedule, &self.schedule) {
+                drop(cleanup.repeated());
                 drop(self.cleanup(&self.schedule, latest_expiry, None));
             }
         }
     }
 
-    /// Releases the lease in the background for a shutdown, whether it is held or offered.
+    /// Releases the lease in the background for a shutdown, whether it is held, offered or lingers.
     pub(crate) fn shut_down(self: &Arc<Self>) {
         // If the runtime of the lease has ended, the store may still work on that of the caller.
         let is_abandoned = self.schedule.is_abandoned();

@@ -137,6 +137,11 @@ impl Lease {
             self.withdraw_offer(now);
             return None;
         }
+        if state.entry == EntryState::Lingering {
+            drop(state);
+            self.end_linger();
+            return None;
+        }
         self.check_deadline(&mut state, now);
         if state.is_updating {
             state.renewal = NextRenewal::Blocked;

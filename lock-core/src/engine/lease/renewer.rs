@@ -47,6 +47,10 @@ impl Scheduled for Lease {
         &self.context.store
     }
 
+    fn runtime_may_end(self: &Arc<Self>) {
+        self.end_linger();
+    }
+
     /// Renews the leases that are due. Renewals with the same timeout share a call, and merged ones
     /// with the same class.
     fn handle_due(due: DueBatch<Self>) {

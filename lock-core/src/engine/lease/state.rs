@@ -71,6 +71,8 @@ pub(super) enum EntryState {
     Open,
     /// The entry is offered to the next waiter: see `handoff.rs`.
     Offered,
+    /// The guard has ended, and the entry is kept for a task that may come back: see `linger.rs`.
+    Lingering,
     /// The entry was released, handed off, handed over or left to expire. The lease no longer
     /// renews it.
     Closed,

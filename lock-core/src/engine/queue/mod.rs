@@ -23,7 +23,8 @@
 //! - *Acquiring*: the [`QueueHead`] sends attempts, or waits for the store to wake it. Its
 //!   *heartbeat* says when its task will run again.
 //! - *Held*: the head was granted the lock. Attempts of this process are answered "busy" without
-//!   asking the store.
+//!   asking the store. A released lease may *linger* in this state: the first waiter that comes
+//!   makes it pass the position on (`lease/linger.rs`).
 //! - *Offered*: the first waiter was woken to become the head. If the previous holder hands its
 //!   lease off, the lease is part of the offer, and the store is not asked.
 //! - *Sharing* replaces *Acquiring* for readers and semaphore tasks: several of them have the head
@@ -99,6 +100,7 @@ pub(crate) use head::{HeadSlot, QueueHead};
 use heartbeat::Heartbeat;
 use shard::Shard;
 use snapshot::Lateness;
+use state::QueueState;
 pub(crate) use waiter::{QueuedWaiter, Turn};
 
 /// How long the head position is reserved for the waiter to which it was offered. After that, other
@@ -130,6 +132,9 @@ pub(crate) trait Holding: Send + Sync + Sized + 'static {
     /// to the next waiter. With `None`, another task has become the head and asks the store, so the
     /// lease must be released.
     fn returned(self: &Arc<Self>, slot: Option<HeadSlot<Self>>);
+
+    /// Tells the holder that its queue, which was empty, has a waiter now.
+    fn waiter_arrived(self: &Arc<Self>);
 }
 
 /// The wait queues of one backend instance.
@@ -263,11 +268,7 @@ impl<H: Holding> WaitQueues<H> {
             return Entered::Head(QueueHead::first(self, key, generation, is_member));
         }
         let rank = shard.next_generation();
-        if let Some(queue) = shard.queues.get_mut(key) {
-            queue.waiters.insert(rank, requirements);
-        }
-        drop(shard);
-        Entered::Waiter(QueuedWaiter::new(self, key, rank, timeout))
+        self.enqueue(shard, key, rank, timeout, requirements)
     }
 
     /// Puts a former head back into the queue, at its earlier `rank`.
@@ -278,14 +279,44 @@ impl<H: Holding> WaitQueues<H> {
         timeout: Duration,
         requirements: HandoffRequirements,
     ) -> Entered<H> {
-        let mut shard = self.shard(key);
-        let Some(queue) = shard.queues.get_mut(key) else {
+        let shard = self.shard(key);
+        if !shard.queues.contains_key(key) {
             drop(shard);
             return self.enter_or_enqueue(key, Moment::now(), timeout, requirements);
-        };
-        queue.waiters.insert(rank, requirements);
+        }
+        self.enqueue(shard, key, rank, timeout, requirements)
+    }
+
+    /// Adds a waiter to the queue of `key`, which must exist. The holder is told of the first one
+    /// after the shard is unlocked, because a lease must be locked before a shard.
+    fn enqueue(
+        self: &Arc<Self>,
+        mut shard: MutexGuard<'_, Shard<H>>,
+        key: &LockKey,
+        rank: u64,
+        timeout: Duration,
+        requirements: HandoffRequirements,
+    ) -> Entered<H> {
+        let holder = shard.queues.get_mut(key).and_then(|queue| {
+            let holder = queue.holder_without_waiters();
+            queue.waiters.insert(rank, requirements);
+            holder
+        });
         drop(shard);
-        Entered::Waiter(QueuedWaiter::new(self, key, rank, timeout))
+        let waiter = QueuedWaiter::new(self, key, rank, timeout);
+        if let Some(holder) = holder {
+            holder.waiter_arrived();
+        }
+        Entered::Waiter(waiter)
+    }
+
+    /// Whether a lease has the head position of `generation`, and no waiter. If so, the next waiter
+    /// calls [`Holding::waiter_arrived`].
+    pub(crate) fn is_held_without_waiters(&self, key: &LockKey, generation: u64) -> bool {
+        let mut shard = self.shard(key);
+        let queue = shard.current(key, generation);
+        queue
+            .is_some_and(|queue| matches!(queue.state, QueueState::Held(_)) && !queue.has_waiters())
     }
 
     /// Offers `lease` to the next waiter. The lease must have the head position of `generation`.
@@ -343,7 +374,7 @@ pub(crate) enum Entered<H: Holding> {
 /// Why a single attempt cannot be sent now.
 pub(crate) enum EnterError {
     Busy(AttemptFailure),
-    /// The holder's release is in flight, and the queue has no waiter.
+    /// The holder's release is in flight or its lease lingers, and the queue has no waiter.
     Releasing,
 }
 

@@ -76,6 +76,14 @@ impl<H: Holding> WaitQueue<H> {
         !self.waiters.is_empty()
     }
 
+    /// The holder, if no task waits for it. It must be dropped after the shard is unlocked.
+    pub(super) fn holder_without_waiters(&self) -> Option<Arc<H>> {
+        match &self.state {
+            QueueState::Held(lease) if !self.has_waiters() => lease.upgrade(),
+            _ => None,
+        }
+    }
+
     /// Records that the store has granted the lock to the head.
     pub(super) fn hold(&mut self, lease: &Arc<H>) {
         self.state = QueueState::Held(Arc::downgrade(lease));

@@ -44,6 +44,8 @@ impl Holding for TestLease {
         self.returned.fetch_add(1, Ordering::SeqCst);
         drop(slot);
     }
+
+    fn waiter_arrived(self: &Arc<Self>) {}
 }
 
 type Queues = Arc<WaitQueues<TestLease>>;

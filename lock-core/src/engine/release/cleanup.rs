@@ -45,6 +45,7 @@ pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
     may_appear_later: bool,
     /// Dropped when the first release was answered or has timed out.
     keep: Option<K>,
+    is_repeated: bool,
     is_done: bool,
 }
 
@@ -122,6 +123,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             timeouts,
             latest_expiry,
             may_appear_later: false,
+            is_repeated: keep.is_none(),
             keep,
             is_done: false,
         }
@@ -130,6 +132,12 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// The attempt was granted, so the entry exists already.
     pub(crate) fn granted(mut self) -> Self {
         self.may_appear_later = false;
+        self
+    }
+
+    /// Another release of the entry is sent too, and may remove it first.
+    pub(crate) fn repeated(mut self) -> Self {
+        self.is_repeated = true;
         self
     }
 
@@ -158,7 +166,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             timeouts: self.timeouts,
             latest_expiry: self.latest_expiry,
             may_appear_later: self.may_appear_later,
-            is_repeated: self.keep.is_none(),
+            is_repeated: self.is_repeated,
             until_answered: Some((first_done, self.keep.take())),
             took,
             call: Some(self.store.owned_call()),

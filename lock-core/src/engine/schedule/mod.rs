@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::engine::client::{InFlightCall, StoreClient};
 use crate::engine::release::limiter::ReleaseLimiter;
@@ -22,6 +22,7 @@ use crate::runtime::threads::ThreadUser;
 use crate::types::owner::OwnerSource;
 
 mod backlog;
+mod runtime_end;
 mod task;
 
 use backlog::Backlog;
@@ -51,6 +52,10 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
 
     /// Handles the items that are due. Called by the schedule's task.
     fn handle_due(due: DueBatch<Self>);
+
+    /// Tells the item that the application's runtime may be ending: see
+    /// [`Schedule::watch_runtime_end`].
+    fn runtime_may_end(self: &Arc<Self>);
 }
 
 /// The items of one runtime, ordered by the time when they are due. The task runs while there are
@@ -83,6 +88,8 @@ struct RunningTask {
     number: NonZeroU32,
     /// `None` if it runs on the application's runtime.
     thread: Option<ThreadUser>,
+    /// Dropping it ends the task that watches for the end of the application's runtime.
+    watcher: Option<oneshot::Sender<()>>,
 }
 
 /// A place in a schedule. Numbers repeat after 2^32 insertions.

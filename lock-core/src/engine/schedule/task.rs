@@ -50,7 +50,11 @@ impl<T: Scheduled> Schedule<T> {
         thread: Option<ThreadUser>,
     ) -> TaskGuard<T> {
         let number = entries.new_number();
-        entries.task = Some(RunningTask { number, thread });
+        entries.task = Some(RunningTask {
+            number,
+            thread,
+            watcher: None,
+        });
         TaskGuard {
             schedule: Arc::clone(self),
             number,

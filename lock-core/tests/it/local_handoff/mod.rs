@@ -3,6 +3,8 @@
 
 mod exceptions;
 mod limits;
+mod linger;
+mod linger_endings;
 mod offers;
 mod transfer;
 mod validity;
@@ -13,8 +15,8 @@ use std::time::Duration;
 
 use crate::common::*;
 use lock_core::{
-    BackendError, Capabilities, DistributedLock, Fence, GuardPolicy, LocalHandoff, LockError,
-    LockGuard, LockOptions, Locks, LossReason, Moment, Released, RenewalPolicy,
+    BackendError, Capabilities, DistributedLock, Fence, GuardPolicy, LocalHandoff, LockBackend,
+    LockError, LockGuard, LockOptions, Locks, LossReason, Moment, Released, RenewalPolicy,
 };
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::runtime::Builder;
@@ -90,6 +92,26 @@ async fn with_spare_tokens(lock: &DistributedLock) -> LockGuard {
         assert!(waiting.await.is_err());
     }
     guard
+}
+
+/// A backend on which leases can linger.
+fn on_any_runtime() -> Scripted {
+    let backend = Scripted::honest();
+    let capabilities = backend.capabilities().with_any_runtime(true);
+    backend.with_capabilities(capabilities)
+}
+
+/// A guard for which `lock` has waited while another process held the lock.
+async fn contended(backend: &Scripted, lock: &DistributedLock) -> LockGuard {
+    let other = locks(backend).lock("k").acquire().await.unwrap();
+    let attempts = count(backend, Op::Acquire);
+    let waiting = waiter(lock);
+    // The second attempt follows the subscription.
+    while count(backend, Op::Acquire) < attempts + 2 {
+        sleep(MS).await;
+    }
+    other.release().await.unwrap();
+    waiting.await.unwrap().unwrap()
 }
 
 /// The number of requests that acquire or release.

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use lock_core::{
-    BackendError, DistributedLock, LocalHandoff, LockError, LockGuard, LockOptions, Locks,
+    BackendError, DistributedLock, LocalHandoff, LockBackend, LockError, LockGuard, LockOptions,
+    Locks,
 };
 use lock_testkit::{Effect, Op, Scripted};
 use tokio::runtime::{Builder, Runtime};
@@ -58,8 +59,10 @@ fn locked<T>(of: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 impl Crowd {
-    fn new(handoff: LocalHandoff) -> Self {
+    fn new(handoff: LocalHandoff, any_runtime: bool) -> Self {
         let backend = Scripted::honest();
+        let capabilities = backend.capabilities().with_any_runtime(any_runtime);
+        let backend = backend.with_capabilities(capabilities);
         let options = LockOptions::default()
             .with_ttl(TTL)
             .with_local_handoff(handoff)
@@ -250,11 +253,11 @@ fn runtimes(crowd: &Arc<Crowd>, mut rng: Rng) {
     }
 }
 
-fn run(handoff: LocalHandoff) {
+fn run(handoff: LocalHandoff, any_runtime: bool) {
     let seed = lock_testkit::seed();
     println!("{handoff:?}, seed {seed}");
     let mut rng = Rng::with_seed(seed);
-    let crowd = Arc::new(Crowd::new(handoff));
+    let crowd = Arc::new(Crowd::new(handoff, any_runtime));
     thread::scope(|scope| {
         for _ in 0..RUNTIMES {
             let mut rng = rng.fork();
@@ -304,7 +307,8 @@ fn locks_are_exclusive_on_runtimes_that_end() {
     // In parallel, because they wait most of the time.
     thread::scope(|scope| {
         for handoff in [LocalHandoff::default(), endless, LocalHandoff::never()] {
-            scope.spawn(move || run(handoff));
+            scope.spawn(move || run(handoff, false));
         }
+        scope.spawn(move || run(endless.with_linger(millis(5)), true));
     });
 }

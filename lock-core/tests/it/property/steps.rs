@@ -158,3 +158,19 @@ pub(super) fn mixed_step() -> impl Strategy<Value = Step> {
         3 => step(),
     ]
 }
+
+/// Steps in which two processes compete, and a caller often comes soon after a release.
+pub(super) fn lingering_steps() -> impl Strategy<Value = Vec<Step>> {
+    let compete = (0..ACTORS, any::<bool>(), 1_u64..5).prop_map(|(actor, second, ms)| {
+        vec![Step::AcquireAs(actor, 0, second, 300, 400), Step::Sleep(ms)]
+    });
+    let caller = prop_oneof![(0..ACTORS).prop_map(Step::TryAcquire), mixed_step()];
+    let come_back = (any::<bool>(), 0_u64..25, caller).prop_map(|(waits, ms, caller)| {
+        vec![Step::Next(waits), Step::Sleep(ms), caller, Step::Sleep(1)]
+    });
+    prop_oneof![
+        3 => compete,
+        4 => come_back,
+        2 => stalling_step().prop_map(|step| vec![step]),
+    ]
+}

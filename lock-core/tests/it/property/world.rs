@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::steps::{Fault, Step};
 use super::{ACTORS, KINDS, LONGEST, MOST_ADDED, MS, OP, TTL, millis};
 use lock_core::{
-    DistributedLock, FencingToken, LocalHandoff, LockError, LockGuard, LockOptions, Locks,
-    LossHandle, Moment, RenewalPolicy, suspend,
+    DistributedLock, FencingToken, LocalHandoff, LockBackend, LockError, LockGuard, LockOptions,
+    Locks, LossHandle, Moment, RenewalPolicy, suspend,
 };
 use lock_testkit::{LeakCheck, Op, Scripted};
 use tokio::runtime::{Builder, Handle};
@@ -59,6 +59,9 @@ struct World {
 impl World {
     fn new(renewal: RenewalPolicy, wakeups: bool, handoff: LocalHandoff) -> Self {
         let backend = Scripted::honest().with_wakeups(wakeups);
+        // Leases linger only on such a store. In virtual time it changes nothing else.
+        let capabilities = backend.capabilities().with_any_runtime(true);
+        let backend = backend.with_capabilities(capabilities);
         let options = LockOptions::default()
             .with_ttl(TTL)
             .with_op_timeout(OP)
@@ -479,6 +482,24 @@ impl World {
 }
 
 pub(super) fn run(steps: Vec<Step>, renewal: RenewalPolicy, wakeups: bool, handoff: bool) {
+    let handoff = match handoff {
+        true => endless(),
+        false => LocalHandoff::never(),
+    };
+    run_with(steps, renewal, wakeups, handoff);
+}
+
+/// Limits that no trace reaches.
+pub(super) fn endless() -> LocalHandoff {
+    LocalHandoff::at_most(1000).within(LONGEST)
+}
+
+pub(super) fn run_with(
+    steps: Vec<Step>,
+    renewal: RenewalPolicy,
+    wakeups: bool,
+    handoff: LocalHandoff,
+) {
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -487,10 +508,6 @@ pub(super) fn run(steps: Vec<Step>, renewal: RenewalPolicy, wakeups: bool, hando
     let local = tokio::task::LocalSet::new();
     local.block_on(&runtime, async {
         let leaks = LeakCheck::start();
-        let handoff = match handoff {
-            true => LocalHandoff::at_most(1000).within(LONGEST),
-            false => LocalHandoff::never(),
-        };
         let world = World::new(renewal, wakeups, handoff);
         for step in steps {
             world.run(step).await;

@@ -1,0 +1,106 @@
+//! A caller that tries once. It does not wait for a holder, but for a release of its own process:
+//! otherwise the line after a dropped guard would find the lock busy.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use super::attempt::Purpose;
+use super::{Acquirer, Handoff};
+use crate::engine::lease::{Entered, NewLease, QueueHead};
+use crate::engine::queue::{AttemptFailure, EnterError};
+use crate::policy::LocalHandoff;
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::types::error::LockError;
+
+/// What the wait queue gives to a caller that tries once.
+pub(super) enum SingleTurn {
+    /// The head position, and the time at which the attempt must be sent.
+    Attempt(QueueHead, Moment),
+    /// A lease that has lingered.
+    Accepted(NewLease),
+}
+
+impl Acquirer<'_> {
+    pub(super) async fn attempt_once(
+        &self,
+        purpose: Purpose,
+        start: Moment,
+    ) -> Result<NewLease, LockError> {
+        let (head, now) = match self.enter_once(start).await {
+            Ok(SingleTurn::Attempt(head, now)) => (head, now),
+            Ok(SingleTurn::Accepted(lease)) => return Ok(lease),
+            Err(failure) => return Err(failure.into_error(self.key)),
+        };
+        let result = self.attempt(Some(head), purpose, now).await;
+        result.map_err(|failed| failed.failure.into_error(self.key))
+    }
+
+    /// Becomes the queue head for a single attempt, or takes a lease that lingers. If this process
+    /// has just released the lock, waits for the answer for at most one operation timeout.
+    pub(super) async fn enter_once(&self, start: Moment) -> Result<SingleTurn, AttemptFailure> {
+        let (mut now, timeout) = (start, self.resolved.op_timeout());
+        let (queues, releases) = (&self.context.queues, &self.context.store.pending_releases);
+        // Rare futures are boxed, so that the future of a lock that is free stays small.
+        if releases.is_pending(self.key) {
+            Box::pin(releases.answered(self.key, timeout)).await;
+            now = Moment::now();
+        }
+        let entered = if self.is_shared() {
+            queues
+                .check_shared(self.key, now)
+                .map(|()| QueueHead::detached(queues, self.key))
+        } else {
+            queues.try_enter(self.key, now, timeout)
+        };
+        match entered {
+            Ok(head) => Ok(SingleTurn::Attempt(head, now)),
+            Err(EnterError::Busy(failure)) => Err(failure),
+            Err(EnterError::Releasing) => {
+                let left = timeout.saturating_sub(start.until(&now));
+                Box::pin(self.enter_after_release(now, left)).await
+            }
+        }
+    }
+
+    /// Waits until the store has answered the release of the previous holder, because the lock is
+    /// busy before. Waits for at most `limit`. If the holder's lease lingers, the caller's arrival
+    /// starts that release, or the hand-off.
+    async fn enter_after_release(
+        &self,
+        start: Moment,
+        limit: Duration,
+    ) -> Result<SingleTurn, AttemptFailure> {
+        let (queues, timeout) = (&self.context.queues, self.resolved.op_timeout());
+        let mut requirements = self.requirements();
+        if self.linger().is_zero() {
+            // Only `with_linger` lets a single attempt overtake the waiters of other processes.
+            requirements.handoff = LocalHandoff::never();
+        }
+        let mut entered = queues.enter_or_enqueue(self.key, start, timeout, requirements);
+        let mut now = start;
+        loop {
+            let mut waiter = match entered {
+                Entered::Head(head) => return Ok(SingleTurn::Attempt(head, now)),
+                Entered::Waiter(waiter) => waiter,
+            };
+            let left = limit.saturating_sub(start.until(&now));
+            let offered = timer::timeout(left, pin!(waiter.offered())).await;
+            let Some(head) = offered.ok_or_else(|| waiter.last_failure())? else {
+                let key = self.key.clone();
+                return Err(AttemptFailure::Error(LockError::Closed { key }));
+            };
+            if head.lease.is_none() {
+                if !head.pause.is_zero() {
+                    timer::sleep(head.pause).await;
+                }
+                return Ok(SingleTurn::Attempt(head, Moment::now()));
+            }
+            let handoff = self.accept_handoff(head).await;
+            match handoff.map_err(AttemptFailure::Error)? {
+                Handoff::Accepted(lease) => return Ok(SingleTurn::Accepted(lease)),
+                Handoff::Requeued(again) => (entered, now) = (again, Moment::now()),
+            }
+        }
+    }
+}
