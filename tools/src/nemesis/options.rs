@@ -14,7 +14,7 @@ Several processes use the locks of a store while faults are injected. It checks
 when they held locks, their writes, and that each is served after the faults.
 
 Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
-               [--patience N] [--broken HOW] [--schedule]
+               [--patience N] [--linger] [--broken HOW] [--schedule]
                [--client redis|fred|both] [--lose-data | --sentinel] [--etcd]
 
   --url URL      the store. Given several times, a quorum. A proxy stands before
@@ -30,6 +30,8 @@ Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
                  schedules them. Default: random
   --patience N   the seconds within which each process must be served on each
                  kind of lock after the faults, 1 to 3600. Default: 120
+  --linger       the processes keep a contended lock for a moment after its
+                 release, with LocalHandoff::with_linger
   --broken HOW   breaks a rule, to show that the check finds it:
                    lock        no locks are taken
                    clock       holders do not renew, and ignore their deadlines
@@ -70,6 +72,7 @@ pub(super) struct Options {
     pub(super) processes: usize,
     pub(super) seed: u64,
     pub(super) patience: Duration,
+    pub(super) linger: bool,
     pub(super) broken: Option<Broken>,
     pub(super) only_schedule: bool,
     pub(super) client: Client,
@@ -89,6 +92,7 @@ impl Options {
             // Short enough to type.
             seed: fastrand::u64(..1_000_000),
             patience: DEFAULT_PATIENCE,
+            linger: false,
             broken: None,
             only_schedule: false,
             client: Client::Redis,
@@ -115,6 +119,7 @@ impl Options {
                     let seconds = number("--patience", &mut parser, 1..=3600)?;
                     options.patience = Duration::from_secs(seconds);
                 }
+                Long("linger") => options.linger = true,
                 Long("broken") => options.broken = Some(parser.value()?.string()?.parse()?),
                 Long("schedule") => options.only_schedule = true,
                 Long("client") => options.client = parser.value()?.string()?.parse()?,
@@ -171,6 +176,9 @@ impl fmt::Display for Options {
             Client::Redis => {}
             Client::Fred => f.write_str(" --client fred")?,
             Client::Both => f.write_str(" --client both")?,
+        }
+        if self.linger {
+            f.write_str(" --linger")?;
         }
         if let Some(broken) = self.broken {
             write!(f, " --broken {broken}")?;

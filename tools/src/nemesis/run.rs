@@ -159,6 +159,7 @@ fn start_workers(
         seed: options.seed,
         place: 0,
         generation: 0,
+        linger: options.linger,
         broken: options.broken,
         prefix: prefix.to_owned(),
         urls: Vec::new(),

@@ -7,9 +7,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use fastrand::Rng;
-use fencelock::{BackendErrorKind, Store};
+use fencelock::{BackendErrorKind, LocalHandoff, Store};
 use lock_testkit::History;
 use lock_testkit::nemesis::{Writer, end_with_parent};
 use tokio::sync::watch;
@@ -26,6 +27,12 @@ use crate::{Result, connect};
 /// Tasks in each process: at least one for each kind of lock.
 const TASKS: u64 = 8;
 
+/// The hand-offs of `--linger`. A lock lingers as long as a task rests at most between two plans,
+/// and the time limit leaves room for several holds.
+const LINGERING: LocalHandoff = LocalHandoff::at_most(64)
+    .within(Duration::from_millis(100))
+    .with_linger(Duration::from_millis(40));
+
 /// The environment variable with the settings of a worker: a line for each field of [`Worker`].
 /// Other users cannot read it, unlike arguments.
 const VARIABLE: &str = "FENCELOCK_NEMESIS_WORKER";
@@ -35,6 +42,7 @@ pub(super) struct Worker {
     pub(super) seed: u64,
     pub(super) place: usize,
     pub(super) generation: u32,
+    pub(super) linger: bool,
     pub(super) broken: Option<Broken>,
     pub(super) prefix: String,
     pub(super) urls: Vec<String>,
@@ -50,6 +58,7 @@ impl Worker {
             self.seed.to_string(),
             self.place.to_string(),
             self.generation.to_string(),
+            self.linger.to_string(),
             self.broken.map(|it| it.to_string()).unwrap_or_default(),
             self.prefix.clone(),
             self.urls.join(" "),
@@ -64,11 +73,12 @@ impl Worker {
         let Ok(text) = std::env::var(VARIABLE) else {
             return Ok(None);
         };
-        let lines: Vec<_> = text.splitn(8, '\n').collect();
+        let lines: Vec<_> = text.splitn(9, '\n').collect();
         let [
             seed,
             place,
             generation,
+            linger,
             broken,
             prefix,
             urls,
@@ -82,6 +92,7 @@ impl Worker {
             seed: seed.parse()?,
             place: place.parse()?,
             generation: generation.parse()?,
+            linger: linger.parse()?,
             broken: broken.parse().ok(),
             prefix: prefix.to_owned(),
             urls: urls.split(' ').map(str::to_owned).collect(),
@@ -116,7 +127,10 @@ impl Worker {
             return Ok(());
         };
         let locks = store.locks().with_prefix(&self.prefix);
-        let locks = locks.with_label(format!("{LABEL} {name}"));
+        let mut locks = locks.with_label(format!("{LABEL} {name}"));
+        if self.linger {
+            locks = locks.with_local_handoff(LINGERING);
+        }
         let capabilities = store.backend().capabilities();
         let broken = match self.broken {
             Some(Broken::Progress | Broken::Leak) if self.place > 0 => None,

@@ -11,6 +11,12 @@ fn redis_keeps_its_promises_with_both_clients() {
 }
 
 #[test]
+fn redis_keeps_its_promises_with_lingering_locks() {
+    let output = run_soundly("--linger --processes 3", &[], &ALL_KINDS);
+    output.assert(0, " --linger");
+}
+
+#[test]
 fn redis_without_its_data_causes_no_stale_write() {
     let output = run_soundly("--client fred --lose-data --processes 3", &[], &ALL_KINDS);
     let faults = output.after("\nfaults: ");
