@@ -291,7 +291,7 @@ impl<'a> Acquirer<'a> {
         if lease.has_usual_validity(&now) {
             return Ok(Handoff::Accepted(new_lease));
         }
-        let is_renewed = Box::pin(lease.renew_fully()).await.is_ok();
+        let is_renewed = Box::pin(lease.renew_after_handoff()).await.is_ok();
         if is_renewed && lease.validity_left(&Moment::now()) >= self.resolved.min_validity() {
             return Ok(Handoff::Accepted(new_lease));
         }

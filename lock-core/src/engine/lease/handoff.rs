@@ -27,7 +27,7 @@ use crate::policy::{GuardPolicy, ResolvedOptions, validity};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::{divide, nanos};
 use crate::telemetry;
-use crate::types::error::LossReason;
+use crate::types::error::{LockError, LossReason};
 use crate::types::fencing::{FencingRange, FencingToken};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
@@ -277,6 +277,20 @@ impl Lease {
             full
         };
         self.validity_left(now) >= usual.max(options.min_validity())
+    }
+
+    /// Renews a lease that was accepted with less than the usual validity. After an error, or if
+    /// the future is dropped, the caller must release the lease.
+    ///
+    /// Automatic renewals pause meanwhile. Otherwise a caller that is never polled again would keep
+    /// the lock for ever, without a guard.
+    pub(crate) async fn renew_after_handoff(self: &Arc<Self>) -> Result<(), LockError> {
+        self.state().awaits_holder = true;
+        self.renew_fully().await?;
+        let mut state = self.state();
+        state.awaits_holder = false;
+        self.schedule_renewal(&mut state, Moment::now());
+        Ok(())
     }
 
     /// The time left until the deadline. The holder's own limits may end the lease before.

@@ -177,6 +177,7 @@ impl Lease {
     /// stuck schedules a renewal again.
     fn may_renew(&self, state: &StateGuard<'_>, now: Moment) -> bool {
         state.ended.is_none()
+            && !state.awaits_holder
             && self.options.renewal_interval(self.options.ttl()).is_some()
             && !state.validity.is_capped()
             && !state.is_stuck(&self.options, now)

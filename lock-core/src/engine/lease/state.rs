@@ -29,6 +29,8 @@ pub(super) struct State {
     pub(super) update_awaited: bool,
     /// Whether a transaction may rely on the store to keep the next holder out.
     pub(super) is_checked: bool,
+    /// Whether the next holder has yet to return from the renewal that follows its hand-off.
+    pub(super) awaits_holder: bool,
     pub(super) renewal: NextRenewal,
     pub(super) route: Route,
     /// When the holder last reported progress, if it did.
@@ -177,6 +179,7 @@ impl State {
             is_updating: false,
             update_awaited: false,
             is_checked: false,
+            awaits_holder: false,
             last_progress: None,
             ended: None,
             entry: EntryState::Open,

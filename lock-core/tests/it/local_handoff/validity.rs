@@ -226,3 +226,27 @@ async fn a_store_with_one_ttl_gets_the_full_ttl_in_each_retry() {
     retry.reply_honestly().await;
     assert!(granted(receiving).await.is_held());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_that_stops_during_its_renewal_keeps_the_lock_for_one_ttl() {
+    for returns in [false, true] {
+        let backend = Scripted::honest();
+        let lock = handing_off(&backend);
+        let guard = with_spare_tokens(&lock).await;
+        // This receiver needs a whole ttl, so it renews the lease first.
+        let mut idle = acquiring(&lock.with_guard(GuardPolicy::LeaveToExpire));
+        poll_once(&mut idle).await;
+        sleep(SECOND).await;
+        guard.release().await.unwrap();
+        poll_once(&mut idle).await;
+        // A renewal falls due meanwhile.
+        sleep(TTL / 3 + SECOND).await;
+        let guard = match returns {
+            true => Some(idle.as_mut().await.unwrap()),
+            false => None,
+        };
+        sleep(TTL).await;
+        assert_eq!(is_free(&backend), !returns);
+        assert!(guard.is_none_or(|guard| guard.is_held()));
+    }
+}
