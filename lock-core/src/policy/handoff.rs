@@ -24,7 +24,8 @@ use crate::types::fencing::MAX_TOKENS;
 ///
 /// The next waiter holds the lock as soon as its task runs. If the task does not run, because
 /// nothing polls it or its thread is blocked, the lock goes to another waiter after 250 ms. If the
-/// runtime of the previous holder is not running either, the lock is free when its ttl ends.
+/// runtime of the previous holder is not running either, or the task stops while it renews the lock,
+/// the lock is free when its ttl ends.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
@@ -84,16 +85,18 @@ impl LocalHandoff {
     /// latency of a single call. Without it, each turn of such a loop moves the lock to another
     /// process. With it, a process takes its turns in a row without a request, within the limits of
     /// [`at_most`](Self::at_most) and [`within`](Self::within). Each guard has a greater fencing
-    /// token. A millisecond is enough for a loop without pauses.
+    /// token. A millisecond is enough for a loop without pauses. With automatic renewal off, each
+    /// turn still sends a renewal, because it needs a whole ttl.
     ///
     /// A lock lingers only if the store has answered its `acquire` with "busy" before the grant. So
     /// a lock that was free is released at once, and so is a shared lock. No lock lingers on a
-    /// store that grants one fencing token at a time, or that does not work on
-    /// [any runtime](crate::backend::Capabilities::any_runtime).
+    /// store that grants one fencing token at a time, as PostgreSQL does. Nor does it on one that
+    /// does not work on [any runtime](crate::backend::Capabilities::any_runtime), such as a Redis
+    /// connection that your application has made.
     ///
-    /// The next `acquire` with the same ttl and label takes the lingering lock, and so does a
-    /// `try_acquire` that has this option. For any other caller of this process, the lock is first
-    /// released at the store.
+    /// The next `acquire` with the same ttl and label takes the lingering lock if its own limits
+    /// allow a hand-off, and so does a `try_acquire` that has this option. For any other caller of
+    /// this process, the lock is first released at the store.
     ///
     /// # Costs
     ///
@@ -109,8 +112,9 @@ impl LocalHandoff {
     /// A [`shutdown`](crate::Locks::shutdown), the end of the runtime, and the drop of the last
     /// blocking `Locks` release a lingering lock.
     ///
-    /// **Warning:** `std::process::exit` does none of these. Call `shutdown` before it, or a lock
-    /// that you have released may stay busy until its ttl ends.
+    /// **Warning:** `std::process::exit` does none of these, and a runtime or blocking `Locks` in a
+    /// `static` never ends. Call `shutdown` then, or a lock that you have released may stay busy
+    /// until its ttl ends.
     ///
     /// # Valid values
     ///

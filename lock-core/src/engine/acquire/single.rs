@@ -11,7 +11,7 @@ use crate::engine::queue::{AttemptFailure, EnterError};
 use crate::policy::LocalHandoff;
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
-use crate::types::error::LockError;
+use crate::types::error::{BackendError, LockError};
 
 /// What the wait queue gives to a caller that tries once.
 pub(super) enum SingleTurn {
@@ -78,7 +78,7 @@ impl Acquirer<'_> {
             requirements.handoff = LocalHandoff::never();
         }
         let mut entered = queues.enter_or_enqueue(self.key, start, timeout, requirements);
-        let mut now = start;
+        let (mut now, mut was_requeued) = (start, false);
         loop {
             let mut waiter = match entered {
                 Entered::Head(head) => return Ok(SingleTurn::Attempt(head, now)),
@@ -86,6 +86,13 @@ impl Acquirer<'_> {
             };
             let left = limit.saturating_sub(start.until(&now));
             let offered = timer::timeout(left, pin!(waiter.offered())).await;
+            if offered.is_none() && was_requeued {
+                // No holder was seen.
+                let error = BackendError::no_answer("release", limit);
+                return Err(AttemptFailure::Error(LockError::from_backend(
+                    self.key, error,
+                )));
+            }
             let Some(head) = offered.ok_or_else(|| waiter.last_failure())? else {
                 let key = self.key.clone();
                 return Err(AttemptFailure::Error(LockError::Closed { key }));
@@ -99,7 +106,9 @@ impl Acquirer<'_> {
             let handoff = self.accept_handoff(head).await;
             match handoff.map_err(AttemptFailure::Error)? {
                 Handoff::Accepted(lease) => return Ok(SingleTurn::Accepted(lease)),
-                Handoff::Requeued(again) => (entered, now) = (again, Moment::now()),
+                Handoff::Requeued(again) => {
+                    (entered, now, was_requeued) = (again, Moment::now(), true)
+                }
             }
         }
     }

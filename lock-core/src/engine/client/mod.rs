@@ -142,7 +142,6 @@ impl StoreClient {
     }
 
     /// Waits until no request is in flight, also in the background of the backend.
-    #[cfg(feature = "blocking")]
     pub(crate) async fn idle(&self) {
         self.in_flight.idle().await;
         self.backend_idle().await;

@@ -44,7 +44,7 @@ impl Lease {
             .insert(self, None, now, linger, Duration::ZERO);
         state.schedule_slot = Some(slot);
         drop(state);
-        self.schedule.watch_runtime_end();
+        self.schedule.watch_runtime_end(&self.context.store);
         true
     }
 

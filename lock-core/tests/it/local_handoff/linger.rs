@@ -241,6 +241,19 @@ async fn a_single_attempt_asks_the_store_if_the_lease_cannot_be_renewed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_single_attempt_does_not_call_a_lingering_lock_busy_if_the_store_is_silent() {
+    let backend = on_any_runtime();
+    let lock = lingering(&backend).with_renewal(RenewalPolicy::never());
+    linger(&backend, &lock).await;
+    sleep(LINGER / 2).await;
+    for op in [Op::Renew, Op::Release] {
+        backend.on(op).always(Effect::HangBefore);
+    }
+    let error = lock.try_acquire().await.unwrap_err();
+    assert!(!error.is_busy() && error.is_retryable(), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lost_lease_does_not_linger() {
     let backend = on_any_runtime();
     let lock = lingering(&backend);
