@@ -110,9 +110,8 @@ async fn a_waiter_that_arrives_during_the_release_is_woken() {
     for name in [ALONE, IN_BATCH] {
         let me = owner();
         take(&scene.backend, &scene.key, &me).await;
-        let (released, ()) = scene
-            .race(name, release(&scene, name, &me), scene.add_waiter())
-            .await;
+        let (released, ()) =
+            Box::pin(scene.race(name, release(&scene, name, &me), scene.add_waiter())).await;
         assert_eq!(released.unwrap(), Ownership::Held);
         assert_eq!(messages(&scene), FOR_WAITER, "{name}");
         // The miss has locked the row, and keeps it until its commit.
