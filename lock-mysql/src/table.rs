@@ -257,7 +257,7 @@ impl Table {
             rows.push(row);
         }
         // A release tells whether a waiter has the turn, so that the next attempt needs no read.
-        // The term is zero in both cases, so a replica that repeats the statement gets the same row.
+        // The term is always zero, so a replica that repeats the statement gets the same row.
         let mut report = String::new();
         if writes.iter().any(|write| write.lasts.is_zero()) {
             let is_used = self.is_turn_used();

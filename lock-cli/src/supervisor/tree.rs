@@ -164,7 +164,7 @@ impl Tree {
         ))
     }
 
-    /// Searches now, for [`signal_known`](Self::signal_known) and for the case that `run` is killed.
+    /// Searches now, for a later SIGKILL and for the case that `run` is killed.
     pub(crate) fn remember_members(&mut self) {
         self.members();
     }

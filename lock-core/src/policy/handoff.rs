@@ -24,8 +24,8 @@ use crate::types::fencing::MAX_TOKENS;
 ///
 /// The next waiter holds the lock as soon as its task runs. If the task does not run, because
 /// nothing polls it or its thread is blocked, the lock goes to another waiter after 250 ms. If the
-/// runtime of the previous holder is not running either, or the task stops while it renews the lock,
-/// the lock is free when its ttl ends.
+/// runtime of the previous holder is not running either, or the task stops while it renews the
+/// lock, the lock is free when its ttl ends.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
