@@ -153,7 +153,8 @@ impl Crowd {
             200..220 => drop(guard.release()),
             220..246 => drop(timeout(Duration::ZERO, guard.release()).await),
             246..250 => guard.leave_to_expire(),
-            250 => std::mem::forget(guard),
+            // The thread of the library would renew a forgotten guard for ever.
+            250 if !self.backend.capabilities().any_runtime => std::mem::forget(guard),
             _ => locked(&self.strays).push(Arc::new(guard)),
         }
     }
