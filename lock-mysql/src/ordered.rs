@@ -29,7 +29,8 @@ impl OrderedRecords {
         if self.has_wakeups {
             self.records.store().table.ask_for_turns();
         }
-        let yields = self.has_wakeups && self.queue.yields(&request);
+        let yields =
+            self.has_wakeups && (self.queue.yields(&request) || self.awaits_claim(&request).await);
         // The records grant a reserved lock to a request with any place.
         let first = (!yields).then(|| Place::new(""));
         let attempt = self.records.try_acquire(request.with_place(first.as_ref()));
@@ -41,13 +42,27 @@ impl OrderedRecords {
             }
             Attempt::Busy(busy) if self.has_wakeups && request.waits && request.from.is_none() => {
                 busy.place = self.queue.wait(&request, busy.holder.fencing).await;
-                if busy.place.is_some() {
+                busy.is_queued = busy.place.is_some();
+                if busy.is_queued {
                     busy.recheck = Some(busy.recheck.map_or(HEARTBEAT, |it| it.min(HEARTBEAT)));
                 }
             }
             Attempt::Busy(_) => {}
         }
         Ok(attempt)
+    }
+
+    /// Whether the first waiter lets a waiter without a place go first, because that one has
+    /// claimed the next turn. A queue that never empties would starve it otherwise.
+    async fn awaits_claim(&self, request: &AcquireRequest<'_>) -> bool {
+        let is_first = request.place.is_some_and(|it| self.queue.is_first(it));
+        let Some(key) = is_first.then(|| request.key.__helper("next")).flatten() else {
+            return false;
+        };
+        // After an error, the attempt reports it.
+        let claim = self.records.inspect(&key).await.ok().flatten();
+        let claim = claim.and_then(|holder| holder.fencing);
+        claim.is_some_and(|claim| self.queue.awaits(request.place, claim))
     }
 
     pub(crate) async fn release(

@@ -4,7 +4,7 @@
 //! connection it gets no place. It then ignores the order, because it would starve otherwise.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -53,6 +53,8 @@ struct State {
 struct LineHandle {
     place: Place,
     started: Moment,
+    /// The token of the first claim that the waiter has seen while it had the turn.
+    claim: OnceLock<FencingToken>,
     /// The owner of the lock, once the waiter has it.
     holder: Option<Owner>,
     wish: watch::Sender<Wish>,
@@ -87,6 +89,20 @@ impl Queue {
             Stage::Queued | Stage::Passed => true,
             Stage::First => false,
         }
+    }
+
+    pub(crate) fn is_first(&self, place: &Place) -> bool {
+        let state = self.state();
+        let line = state.line(Some(place));
+        line.is_some_and(|line| *line.stage.borrow() == Stage::First)
+    }
+
+    /// Whether the waiter at `place` waits for the end of this claim. It does so only for the first
+    /// one, or later claims would starve the queue.
+    pub(crate) fn awaits(&self, place: Option<&Place>, claim: FencingToken) -> bool {
+        let state = self.state();
+        let line = state.line(place);
+        line.is_some_and(|line| *line.claim.get_or_init(|| claim) == claim)
     }
 
     /// Returns the place of a waiter that has found its lock busy, with this `token`.
@@ -202,6 +218,7 @@ impl Queue {
         state.lines.push(LineHandle {
             place: place.clone(),
             started: Moment::now(),
+            claim: OnceLock::new(),
             holder: None,
             wish,
             stage: stage.clone(),

@@ -179,6 +179,9 @@ pub struct Busy {
     /// The wake-ups for `place` were active before the attempt. So the waiter subscribes without
     /// trying again, and gets the wake-ups since then.
     pub listening: bool,
+    /// For a store without [`Capabilities::order`](super::Capabilities::order): this waiter is in a
+    /// FIFO queue all the same, so it needs no claim on the next turn.
+    pub is_queued: bool,
 }
 
 impl Busy {
@@ -190,6 +193,7 @@ impl Busy {
             place: None,
             recheck: None,
             listening: false,
+            is_queued: false,
         }
     }
 

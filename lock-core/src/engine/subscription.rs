@@ -21,6 +21,8 @@ use crate::types::key::LockKey;
 #[derive(Default)]
 pub(crate) struct StoreSession {
     pub(crate) place: Option<PlaceGuard>,
+    /// [`Busy::is_queued`](crate::backend::Busy::is_queued) of the last attempt.
+    pub(crate) is_queued: bool,
     pub(crate) subscription: Subscription,
     /// How long the last attempt took.
     pub(crate) round_trip: Duration,

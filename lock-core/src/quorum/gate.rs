@@ -64,6 +64,8 @@ impl QueuedWaiter<'_> {
         Attempt::Busy(Busy {
             holder: busy.holder.with_fencing(None),
             place: Some(self.gate.to_place()),
+            // The queue of one member does not order the quorum.
+            is_queued: false,
             ..busy
         })
     }

@@ -214,11 +214,13 @@ async fn at_a_limit_of_connections_waiters_give_theirs_up_and_locks_stay_held() 
 async fn a_distant_waiter_without_a_place_is_served_beside_a_busy_queue() {
     let (server, mut greedy) = (start(), JoinSet::new());
     for _ in 0..3 {
-        let lock = client(server.port()).await.lock("k");
+        let port = server.port();
         greedy.spawn(async move {
             loop {
+                // As with commands, each turn has a new client, which reads no claim by itself.
+                let lock = client(port).await.lock("k");
                 let guard = lock.acquire().await.unwrap();
-                sleep(SECOND / 20).await;
+                sleep(SECOND / 4).await;
                 guard.release().await.unwrap();
             }
         });

@@ -191,7 +191,7 @@ fn run_attempt(
                     attempt.context.queues.set_order(busy.place.is_some());
                 }
                 if let Some(head) = &mut head {
-                    attempt.keep_place(head, busy.place);
+                    attempt.keep_place(head, busy.place, busy.is_queued);
                 }
                 let abandoned = &attempt.context.store.abandoned;
                 if let Some(owner) = abandoned.take_holder(&attempt.key, &busy.holder) {
@@ -305,12 +305,12 @@ impl PendingAttempt {
     }
 
     /// Keeps the place in the store's queue that a busy answer returned.
-    fn keep_place(&self, head: &mut QueueHead, place: Option<Place>) {
+    fn keep_place(&self, head: &mut QueueHead, place: Option<Place>, is_queued: bool) {
         if place.is_none() && (head.session.is_none() || !self.waits) {
             return;
         }
         let session = head.session.get_or_insert_default();
-        session.round_trip = self.sent.elapsed();
+        (session.round_trip, session.is_queued) = (self.sent.elapsed(), is_queued);
         session.update_place(
             place,
             &self.context.store,

@@ -71,8 +71,8 @@ impl<'a> Sleeper<'a> {
         matches!(self.session().subscription, Subscription::Active(..))
     }
 
-    pub(super) fn has_place(&mut self) -> bool {
-        self.session().place.is_some()
+    pub(super) fn is_queued(&mut self) -> bool {
+        self.session().is_queued
     }
 
     /// Waits for the first release of an attempt without an answer, at most for one timeout.

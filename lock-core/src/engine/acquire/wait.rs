@@ -197,8 +197,8 @@ impl<'a> RetryLoop<'a> {
                 time_left: self.time_left(),
                 ..Situation::default()
             };
-            let has_place = sleeper.has_place();
-            let Some((pause, reason)) = self.next_pause(&failure, situation, has_place) else {
+            let is_queued = sleeper.is_queued();
+            let Some((pause, reason)) = self.next_pause(&failure, situation, is_queued) else {
                 return Err(self.give_up(failure));
             };
             let woken = sleeper.pause(pause, situation.has_wakeups, self.woken_in_vain);
@@ -214,12 +214,12 @@ impl<'a> RetryLoop<'a> {
         &mut self,
         failure: &AttemptFailure,
         mut situation: Situation,
-        has_place: bool,
+        is_queued: bool,
     ) -> Option<(Duration, WakeReason)> {
         let is_counted = self.acquirer.options.retry().is_counted();
         let (regular, reason) = self.regular_pause(situation.has_wakeups && !is_counted)?;
         if let AttemptFailure::Busy { holder, .. } = failure {
-            situation.has_claim = !has_place && self.claim_turn(holder, situation.has_wakeups);
+            situation.has_claim = !is_queued && self.claim_turn(holder, situation.has_wakeups);
             situation.preferred = self.preferred_pause(reason);
             // The store may have rounded the remaining time down.
             let expiry = holder.remaining.map(|it| it.saturating_add(MIN_DELAY));
