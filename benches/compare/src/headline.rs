@@ -171,7 +171,7 @@ pub(crate) fn table(outcomes: &Outcomes) -> String {
                 continue;
             };
             let is_floor = |bar: &&(&str, f64)| FLOORS.iter().any(|it| bar.0.starts_with(it));
-            let (floors, libraries): (Vec<_>, Vec<_>) = others.iter().partition(is_floor);
+            let (floors, libraries) = others.iter().partition::<Vec<&(&str, f64)>, _>(is_floor);
             let best = libraries
                 .into_iter()
                 .max_by(|one, other| (sign * one.1).total_cmp(&(sign * other.1)));

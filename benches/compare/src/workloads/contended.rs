@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::client::{Client, Workload};
 use crate::measure::Spread;
 use crate::rotation::{Environment, Run, Sample};
-use crate::waiters::{Crowd, Grants, Habit, longest_wait};
+use crate::waiters::{Crowd, Grants, longest_wait};
 
 /// The share of the time in which a waiter works under the lock.
 pub(crate) const HELD: &str = "utilization, %";
