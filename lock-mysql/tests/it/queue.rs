@@ -166,8 +166,7 @@ async fn lines_of_fifty_waits(server: &MysqlServer, backend: MysqlBackend) -> us
     let names = Vec::from_iter((0..50).map(|number| format!("k{number}")));
     let take = async |name: &String| holder.lock(name).acquire().await.unwrap();
     let guards = join_all(names.iter().map(take)).await;
-    // The cleanup of an attempt without an answer can keep the backend alive for a ttl.
-    let locks = patient(backend).with_ttl(30 * SECOND);
+    let locks = patient(backend);
     let own = locks.lock("own").with_op_timeout(4 * SECOND);
     let own = own.with_ttl(12 * SECOND).acquire().await.unwrap();
     let waits = Vec::from_iter(names.iter().map(|name| wait_for(&locks, name)));
