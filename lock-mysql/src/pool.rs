@@ -180,7 +180,7 @@ impl Queue {
             };
             let Ok(Some((text, caller))) = request else {
                 drop(self);
-                return wire.quit().await;
+                return wire.quit(PACE).await;
             };
             let mut reply = Ok(Reply::default());
             if !caller.is_closed() {

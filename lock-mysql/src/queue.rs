@@ -336,7 +336,7 @@ impl Connection {
                 next = timeout(FURTHER_LASTS, next) => next.ok().and_then(Result::ok),
             };
         }
-        wire.quit().await;
+        wire.quit(PACE).await;
         Ok(())
     }
 }

@@ -13,9 +13,6 @@ use tokio::time::timeout;
 
 use crate::error::Failure;
 
-/// The write of a few bytes waits only if the peer no longer reads.
-const QUIT_TIMEOUT: Duration = Duration::from_secs(3);
-
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
@@ -91,9 +88,9 @@ impl Wire {
             .await
     }
 
-    /// Says goodbye. Otherwise the server logs an aborted connection.
-    pub(crate) async fn quit(mut self) {
-        let _ = timeout(QUIT_TIMEOUT, self.command(Command::COM_QUIT, "")).await;
+    /// Sends `COM_QUIT` within `limit`. Otherwise the server logs an aborted connection.
+    pub(crate) async fn quit(mut self, limit: Duration) {
+        let _ = timeout(limit, self.command(Command::COM_QUIT, "")).await;
     }
 
     pub(crate) async fn query(&mut self, text: &str) -> Result<Reply, Failure> {
