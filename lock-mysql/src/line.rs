@@ -1,11 +1,11 @@
 //! One waiter in the server's queue for a named lock, on a connection of its own.
 //!
-//! Each lock has two named locks. They only decide the order: the row still decides who holds it.
+//! Each lock has two named locks. They decide only the order, and the row decides the holder.
 //!
-//! | Named lock | Its owner | Purpose |
-//! |---|---|---|
-//! | the turn | the first waiter | The others wait for it in `GET_LOCK`, in FIFO order. While it is in use, attempts without it find the lock busy. |
-//! | the bell | a holder that had to wait | The first waiter waits for it, and so learns of the release at once. Its name has the fencing token, so the bell of a frozen holder delays no later one. |
+//! - The first waiter has the *turn*. The others wait for it in `GET_LOCK`, in FIFO order. While it
+//!   is in use, attempts without it find the lock busy.
+//! - A holder that had to wait has the *bell*. The first waiter waits for it, and so learns of the
+//!   release at once. Its name has the fencing token, so a frozen holder delays no later one.
 //!
 //! The first waiter also watches the row, because other holders have no bell, and a lock can end
 //! without a release. The server ends a session that has the turn and is silent, so a frozen

@@ -1,4 +1,4 @@
-//! Joins the records, which decide who holds a lock, and the queue, which decides who is next.
+//! Joins the records, which decide the holder of a lock, and the queue, which decides the order.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -295,8 +295,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// Ends with the pool, whose successor may be on another server. Also ends when a login finds
-    /// the server's connections used up, because renewals need them more.
+    /// Ends with the pool, because the next pool may be on another server. Also ends when a login
+    /// finds the server's connections used up, because renewals need them more.
     async fn run(self, line: Line, pool_ended: impl Future<Output = ()>) {
         let (mut line, mut at_limit) = (Some(line), self.login.at_limit.subscribe());
         let ended = tokio::select! {

@@ -169,7 +169,7 @@ impl Table {
     }
 
     /// The named lock that the first waiter for the row `name` has. Both are SQL expressions. All
-    /// databases of a server share their named locks, whose names have at most 64 characters.
+    /// databases of a server share their named locks. A name has at most 64 characters.
     pub(crate) fn turn(&self, name: impl Display) -> String {
         let scope = format!("{}/{}/", self.url().database, self.url().table);
         format!(

@@ -310,8 +310,8 @@ impl Lease {
         self.offer_or_release(state);
     }
 
-    /// Offers a lease whose guard has ended to the next waiter, or releases it. The caller must
-    /// have a call in flight, because the lease leaves its schedule.
+    /// After its guard has ended, offers the lease to the next waiter or releases it. The caller
+    /// must have a call in flight, because the lease leaves its schedule.
     pub(super) fn offer_or_release(self: &Arc<Self>, mut state: StateGuard<'_>) {
         let now = Moment::now();
         if let Some(slot) = state.schedule_slot.take() {

@@ -70,7 +70,7 @@ impl<T: Scheduled> RuntimeWatcher<T> {
 
 impl<T: Scheduled> Drop for RuntimeWatcher<T> {
     fn drop(&mut self) {
-        // Closed first: a caller whose item is too late for this list starts a new watcher.
+        // Closed first: if an item is too late for this list, its caller starts a new watcher.
         self.idle.close();
         for item in self.schedule.items() {
             catch_panic(|| item.runtime_may_end());

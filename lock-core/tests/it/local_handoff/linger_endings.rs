@@ -1,4 +1,4 @@
-//! A lingering lease whose runtime ends or is blocked. These tests run in real time.
+//! The runtime of a lingering lease ends or is blocked. These tests run in real time.
 
 use std::future::pending;
 

@@ -31,7 +31,7 @@ async fn client(server: &RedisServer, url: &str) -> Backend {
     backend
 }
 
-/// A client whose user has the minimum permissions, those for the wait queue, and `more`.
+/// A client with the minimum permissions, those for the wait queue, and `more`.
 async fn client_with_rights(server: &RedisServer, more: &str) -> Backend {
     let rights = format!("{LEAST_RIGHTS} {RIGHTS_FOR_THE_QUEUE} {more}");
     server.add_user("locks", "pw", &rights);
