@@ -1,8 +1,31 @@
-//! How to use fencelock, by topic. Begin with [`recipes`] and [`stores`]. The programs need the
-//! feature `memory`.
+//! How to use fencelock. In your first hour, read these pages in this order:
+//!
+//! 1. [How it works](crate::guide::how_it_works): lease, deadline, loss and fencing token.
+//! 2. [Which call to use](crate::guide::which_call): a closure, a guard, a job or an election.
+//! 3. [One whole service](crate::guide::service): locks, a leader, a job and a graceful stop.
+//! 4. [Production](crate::guide::production): a checklist for the deployment.
+//!
+//! The other pages are for looking things up. To run the guide's examples, enable the feature
+//! `memory`.
 
 // A page links to the files of the others. `links.txt` defines the same labels first, as paths
 // of rustdoc, and the first definition of a label counts.
+
+#[doc = include_str!("guide/links.txt")]
+#[doc = include_str!("guide/how-it-works.md")]
+pub mod how_it_works {}
+
+#[doc = include_str!("guide/links.txt")]
+#[doc = include_str!("guide/which-call.md")]
+pub mod which_call {}
+
+#[doc = include_str!("guide/links.txt")]
+#[doc = include_str!("guide/service.md")]
+pub mod service {}
+
+#[doc = include_str!("guide/links.txt")]
+#[doc = include_str!("guide/production.md")]
+pub mod production {}
 
 pub mod recipes;
 
@@ -36,6 +59,7 @@ pub mod time {}
 /// See [`read_write_locks`].
 pub mod sharing {}
 
+#[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/loss.md")]
 pub mod loss {}
 
@@ -64,5 +88,13 @@ pub mod guarantees {}
 #[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/migrating.md")]
 pub mod migrating {}
+
+#[doc = include_str!("guide/links.txt")]
+#[doc = include_str!("guide/upgrades.md")]
+pub mod upgrades {}
+
+#[doc = include_str!("guide/links.txt")]
+#[doc = include_str!("guide/why.md")]
+pub mod why {}
 
 pages_of_stores!();

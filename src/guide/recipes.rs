@@ -9,13 +9,8 @@
 //! `Retry-After` is the usual duration of this route's work, and at most `holder.remaining`. Do not
 //! use `remaining` alone: it says when the lock ends if its holder dies, which is up to 30 s.
 //!
-//! The lock keeps two payments of one order apart in time. It does not stop the second one from
-//! charging again afterwards. So `charge` must look first whether the order is paid, and record the
-//! payment at the end.
-//!
-//! The server drops a handler whose client disconnects.
-//! [`LockGuard::spawn`](crate::LockGuard::spawn) lets the charge go on then, and
-//! [`Locks::drain`](crate::Locks::drain) waits for it at the end.
+//! [One whole service](crate::guide::service#what-each-part-leaves-to-you) explains what `charge`
+//! must do, and why the program calls [`Locks::drain`](crate::Locks::drain).
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/payment.rs")]
