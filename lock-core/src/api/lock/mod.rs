@@ -85,8 +85,11 @@ impl DistributedLock {
     /// Takes a read-write lock as a reader: any number of readers hold it together, but never with
     /// a writer, which takes it without this.
     ///
-    /// A waiting writer is served before readers that come later. A reader cannot become a writer:
-    /// it releases the lock first. Readers that hold the lock together have the same fencing token.
+    /// If the store keeps a queue, a waiting writer is served before readers that come later. On a
+    /// store without one, readers of other processes overtake the writer, and can starve it.
+    ///
+    /// A reader cannot become a writer: it releases the lock first. Readers that hold the lock
+    /// together have the same fencing token.
     ///
     /// The store must support it ([`LockError::Unsupported`]): all of ours do, except a quorum.
     ///

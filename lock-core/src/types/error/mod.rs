@@ -71,8 +71,9 @@ pub enum LockError {
     /// The store failed, and the request had no effect.
     ///
     /// `acquire` retries on its own if `transient` is true. If it is false, the cause needs a
-    /// change first, such as other credentials, and `acquire` returns at once. Renewals and
-    /// background releases are retried in both cases.
+    /// change first, such as other credentials. `acquire` then returns at once, unless the store
+    /// has accepted this client before: in that case it retries for up to two minutes. Renewals and
+    /// background releases are always retried.
     #[non_exhaustive]
     Backend {
         /// The lock.
