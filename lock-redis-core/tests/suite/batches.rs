@@ -1,8 +1,6 @@
 //! Attempts and releases that are ready at the same time: they share a request, and each has its
 //! own answer.
 
-mod multi_key;
-
 use std::pin::pin;
 use std::slice;
 
@@ -494,7 +492,5 @@ mod deployments {
             let counts = scripts(&cluster.nodes, &backend, &keys).await;
             assert_eq!(counts, [expected; 2], "{name}");
         }
-        let uses_msetex = cluster.nodes.iter().any(|node| calls(node, "msetex") > 0);
-        assert_eq!(uses_msetex, multi_key::has_msetex(&cluster.nodes[0]));
     }
 }

@@ -1,4 +1,4 @@
--- Reads: no_queues, take_all, take_free.
+-- Reads: no_queues, take_free.
 -- Sets: nothing.
 --
 -- Takes those of several locks that are free and have no waiters. KEYS: locks, then their fencing
@@ -7,9 +7,6 @@
 -- lock: granted, ? if its entry may remain, - if nothing was changed and acquire.lua must answer.
 local letters, count, now = {}, #ARGV - 2, nil
 local has_queues = KEYS[2 * count + 1] and not no_queues(2 * count + 1)
--- For fewer locks, the fixed cost of take_all outweighs its gain.
-local reply = take_all and count >= 6 and not has_queues and take_all(count)
-if reply then return reply end
 for i = 1, count do
   local lock, queue = KEYS[i], has_queues and KEYS[2 * count + i]
   local taken, token = take_free(lock, KEYS[count + i], queue, ARGV[i + 2], ARGV[1], ARGV[2], now)

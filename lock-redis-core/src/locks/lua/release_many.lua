@@ -8,19 +8,11 @@ if ARGV[5] then
   local KEYS, ARGV, try = KEYS, ARGV, redis.pcall
   local size, publish = math.floor(#ARGV / 2), ARGV[#ARGV]
   local is_usual, seen = not KEYS[size + 1] or no_queues(size + 1), {}
-  -- From six locks on, one MGET costs less than a GETRANGE for each. Its permission is optional:
-  -- see no_queues. Unlike GETRANGE, it copies the whole of a foreign value into the script. That is
-  -- rare, because a client releases only locks that it has held, or whose attempt got no answer.
-  local values
-  if is_usual and size >= 6 and redis.acl_check_cmd then
-    local known, allowed = pcall(redis.acl_check_cmd, 'MGET', KEYS[1])
-    values = known and allowed and try('MGET', (table.unpack or unpack)(KEYS, 1, size))
-  end
   for i = 1, size do
     local lock, owner = KEYS[i], ARGV[2 * i - 1]
     -- 161: see LONGEST_OWNER. Of two releases of one lock, only the first finds it held.
     is_usual = is_usual and not seen[lock] and #owner > 0 and #owner <= 161
-      and (values and values[i] or try('GETRANGE', lock, '0', '161')) == owner
+      and try('GETRANGE', lock, '0', '161') == owner
     seen[lock] = true
   end
   if is_usual and type(try('DEL', (table.unpack or unpack)(KEYS, 1, size))) == 'number' then

@@ -60,7 +60,7 @@ scripts! {
 
     /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then perhaps their wait
     /// queues. ARGV: ttl (ms), how long the counters are kept (ms), owner of each lock.
-    ACQUIRE_MANY: "no_queues", "take_free", "take_all", "acquire_many";
+    ACQUIRE_MANY: "no_queues", "take_free", "acquire_many";
 
     /// KEYS: locks, at most [`MAX_RENEWALS`], then perhaps their fencing counters. ARGV: how long a
     /// counter outlasts its lock (ms), or nothing without counters; the owner of each lock; then
