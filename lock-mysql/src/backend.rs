@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::BackendError;
-use lock_core::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Reconnecting};
+use lock_core::backend::kit::{CredentialsSource, LoginPauses, Logins, Reconnecting};
 use lock_core::backend::{SharedRuntime, plaintext_password};
 use lock_record::RecordBackend;
 use tokio::sync::watch;
 
-use crate::login::{LOGIN_TIMEOUT, Login};
+use crate::login::Login;
 use crate::ordered::OrderedRecords;
 use crate::pool::Server;
 use crate::queue::Queue;
@@ -135,9 +135,7 @@ impl MysqlBackendBuilder {
         }
         let login = Login {
             url,
-            credentials,
-            timeout: LoginTimeout::growing(LOGIN_TIMEOUT),
-            pauses: LoginPauses::counting_handshakes(),
+            logins: Logins::new(LoginPauses::counting_handshakes(), credentials),
             at_limit: watch::Sender::default(),
         };
         login.tls()?;

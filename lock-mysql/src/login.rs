@@ -4,10 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use lock_core::backend::BackendErrorCause;
-use lock_core::backend::kit::{
-    CredentialsSource, LoginPauses, LoginTimeout, Resolver, first_to_answer, invalid_url,
-};
-use lock_core::{BackendError, BackendErrorKind, Moment};
+use lock_core::backend::kit::{Logins, Resolver, first_to_answer, invalid_url};
+use lock_core::{BackendError, Moment};
 use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin as _, Context};
 use mysql_common::constants::CapabilityFlags as Flags;
 use mysql_common::io::ParseBuf;
@@ -23,11 +21,8 @@ use crate::tls::{self, Tls};
 use crate::url::{Mode, Url};
 use crate::wire::{Stream, Wire, unexpected};
 
-/// The first limit of a login. It grows after a timeout.
-pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
-
 /// The time after which another login starts beside one that may hang.
-pub(crate) const PACE: Duration = Duration::from_secs(3);
+pub(crate) const PACE: Duration = Logins::PACE;
 
 /// The timeouts keep a write from outliving its caller, as behind a backup. A dirty read could
 /// confirm a write that is rolled back. Switching `autocommit` on commits a transaction that the
@@ -48,9 +43,7 @@ const UTF8MB4: u8 = 45;
 
 pub(crate) struct Login {
     pub(crate) url: Url,
-    pub(crate) credentials: Option<CredentialsSource>,
-    pub(crate) timeout: LoginTimeout,
-    pub(crate) pauses: LoginPauses,
+    pub(crate) logins: Logins,
     /// When the server has last refused a login because of its limit of connections.
     pub(crate) at_limit: watch::Sender<Option<Moment>>,
 }
@@ -67,35 +60,20 @@ impl Login {
     }
 
     pub(crate) async fn open(&self) -> Result<Wire, BackendError> {
-        self.pauses.run(&self.url, self.log_in()).await
+        let login = |credentials| self.log_in(credentials);
+        self.logins.run(&self.url, login).await
     }
 
-    async fn log_in(&self) -> Result<Wire, BackendError> {
-        let (mut user, password) = match &self.credentials {
-            Some(source) => source.ask().await?,
-            None => (String::new(), self.url.password.clone()),
-        };
-        if user.is_empty() {
-            user.clone_from(&self.url.user);
+    async fn log_in(&self, credentials: Option<(String, String)>) -> Result<Wire, BackendError> {
+        let (user, password) = credentials.unzip();
+        let user = user.filter(|user| !user.is_empty());
+        let user = user.as_ref().unwrap_or(&self.url.user);
+        let password = password.as_ref().unwrap_or(&self.url.password);
+        let wire = self.dial(user, password).await;
+        if wire.as_ref().is_err_and(Failure::is_limit) {
+            self.at_limit.send_replace(Some(Moment::now()));
         }
-        let login = async {
-            let wire = self.dial(&user, &password).await;
-            if wire.as_ref().is_err_and(Failure::is_limit) {
-                self.at_limit.send_replace(Some(Moment::now()));
-            }
-            Ok(wire?)
-        };
-        let timed_out = |limit| BackendError::transient(format!("no answer within {limit:?}"));
-        self.timeout.run(login, timed_out).await.map_err(|error| {
-            // No request was sent, and the next credentials or certificates may be right.
-            let kind = match (error.kind(), &self.credentials) {
-                (kind @ BackendErrorKind::Permanent, None) => kind,
-                _ => BackendErrorKind::Transient,
-            };
-            error
-                .with_kind(kind)
-                .with_prefix(format_args!("cannot connect to {}", self.url))
-        })
+        Ok(wire?)
     }
 
     async fn dial(&self, user: &str, password: &str) -> Result<Wire, Failure> {

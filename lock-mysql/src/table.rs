@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lock_core::backend::kit::Reconnecting;
 use lock_core::{BackendError, LockKey};
-use lock_record::{Stamp, Stored};
+use lock_record::{Stamp, Stored, random_version};
 
 use crate::error::Failure;
 use crate::pool::{Server, query};
@@ -212,7 +212,8 @@ impl Table {
     /// Sends writes that all create a row, or all replace one. Returns the new version if all were
     /// applied. Otherwise some may have been, and lock-record finds out which.
     pub(crate) async fn write(&self, writes: &[Write]) -> Result<Option<Version>, BackendError> {
-        let version = new_version()?;
+        // MySQL cannot return a version that it has chosen.
+        let version = random_version()?;
         let text = if writes.iter().all(|write| write.expected.is_none()) {
             self.insert(writes, version)
         } else {
@@ -301,11 +302,6 @@ impl Display for Table {
 fn with_names(keys: &[LockKey]) -> String {
     let names = Vec::from_iter(keys.iter().map(|key| Hex(key.as_str()).to_string())).join(",");
     format!("FORCE INDEX (PRIMARY) WHERE name IN ({names})")
-}
-
-/// MySQL cannot return a version that it has chosen. A random one also outlasts a deletion.
-fn new_version() -> Result<u64, BackendError> {
-    getrandom::u64().map_err(|error| BackendError::transient(format!("no random numbers: {error}")))
 }
 
 fn number(text: &str) -> Result<u64, BackendError> {

@@ -23,12 +23,15 @@
 //! | `adapter/clock.rs` | samples of the store's clock |
 //! | `adapter/cache.rs` | the last view of each key |
 //! | `renewals.rs` | a batch of renewals, as single requests |
+//! | `detached.rs`, `feed.rs` | requests that outlast their callers, and wake-ups from a stream of changes |
 //! | `check.rs` | the check of a store |
 //! | `kit/` | names, URLs and requests, for the stores that speak HTTP |
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
 
 mod adapter;
 mod check;
+mod detached;
+mod feed;
 mod format;
 #[doc(hidden)]
 pub mod kit;
@@ -40,19 +43,32 @@ use lock_core::{BackendError, BackendErrorKind};
 
 pub use adapter::RecordBackend;
 pub use check::CheckError;
+pub use detached::DetachedRequests;
+pub use feed::{ChangeFeed, FeedWakeups};
 #[doc(inline)]
-pub use kit::send_over;
+pub use kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
 pub use lock_core;
 pub use renewals::renew_each;
 pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored};
 
-/// 64 random bits in hex. They come from the operating system, because a seeded generator or a
-/// forked process would repeat them.
-fn random_id() -> Result<String, BackendError> {
-    let number = getrandom::u64().map_err(|error| {
+/// 64 random bits, for a store that has no versions of its own. A key then never has a version
+/// twice, not even after its record was deleted.
+///
+/// They come from the operating system, because a seeded generator or a forked process would repeat
+/// them.
+///
+/// # Errors
+///
+/// If the system gives no random numbers.
+pub fn random_version() -> Result<u64, BackendError> {
+    getrandom::u64().map_err(|error| {
         BackendError::transient(format!("the system gives no random numbers: {error}"))
-    })?;
-    Ok(format!("{number:016x}"))
+    })
+}
+
+/// 64 random bits in hex.
+fn random_id() -> Result<String, BackendError> {
+    Ok(format!("{:016x}", random_version()?))
 }
 
 /// The error of a request that changes nothing, so that its outcome cannot be unknown.

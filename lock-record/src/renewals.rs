@@ -8,7 +8,7 @@ use lock_core::{BackendError, Ownership, RenewRequest};
 use tokio::time::timeout;
 
 /// How many renewals are under way at the same time.
-const AT_ONCE: usize = 32;
+pub(crate) const AT_ONCE: usize = 32;
 
 /// Implements [`LockBackend::renew`](lock_core::LockBackend::renew) with a function for one
 /// renewal, which it runs for 32 locks at a time.
@@ -36,7 +36,8 @@ where
         let renewal = renew(request);
         requests.push(async move { *answer = renewal.await });
     }
-    run_in_time(requests, renewals.iter().filter_map(|it| it.patience).min()).await;
+    let patience = renewals.iter().filter_map(|it| it.patience).min();
+    run_in_time(requests, AT_ONCE, patience).await;
     answers
 }
 
@@ -44,16 +45,17 @@ pub(crate) fn no_answer() -> BackendError {
     BackendError::unknown("no answer to a renewal in time")
 }
 
-/// Runs [`AT_ONCE`] requests at a time. If there are several, returns before `patience` ends.
+/// Runs `at_once` requests at a time. If there are several, returns before `patience` ends.
 pub(crate) async fn run_in_time(
     requests: Vec<impl Future<Output = ()>>,
+    at_once: usize,
     patience: Option<Duration>,
 ) {
     let patience = patience.filter(|_| requests.len() > 1);
     let work = async {
         let mut running = FuturesUnordered::new();
         for request in requests {
-            if running.len() == AT_ONCE {
+            if running.len() == at_once {
                 running.next().await;
             }
             running.push(request);

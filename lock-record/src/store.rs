@@ -87,8 +87,11 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         false
     }
 
-    /// The capabilities that depend on the store: `survives_restart`, `any_runtime`, `one_machine`
-    /// and `pause`. The backend decides the others. The default declares none.
+    /// The capabilities that depend on the store: `survives_restart`, `any_runtime`, `one_machine`,
+    /// `pause` and `merged_renewals`. The backend decides the others. The default declares none.
+    ///
+    /// With `merged_renewals`, the backend starts all writes of a call at once, and the store must
+    /// send them together. Otherwise 32 are under way at a time.
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
     }

@@ -210,6 +210,7 @@ impl<S: RecordStore> LockBackend for RecordBackend<S> {
             .with_any_runtime(of_store.any_runtime)
             .with_one_machine(of_store.one_machine)
             .with_pause(of_store.pause)
+            .with_merged_renewals(of_store.merged_renewals)
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {

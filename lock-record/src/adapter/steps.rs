@@ -11,7 +11,7 @@ use lock_core::{
 use super::RecordBackend;
 use super::swap::Purpose;
 use crate::format::Notes;
-use crate::renewals::{no_answer, run_in_time};
+use crate::renewals::{AT_ONCE, no_answer, run_in_time};
 use crate::rules::{LockState, Now, Step};
 use crate::store::RecordStore;
 
@@ -121,7 +121,9 @@ impl<S: RecordStore> RecordBackend<S> {
                 }
             });
         }
-        run_in_time(requests, patience).await;
+        let is_merged = self.store.capabilities().merged_renewals;
+        let at_once = if is_merged { usize::MAX } else { AT_ONCE };
+        run_in_time(requests, at_once, patience).await;
         answers
     }
 

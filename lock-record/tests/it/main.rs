@@ -12,6 +12,7 @@ mod check;
 mod clocks;
 mod conformance;
 mod example;
+mod feed;
 mod format;
 mod planted;
 mod requests;

@@ -6,9 +6,11 @@
 //! | [`PerRuntime`] | keeps a value, such as a connection, for each tokio runtime |
 //! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
 //! | [`hedged`], [`keep_hedging`] | start another login beside one that hangs |
+//! | [`Logins`] | runs a login with its credentials, its time limit and its pauses |
 //! | [`LoginTimeout`] | limits the time of a login, and gives the next one more after a timeout |
 //! | [`LoginPauses`] | spaces the logins with a setting that cannot work |
 //! | [`within`] | limits the time of an operator's call |
+//! | [`explain_timeout`] | says in the error of a timeout what the call was waiting for |
 //! | [`UrlParts`], [`HostPort`] | split a URL, and keep its password out of errors |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
 //! | [`CredentialsSource`] | asks the application for user and password for each new connection |
@@ -36,12 +38,14 @@ mod hedging;
 mod jobs;
 mod login_pauses;
 mod login_timeout;
+mod logins;
 mod operators;
 mod per_runtime;
 mod reconnecting;
 mod resolver;
 mod silence;
 mod subscribers;
+mod timeouts;
 mod url;
 mod warnings;
 
@@ -55,12 +59,14 @@ pub use self::hedging::{hedged, keep_hedging};
 pub use self::jobs::JobKeys;
 pub use self::login_pauses::LoginPauses;
 pub use self::login_timeout::LoginTimeout;
+pub use self::logins::Logins;
 pub use self::operators::{OPERATOR_TIMEOUT, within};
 pub use self::per_runtime::{PerRuntime, current_runtime};
 pub use self::reconnecting::{Connect, Open, PendingReply, Reconnecting};
 pub use self::resolver::Resolver;
 pub use self::silence::Silence;
 pub use self::subscribers::{Subscribers, Subscription};
+pub use self::timeouts::explain_timeout;
 pub use self::url::{HostPort, UrlParts, invalid_url};
 pub use self::warnings::warn;
 pub use crate::runtime::mutex::lock;

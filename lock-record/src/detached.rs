@@ -1,0 +1,93 @@
+//! Requests over a client library whose futures must not be dropped.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::future::{Either, select};
+use lock_core::BackendError;
+use lock_core::backend::kit::current_runtime;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+
+use crate::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
+
+/// Runs each request in a task that goes on without its caller, at most [`REQUESTS_AT_ONCE`] at a
+/// time. Dropping this ends the tasks.
+///
+/// Keep it beside the client, in the connection of [`send_over`](crate::send_over). That replaces a
+/// silent client, and so ends the requests that would hang for ever.
+#[derive(Debug)]
+pub struct DetachedRequests {
+    permits: Arc<Semaphore>,
+    /// The tasks end when this is dropped.
+    alive: watch::Sender<()>,
+}
+
+impl Default for DetachedRequests {
+    fn default() -> Self {
+        Self {
+            permits: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)),
+            alive: watch::Sender::new(()),
+        }
+    }
+}
+
+impl DetachedRequests {
+    /// Runs `request` on the current runtime. Returns `None` if it has no result within
+    /// [`REQUEST_LIMIT`].
+    ///
+    /// # Errors
+    ///
+    /// An unknown error if `request` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// A request that has begun goes on. One that still waits for its turn is never sent.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> Result<Option<T>, BackendError> {
+        let (runtime, mut alive) = (current_runtime()?, self.alive.subscribe());
+        let answer = async {
+            let permit = Arc::clone(&self.permits).acquire_owned().await;
+            let task = runtime.spawn(async move {
+                let _permit = permit;
+                match select(pin!(request), pin!(alive.changed())).await {
+                    Either::Left((answer, _)) => Some(answer),
+                    Either::Right(_) => None,
+                }
+            });
+            let panicked = |_| BackendError::unknown("the store's client has panicked");
+            task.await.map_err(panicked)
+        };
+        timeout(REQUEST_LIMIT, answer).await.unwrap_or(Ok(None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use futures_util::future::join_all;
+    use tokio::task::yield_now;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_outlast_their_callers_up_to_the_limit_and_end_with_their_client() {
+        let (requests, running) = (DetachedRequests::default(), Arc::new(()));
+        let calls = (0..2 * REQUESTS_AT_ONCE).map(|_| {
+            let running = Arc::clone(&running);
+            requests.run(async move {
+                let _running = running;
+                pending::<()>().await;
+            })
+        });
+        let answers = join_all(calls).await;
+        assert!(answers.iter().all(|answer| matches!(answer, Ok(None))));
+        assert_eq!(Arc::strong_count(&running), 1 + REQUESTS_AT_ONCE);
+        drop(requests);
+        yield_now().await;
+        assert_eq!(Arc::strong_count(&running), 1);
+    }
+}
