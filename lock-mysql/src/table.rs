@@ -246,17 +246,23 @@ impl Table {
     }
 
     fn update(&self, writes: &[Write], version: u64) -> String {
-        let (mut rows, mut records, mut times) = (Vec::new(), String::new(), String::new());
-        for write in writes {
-            let Some(expected) = write.expected else {
-                continue;
-            };
-            let name = Hex(write.key.as_str());
-            let row = format!("name = {name} AND version = {expected}");
-            records += &format!("WHEN {row} THEN {} ", Hex(&write.record));
-            times += &format!("WHEN {row} THEN {} ", write.lasts.as_micros());
-            rows.push(row);
-        }
+        let row = |write: &Write| {
+            let (name, expected) = (Hex(write.key.as_str()), write.expected?);
+            Some(format!("name = {name} AND version = {expected}"))
+        };
+        // The value of a column. A `CASE` costs the server a sixth of its time for a single write.
+        let by_row = |value: fn(&Write) -> String| {
+            if let [write] = writes {
+                return value(write);
+            }
+            let case = |write| Some(format!("WHEN {} THEN {} ", row(write)?, value(write)));
+            format!(
+                "CASE {}END",
+                String::from_iter(writes.iter().filter_map(case))
+            )
+        };
+        let record = by_row(|write| Hex(&write.record).to_string());
+        let lasts = by_row(|write| write.lasts.as_micros().to_string());
         // A release tells whether a waiter has the turn, so that the next attempt needs no read.
         // The term is always zero, so a replica that repeats the statement gets the same row.
         let mut report = String::new();
@@ -264,12 +270,11 @@ impl Table {
             let is_used = self.is_turn_used();
             report = format!(" + IF({is_used}, LAST_INSERT_ID(LENGTH(name)) = 0, 0)");
         }
-        // The version comes last, because later assignments see the new value.
-        let rows = rows.join(" OR ");
+        // Later assignments see the new values, so the version comes last.
+        let rows = Vec::from_iter(writes.iter().filter_map(row)).join(" OR ");
         format!(
-            "UPDATE {self} FORCE INDEX (PRIMARY) SET record = CASE {records}END, written = {NOW}, \
-             ends = {NOW} + CASE {times}END{report}, version = {version} + {UNLESS_DEMOTED} \
-             WHERE {rows}"
+            "UPDATE {self} FORCE INDEX (PRIMARY) SET record = {record}, written = {NOW}, \
+             ends = written + {lasts}{report}, version = {version} + {UNLESS_DEMOTED} WHERE {rows}"
         )
     }
 
