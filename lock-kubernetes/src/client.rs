@@ -68,7 +68,7 @@ impl Cluster {
     /// Blocks: it reads files, and may run a credential plugin.
     fn open(&self) -> Result<Connection, BackendError> {
         let refuse = |why| BackendError::permanent(format!("cannot connect to {self}: {why}"));
-        lock_tls::check_default_provider().map_err(refuse)?;
+        lock_tls::ensure_default_provider().map_err(refuse)?;
         let mut config = self.config()?;
         if config.accept_invalid_certs {
             return Err(refuse(

@@ -183,7 +183,7 @@ async fn connect(
 fn open(server: &Endpoint<Settings>, with_credentials: bool) -> RedisResult<redis::Client> {
     #[cfg(feature = "tls")]
     if server.tls {
-        crate::tls::check_provider()?;
+        crate::tls::ensure_provider()?;
     }
     // No commands that an ACL would have to allow.
     let mut settings = RedisConnectionInfo::default()

@@ -3,8 +3,8 @@
 
 use redis::{ErrorKind, RedisResult};
 
-/// Fails if rustls would panic.
-pub(crate) fn check_provider() -> RedisResult<()> {
-    lock_tls::check_default_provider()
+/// Keeps rustls from panicking for want of a default provider.
+pub(crate) fn ensure_provider() -> RedisResult<()> {
+    lock_tls::ensure_default_provider()
         .map_err(|advice| (ErrorKind::InvalidClientConfig, advice).into())
 }

@@ -7,7 +7,8 @@
 //! 2. ring, if any crate of the program turns it on, as the feature `ring` does,
 //! 3. aws-lc-rs, if any crate turns it on.
 //!
-//! This crate never installs a provider, because that would change other libraries' connections.
+//! Installing a provider changes other libraries' connections, so this crate does it only where
+//! rustls would panic otherwise: see [`ensure_default_provider`].
 
 mod connector;
 mod verifier;
@@ -27,10 +28,6 @@ pub type Advice = &'static str;
 
 const NO_PROVIDER: Advice = "TLS needs a crypto provider: enable the feature `tls` of fencelock, \
     or `tls-ring` of the store's crate, or install one with `CryptoProvider::install_default`";
-
-const SEVERAL_PROVIDERS: Advice = "this program has several crypto providers for TLS: choose one \
-    before connecting, for example with \
-    `rustls::crypto::aws_lc_rs::default_provider().install_default()`";
 
 /// The settings of a connection. This reads the system's CAs, and skips those that cannot
 /// be read.
@@ -141,24 +138,21 @@ fn without_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
-/// For a client library that accepts no settings, and lets rustls choose the provider.
+/// For a client library that accepts no settings, and uses the default provider of rustls. If the
+/// program has not installed one, this installs the preferred one.
+///
+/// With one built-in provider, rustls would do the same. With two it would panic, and a program
+/// gets two as soon as one of its libraries brings the other.
 ///
 /// # Errors
 ///
-/// If rustls would panic: no provider is installed, and it was built with none or with several.
-pub fn check_default_provider() -> Result<(), Advice> {
-    match CryptoProvider::get_default() {
-        Some(_) => Ok(()),
-        None => check_count(built_in().count()),
+/// If rustls was built without a provider, and none is installed.
+pub fn ensure_default_provider() -> Result<(), Advice> {
+    if CryptoProvider::get_default().is_none() {
+        // Another thread may have installed one meanwhile.
+        let _ = built_in().next().ok_or(NO_PROVIDER)?.install_default();
     }
-}
-
-const fn check_count(providers: usize) -> Result<(), Advice> {
-    match providers {
-        0 => Err(NO_PROVIDER),
-        1 => Ok(()),
-        _ => Err(SEVERAL_PROVIDERS),
-    }
+    Ok(())
 }
 
 /// The providers that rustls was built with, the preferred one first.
@@ -195,18 +189,11 @@ mod aws_lc_rs {
 }
 
 #[cfg(test)]
+#[cfg(feature = "ring")]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_missing_or_an_ambiguous_provider_is_an_error_with_advice() {
-        assert!(check_count(0).unwrap_err().contains("the feature `tls`"));
-        assert!(check_count(2).unwrap_err().contains("install_default"));
-        assert_eq!(check_count(1), Ok(()));
-    }
-
     /// One test, because a process can install only one provider.
-    #[cfg(feature = "ring")]
     #[test]
     fn a_built_in_provider_is_used_until_the_program_installs_one() {
         let suites = || {
@@ -219,7 +206,7 @@ mod tests {
         let mut own = built_in().next().unwrap();
         own.cipher_suites.truncate(1);
         own.install_default().unwrap();
+        assert_eq!(ensure_default_provider(), Ok(()));
         assert_eq!(suites(), 1);
-        assert_eq!(check_default_provider(), Ok(()));
     }
 }
