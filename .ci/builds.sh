@@ -145,8 +145,7 @@ TOML
 
 examples() {
     cargo run --quiet --locked --example quickstart
-    # With the features of the tests, so that nothing is built again.
-    cargo build --quiet --locked --workspace --all-features --example={fenced_file,table_store}
+    cargo build --quiet --locked --package={fencelock,lock-record} --features files --example={fenced_file,table_store}
     "$CARGO_TARGET_DIR/debug/examples/fenced_file"
     "$CARGO_TARGET_DIR/debug/examples/table_store" | grep '^held, with fencing token Some'
 }

@@ -23,6 +23,9 @@ nemesis_on_mysql() {
     nemesis mysql
 }
 
+# The gate only lints this store. The nemesis gets a minute.
+on_mongodb() { FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60} scripts/test --mongodb; }
+
 # Galera, and the login plugin ed25519.
 mariadb_plugins() {
     scripts/need /usr/sbin/mariadbd mariadb-server-core mariadb
@@ -48,11 +51,14 @@ other_packages() {
 # The README's first program and the counter, on the newest Redis.
 manual() { scripts/test --gate --only=tools --test full -- --test-threads 1 manual::; }
 
+# A new project with the newest driver of MongoDB, and with Redis over TLS.
+two_crypto_providers() { scripts/test --mongodb --only=tools --test full -- connects_to_mongodb; }
+
 # Conformance cases in a process each, as cargo-nextest runs them.
 processes() {
     cargo nextest --version 2>/dev/null || skip 'cargo-nextest is not installed'
-    cargo nextest run --locked --status-level fail --test-threads 8 --workspace --all-features --test it \
-        --filterset 'package(lock-memory) & test(/conformance/)'
+    cargo nextest run --locked --status-level fail --test-threads 8 --package lock-memory --all-features \
+        --test it --filterset 'test(/conformance/)'
 }
 
 # The tests in virtual time, at full size. Without optimization they would take half an hour.
@@ -89,5 +95,5 @@ updated_dependencies() {
     sed -i '/^kube-leader-election/d' lock-kubernetes/Cargo.toml
     cargo update
     cargo pkgid kube@5
-    scripts/test --gate --package=lock-{redis,fred,postgres,mysql,etcd,kubernetes,object-store}
+    scripts/test --gate --package=lock-{redis,fred,postgres,mysql,mongodb,etcd,kubernetes,object-store}
 }

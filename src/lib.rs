@@ -1,6 +1,6 @@
-//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL, MySQL, etcd, Kubernetes, object
-//! stores and files. A lock renews itself, cancels your work when it is lost, and has a fencing
-//! token.
+//! Distributed locks for async Rust, on Redis, Valkey, PostgreSQL, MySQL, MongoDB, etcd,
+//! Kubernetes, object stores and files. A lock renews itself, cancels your work when it is lost,
+//! and has a fencing token.
 //!
 //! ```
 //! use fencelock::LockError;
@@ -52,6 +52,7 @@
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
 //! | `postgres-sqlx-0_8`, `postgres-sqlx-0_9` | `PostgresBackend::from_sqlx`, for that version of sqlx. 0.9 needs Rust 1.94 |
 //! | `mysql` | `MysqlBackend`, for MySQL and MariaDB |
+//! | `mongodb` | `MongodbBackend`, on the official driver, with TLS |
 //! | `etcd` | `EtcdBackend`, on tonic. It needs no `protoc` |
 //! | `files` | `FileBackend`, for the processes of one machine, without a server |
 //! | `kubernetes` | `KubernetesBackend`, on Leases, with the application's client |
@@ -94,6 +95,7 @@ const STORES: &[Kind] = &[
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
     store!("postgres", POSTGRES_URLS, PostgresBackend, set_up: migrate, listener: with_listener),
     store!("mysql", MYSQL_URLS, MysqlBackend, set_up: create_table),
+    store!("mongodb", &["mongodb://", "mongodb+srv://"], MongodbBackend, set_up: create_collection),
     store!("etcd", &["etcd://", "etcds://"], EtcdBackend),
     store!("files", &["file://", "file:"], FileBackend),
     store!("kubernetes-client", &["kubernetes://"], KubernetesBackend),
@@ -195,6 +197,10 @@ pub use lock_kubernetes::KubernetesBackendBuilder;
 #[doc(inline)]
 pub use lock_memory::MemoryBackend;
 
+#[cfg(feature = "mongodb")]
+#[doc(inline)]
+pub use lock_mongodb::{MongodbBackend, MongodbBackendBuilder};
+
 #[cfg(feature = "mysql")]
 #[doc(inline)]
 pub use lock_mysql::{MysqlBackend, MysqlBackendBuilder};
@@ -256,6 +262,7 @@ macro_rules! pages_of_stores {
         pages_of_stores!(etcd, lock_etcd, "etcd");
         pages_of_stores!(files, lock_files, "files");
         pages_of_stores!(kubernetes, lock_kubernetes, "kubernetes");
+        pages_of_stores!(mongodb, lock_mongodb, "mongodb");
         pages_of_stores!(mysql, lock_mysql, "mysql");
         pages_of_stores!(object_stores, lock_object_store, "object-store");
         pages_of_stores!(postgres, lock_postgres, "postgres");
@@ -301,6 +308,9 @@ mod readme {
     #[cfg(feature = "etcd")]
     #[doc = include_str!("../lock-etcd/README.md")]
     mod lock_etcd {}
+    #[cfg(feature = "mongodb")]
+    #[doc = include_str!("../lock-mongodb/README.md")]
+    mod lock_mongodb {}
     #[cfg(feature = "mysql")]
     #[doc = include_str!("../lock-mysql/README.md")]
     mod lock_mysql {}

@@ -28,6 +28,7 @@ jobs:
             redis: ['lock-{redis,redis-core,fred}/**']
             postgres: ['lock-postgres/**']
             mysql: ['lock-{mysql,record}/**']
+            mongodb: ['lock-{mongodb,record}/**']
             etcd: ['lock-etcd/**']
             kubernetes: ['lock-{kubernetes,record}/**']
             buckets: ['lock-{object-store,record}/**']

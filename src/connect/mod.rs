@@ -108,7 +108,8 @@ impl Connector {
     /// or are rotated. An empty user stands for the one of the URL. Leave the password out of the
     /// URL. All stores of a quorum get the same credentials.
     ///
-    /// Only Redis, PostgreSQL, MySQL and etcd take a password. The other stores never call `ask`.
+    /// Only Redis, PostgreSQL, MySQL, MongoDB and etcd take a password. The other stores never call
+    /// `ask`.
     ///
     /// The error of the function becomes a part of a [`Transient`](BackendErrorKind::Transient)
     /// error, so it must not contain a secret.

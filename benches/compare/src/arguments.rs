@@ -11,7 +11,7 @@ fencelock-compare [--quick] [--headline] [--workload NAME]... [--contestant P]..
   --quick          a short run, to see whether everything works; its figures mean nothing
   --headline       run only the workloads of docs/benchmarks.md, and print its table last
   --workload NAME  run only workloads that begin with NAME, such as redis, postgres-work, quorum,
-                   flow, etcd, mysql, files or memory; the folder src/suite has them all
+                   flow, etcd, mysql, mongodb, files or memory; src/suite has them all
   --contestant P   run only contestants that contain P; the first of them is the baseline
   --repetitions N  the number of turns of each contestant
   --plots FOLDER   write the plots of docs/benchmarks.md to this folder";

@@ -6,6 +6,8 @@ mod script;
 pub(crate) mod etcd;
 pub(crate) mod in_process;
 pub(crate) mod keeper;
+#[cfg(feature = "mongodb")]
+pub(crate) mod mongo;
 #[cfg(feature = "mysql")]
 pub(crate) mod mysql;
 pub(crate) mod ours;

@@ -58,6 +58,7 @@ const HEADLINES: &[Headline] = &[
             ("postgres-one", "PostgreSQL"),
             ("postgres-new", "PostgreSQL, new keys"),
             ("mysql-one", "MariaDB"),
+            ("mongodb-one", "MongoDB, three members"),
             ("etcd-one", "etcd"),
             ("files-one", "files"),
         ],

@@ -53,7 +53,7 @@ pub(crate) enum Task {
     /// Check the connection, the permissions and the store's settings, and say what to do
     #[command(after_long_help = help::CHECK)]
     Check(Check),
-    /// Create what the store needs: on PostgreSQL and MySQL the table, or its migration
+    /// Create what the store needs: a table, its migration, or a collection
     #[command(after_long_help = help::INIT)]
     Init(StoreArgs),
     /// Print the script with which a shell completes commands and options

@@ -71,6 +71,10 @@ URLs, for --url and LOCK_URL:
   MySQL or MariaDB, after `fencelock init`:
     mysql://user[:password]@host[:port]/database[?ssl-mode=required]
 
+  MongoDB, after `fencelock init`, in a build with the feature mongodb:
+    mongodb://[user:password@]host[:port],host[:port]/database[?tls=true]
+    mongodb+srv://[user:password@]host/database
+
   etcd, by some of its members. An etcd leader change restarts the period of --every:
     etcd://[user:password@]host[:port],host[:port][/folder/]
     etcds://..[?cacert=FILE&cert=FILE&key=FILE]   with TLS
@@ -237,8 +241,8 @@ Examples:
 pub(crate) const INIT: &str = "\
 On PostgreSQL and MySQL, creates the table `fencelock`. An older table on PostgreSQL gets the
 columns that --shared, --at-most and FIFO order need. Locks stay held meanwhile, and the command
-can be repeated. The user needs the permission to create the table, or must own it. Other stores
-need nothing.";
+can be repeated. The user needs the permission to create the table, or must own it. On MongoDB,
+creates the collection `fencelock` and its TTL index. Other stores need nothing.";
 
 pub(crate) const CHECK: &str = "\
 Checks the connection, TLS, the user's permissions and the store's settings, such as the eviction

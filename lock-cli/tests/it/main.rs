@@ -25,6 +25,8 @@ mod lead;
 mod loss;
 mod mending;
 mod messages;
+#[cfg(feature = "mongodb")]
+mod mongodb;
 mod once_per;
 mod operator;
 mod periods;

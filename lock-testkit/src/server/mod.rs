@@ -1,5 +1,6 @@
-//! Real Redis, Valkey, PostgreSQL and etcd servers for tests, as child processes. Redis and Valkey
-//! run standalone, with replicas, as a cluster, behind Sentinel, or with TLS.
+//! Real servers for tests, as child processes: Redis, Valkey, PostgreSQL, MySQL, etcd and, with the
+//! feature `mongodb`, MongoDB. Redis and Valkey run standalone, with replicas, as a cluster, behind
+//! Sentinel, or with TLS.
 //!
 //! Each server has its own directory and its own ports. It ends when its value is dropped, also if
 //! the test panics, and when the test process is killed. [`Process`] does the same for the server
@@ -16,6 +17,8 @@
 mod cluster;
 mod control;
 mod etcd;
+#[cfg(feature = "mongodb")]
+mod mongo;
 mod mysql;
 mod options;
 mod pgbouncer;
@@ -31,6 +34,8 @@ mod tls;
 pub use cluster::RedisCluster;
 pub use control::Reply;
 pub use etcd::{EtcdCluster, EtcdServer};
+#[cfg(feature = "mongodb")]
+pub use mongo::{MongodbReplicaSet, MongodbServer};
 pub use mysql::MysqlServer;
 pub use options::RedisOptions;
 pub use pgbouncer::PgBouncer;

@@ -19,7 +19,16 @@ pub(super) const SLOW_PHASE: &str = "slow phase";
 const SECOND: Duration = Duration::from_secs(1);
 
 /// The stores on which one operation can take three round trips.
-const SEVERAL_ROUND_TRIPS: [&str; 7] = ["etcd", "mysql", "mariadb", "kubernetes", "s3", "gs", "az"];
+const SEVERAL_ROUND_TRIPS: [&str; 8] = [
+    "etcd",
+    "mysql",
+    "mariadb",
+    "mongodb",
+    "kubernetes",
+    "s3",
+    "gs",
+    "az",
+];
 
 /// Holds each kind of lock with the default ttl, for half of the run's seconds. A phase lasts until
 /// each lock was renewed in it. Returns the number of phases.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use lock_testkit::server::{Directory, RedisServer};
 
@@ -23,33 +24,88 @@ fn four_processes_count_right_only_with_the_lock() {
     assert_eq!(server.cli(&["DBSIZE"]).integer(), 0);
 }
 
-/// A new project does not get our `Cargo.lock`.
+/// A new project, which does not get our `Cargo.lock`.
+struct Project(Directory);
+
+impl Project {
+    fn with_features(features: &str) -> Self {
+        let project = Self(Directory::new());
+        let mut add = project.cargo(&format!("add fencelock --features {features} --path"));
+        add.arg(checkout());
+        let init = project.cargo("init --vcs none --name first");
+        let tokio = project.cargo("add tokio --features macros,rt-multi-thread");
+        for step in [init, add, tokio] {
+            let output = Output::of(step);
+            assert_eq!(output.code, Some(0), "{output}");
+        }
+        project
+    }
+
+    fn cargo(&self, arguments: &str) -> Command {
+        let mut cargo = command(env!("CARGO"), arguments, &[]);
+        let target = concat!(env!("CARGO_TARGET_TMPDIR"), "/first");
+        cargo
+            .current_dir(self.0.path())
+            .env("CARGO_TARGET_DIR", target);
+        cargo
+    }
+
+    fn run(&self, program: &str) -> Command {
+        fs::write(self.0.path().join("src/main.rs"), program).unwrap();
+        self.cargo("run")
+    }
+}
+
+fn checkout() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
 #[test]
 fn the_first_program_gets_its_lock_in_a_new_project() {
     const PRINTED_URL: &str = "redis://127.0.0.1:6379";
-    let (server, project) = (RedisServer::start(), Directory::new());
-    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let cargo = |arguments: &str, path: Option<&Path>| {
-        let mut cargo = command(env!("CARGO"), arguments, &[]);
-        cargo.args(path).current_dir(project.path());
-        cargo.env(
-            "CARGO_TARGET_DIR",
-            concat!(env!("CARGO_TARGET_TMPDIR"), "/first"),
-        );
-        let output = Output::of(cargo);
-        assert_eq!(output.code, Some(0), "{output}");
-        output
-    };
-    cargo("init --vcs none --name first", None);
-    cargo("add fencelock --features redis --path", Some(checkout));
-    cargo("add tokio --features macros,rt-multi-thread", None);
-
-    let readme = fs::read_to_string(checkout.join("README.md")).unwrap();
+    let (server, project) = (RedisServer::start(), Project::with_features("redis"));
+    let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
     let lines = readme.lines().skip_while(|it| !it.starts_with("```rust"));
     let lines: Vec<_> = lines.skip(1).take_while(|it| *it != "```").collect();
     let program = lines.join("\n");
     assert!(program.contains(PRINTED_URL), "it would use another server");
     let program = program.replace(PRINTED_URL, &server.url());
-    fs::write(project.path().join("src/main.rs"), program).unwrap();
-    cargo("run", None).assert(0, "\ncharging the card\n");
+    Output::of(project.run(&program)).assert(0, "\ncharging the card\n");
+}
+
+/// The newest driver brings aws-lc and our feature `tls` brings ring. The program chooses neither.
+#[cfg(feature = "mongodb")]
+#[test]
+fn a_new_project_connects_to_mongodb_and_redis_over_tls() {
+    use lock_testkit::server::{Authority, MongodbServer, RedisOptions};
+
+    const PROGRAM: &str = r#"
+        #[tokio::main]
+        async fn main() -> Result<(), Box<dyn std::error::Error>> {
+            for url in std::env::args().skip(1) {
+                let store = fencelock::connect(&url).await?;
+                store.set_up().await?;
+                store.locks().run("job", async |_| println!("locked")).await?;
+            }
+            Ok(())
+        }"#;
+    if !MongodbServer::is_here() {
+        return;
+    }
+    let (authority, project) = (
+        Authority::new(),
+        Project::with_features("mongodb,redis,tls"),
+    );
+    let mongodb = MongodbServer::start_secure(&authority.localhost());
+    let redis = RedisOptions::new().with_tls(authority.localhost()).start();
+    let trusted = project.0.path().join("authority");
+    fs::write(&trusted, authority.certificate()).unwrap();
+    // First, because Cargo would trust no other CA than that of the test either.
+    assert!(project.cargo("fetch").status().unwrap().success());
+    let mut run = project.run(PROGRAM);
+    run.args(["--offline", "--", &mongodb.url(), &redis.url()])
+        .env("SSL_CERT_FILE", trusted);
+    Output::of(run).assert(0, "locked\nlocked\n");
+    let crates = fs::read_to_string(project.0.path().join("Cargo.lock")).unwrap();
+    assert!(crates.contains("\"aws-lc-rs\"") && crates.contains("\"ring\""));
 }

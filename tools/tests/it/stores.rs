@@ -75,3 +75,13 @@ fn mysql_keeps_its_promises() {
         &ALL_KINDS,
     );
 }
+
+/// With `directConnection`, because the driver would bypass the proxies to reach the members.
+#[cfg(feature = "mongodb")]
+#[test]
+fn mongodb_with_three_members_keeps_its_promises() {
+    if lock_testkit::server::MongodbServer::is_here() {
+        let set = lock_testkit::server::MongodbReplicaSet::start();
+        run_soundly("--processes 3", &[set.members[0].url()], &ALL_KINDS);
+    }
+}

@@ -4,6 +4,8 @@ pub(crate) mod entry;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod local;
+#[cfg(feature = "mongodb")]
+mod mongo;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod postgres;
@@ -21,6 +23,8 @@ pub(crate) fn entries() -> impl Iterator<Item = &'static Entry> {
         etcd::ENTRIES,
         #[cfg(feature = "mysql")]
         mysql::ENTRIES,
+        #[cfg(feature = "mongodb")]
+        mongo::ENTRIES,
         local::ENTRIES,
     ];
     stores.into_iter().flatten()

@@ -1,0 +1,79 @@
+//! The change stream of the collection, for wake-ups.
+
+use std::sync::{Arc, Weak};
+
+use lock_core::backend::kit::{Open, warn};
+use lock_core::{BackendError, BackendErrorKind};
+use lock_record::{ChangeFeed, REQUEST_LIMIT};
+use mongodb::bson::{Document, doc};
+use mongodb::change_stream::ChangeStream;
+use mongodb::error::{Error, ErrorKind};
+use tokio::sync::Mutex;
+
+use crate::connection::{Connection, Server, Target};
+use crate::error::{from_driver, is_not_primary};
+
+#[derive(Debug)]
+pub(crate) struct Changes(pub(crate) Server);
+
+pub(crate) struct Stream {
+    /// Shared with the task of a request, which may outlast its caller.
+    events: Arc<Mutex<ChangeStream<Document>>>,
+    connection: Weak<Open<Connection>>,
+}
+
+impl ChangeFeed for Changes {
+    type Stream = Stream;
+
+    async fn open(&self) -> Result<Stream, BackendError> {
+        let connection = self.0.connect().await?;
+        if !connection.target.is_replicated {
+            let what = "wake-ups on a standalone server";
+            return Err(BackendError::new(BackendErrorKind::Unsupported, what));
+        }
+        let open = async |target: Target| {
+            // The records have owners, and waiters do not need them.
+            let keys = doc! { "$project": { "documentKey": 1, "operationType": 1 } };
+            let watch = target.collection.watch().pipeline([keys]);
+            // Regular empty answers show that the connection is not silent.
+            let watch = watch.max_await_time(REQUEST_LIMIT.div_f64(4.0));
+            Ok(watch.await.map_err(of_stream)?.with_type())
+        };
+        let events = self.0.send(open).await.inspect_err(|error| {
+            if error.kind() == BackendErrorKind::Permanent {
+                warn(&format!(
+                    "waiters poll, because the change stream fails: {error}"
+                ));
+            }
+        })?;
+        Ok(Stream {
+            events: Arc::new(Mutex::new(events)),
+            connection: Arc::downgrade(&connection),
+        })
+    }
+
+    async fn next(&self, stream: &mut Stream) -> Result<Option<String>, BackendError> {
+        // The stream would keep its client alive after the kit has replaced that.
+        let connection = self.0.connect().await?;
+        let has_ended = !stream.events.lock().await.is_alive();
+        if has_ended || !stream.connection.ptr_eq(&Arc::downgrade(&connection)) {
+            return Err(BackendError::transient("the change stream has ended"));
+        }
+        let events = Arc::clone(&stream.events);
+        let next = async move { events.lock().await.next_if_any().await.map_err(from_driver) };
+        let event = self.0.listen(&connection, next).await?.unwrap_or_default();
+        let key = event.get_document("documentKey").ok();
+        Ok(key.and_then(|it| it.get_str("_id").ok()).map(str::to_owned))
+    }
+}
+
+/// The kit replaces the client after any error that is not permanent. A server that only refuses
+/// change streams must not cost the held locks their connections.
+fn of_stream(error: Error) -> BackendError {
+    let is_refusal = matches!(&*error.kind, ErrorKind::Command(it) if !is_not_primary(it.code));
+    let error = from_driver(error);
+    if is_refusal {
+        return error.with_kind(BackendErrorKind::Permanent);
+    }
+    error
+}

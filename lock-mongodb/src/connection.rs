@@ -1,0 +1,248 @@
+//! A client of the driver that has logged in at the primary, and the path of each request.
+//!
+//! The driver finds the members, follows a failover and pools its connections. But it has no socket
+//! timeout, its futures must not be dropped, and it keeps its first password. So each request is a
+//! detached task on the connection thread, and the kit replaces the client as a whole when it is
+//! silent or fails.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lock_core::backend::BackendErrorCause::{Credentials, Tls};
+use lock_core::backend::kit::{
+    Connect, CredentialsSource, LoginPauses, Logins, Open, Reconnecting,
+};
+use lock_core::backend::{SharedRuntime, plaintext_password};
+use lock_core::{BackendError, BackendErrorKind, Moment};
+use lock_record::{DetachedRequests, REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
+use mongodb::bson::{Document, doc};
+use mongodb::event::EventHandler;
+use mongodb::event::sdam::SdamEvent;
+use mongodb::options::ClientOptions;
+use mongodb::{Client, Collection, Database, ServerType};
+use tokio::sync::mpsc;
+
+use crate::error::{
+    NOT_PRIMARY, bad_tls_files, from_code, from_driver, no_answer, no_primary, not_connected,
+};
+use crate::url::Url;
+
+/// The deployment of a backend. Clones share their client.
+#[derive(Debug, Clone)]
+pub(crate) struct Server {
+    client: Reconnecting<Connector>,
+    pub(crate) runtime: SharedRuntime,
+}
+
+struct Connector {
+    url: Url,
+    logins: Logins,
+    has_logged_in: AtomicBool,
+}
+
+pub(crate) struct Connection {
+    pub(crate) target: Target,
+    requests: DetachedRequests,
+}
+
+/// The handles that a request needs.
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub(crate) database: Database,
+    pub(crate) collection: Collection<Document>,
+    /// Whether the server has an oplog, which linearizable reads and change streams need.
+    pub(crate) is_replicated: bool,
+}
+
+impl Server {
+    pub(crate) fn new(
+        url: Url,
+        credentials: Option<CredentialsSource>,
+    ) -> Result<Self, BackendError> {
+        let in_url = url.settings.credential.as_ref();
+        let has_password = credentials.is_some() || in_url.is_some_and(|it| it.password.is_some());
+        if has_password && !url.has_tls() {
+            let advice = "add tls=true, and tlsCAFile for a private CA";
+            plaintext_password::warn(&url.remote_hosts(), advice);
+        }
+        let no_thread = || BackendError::transient("the system has no thread left");
+        let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
+        let connector = Connector {
+            url,
+            logins: Logins::new(LoginPauses::default(), credentials),
+            has_logged_in: AtomicBool::new(false),
+        };
+        let client = Reconnecting::on(runtime.clone(), connector);
+        Ok(Self { client, runtime })
+    }
+
+    pub(crate) fn url(&self) -> &Url {
+        &self.client.connector().url
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Arc<Open<Connection>>, BackendError> {
+        self.client.get().await.map_err(not_connected)
+    }
+
+    /// Runs `request` to its end, even if this future is dropped.
+    pub(crate) async fn send<T: Send + 'static, R>(
+        &self,
+        request: impl FnOnce(Target) -> R,
+    ) -> Result<T, BackendError>
+    where
+        R: Future<Output = Result<T, BackendError>> + Send + 'static,
+    {
+        let detached = |connection: Arc<Open<Connection>>| {
+            // Boxed, because the driver's futures are large.
+            let request = Box::pin(request(connection.target.clone()));
+            async move {
+                let answer = connection.requests.run(request).await?;
+                answer.ok_or_else(no_answer)?.map_err(after_login)
+            }
+        };
+        send_over(&self.client, &self.runtime, detached).await
+    }
+
+    /// Like [`send`](Self::send), for the next answer of a stream, on the connection thread. Only
+    /// its silence counts. Its regular answers must not hide that other connections are silent.
+    pub(crate) async fn listen<T: Send + 'static>(
+        &self,
+        connection: &Arc<Open<Connection>>,
+        next: impl Future<Output = Result<T, BackendError>> + Send + 'static,
+    ) -> Result<T, BackendError> {
+        let pending = self.client.pending_reply(connection, Moment::now());
+        let answer = connection.requests.run(next).await?.ok_or_else(no_answer)?;
+        pending.ignore();
+        answer
+    }
+
+    pub(crate) async fn command(&self, command: Document) -> Result<Document, BackendError> {
+        self.send(async move |it| it.database.run_command(command).await.map_err(from_driver))
+            .await
+    }
+}
+
+/// A further connection of the pool can fail to log in after a password or a certificate has
+/// changed. The error is transient, so that the kit opens a client with the new ones.
+fn after_login(error: BackendError) -> BackendError {
+    match error.known_cause() {
+        Some(Credentials) => error.with_kind(BackendErrorKind::Transient),
+        // TLS can also fail in the middle of an answer.
+        Some(Tls) => error.with_kind(BackendErrorKind::Unknown),
+        _ => error,
+    }
+}
+
+impl Connect for Connector {
+    type Connection = Connection;
+
+    async fn connect(&self) -> Result<Connection, BackendError> {
+        let login = |credentials| self.log_in(credentials);
+        self.logins.run(&self.url, login).await
+    }
+
+    fn is_usable(&self, _: &Connection) -> bool {
+        true
+    }
+
+    fn hedge_after(&self) -> Option<Duration> {
+        Some(Logins::PACE)
+    }
+}
+
+impl Connector {
+    async fn log_in(&self, login: Option<(String, String)>) -> Result<Connection, BackendError> {
+        let mut options = self.options(login).await?;
+        let (failures, mut failure) = mpsc::channel(1);
+        let awaits_election = self.has_logged_in.load(Ordering::Relaxed);
+        options.sdam_event_handler = Some(EventHandler::callback(move |event| {
+            let _ = why_unreachable(&event, awaits_election).map(|error| failures.try_send(error));
+        }));
+        let client = Client::with_options(options).map_err(|error| match *error.kind {
+            mongodb::error::ErrorKind::Io(_) => bad_tls_files(),
+            _ => from_driver(error),
+        })?;
+        let database = client.database(&self.url.database);
+        // After a failure the client is dropped too, so it is safe to drop this future.
+        let hello = tokio::select! {
+            hello = database.run_command(doc! { "hello": 1 }) => hello.map_err(from_driver)?,
+            Some(error) = failure.recv() => return Err(error),
+        };
+        if !matches!(hello.get_bool("isWritablePrimary"), Ok(true)) {
+            return Err(from_code(NOT_PRIMARY));
+        }
+        self.has_logged_in.store(true, Ordering::Relaxed);
+        // Only mongos sends `msg`.
+        let is_replicated = hello.contains_key("setName") || hello.contains_key("msg");
+        Ok(Connection {
+            target: Target {
+                collection: database.collection(&self.url.collection),
+                database,
+                is_replicated,
+            },
+            requests: DetachedRequests::default(),
+        })
+    }
+
+    async fn options(
+        &self,
+        login: Option<(String, String)>,
+    ) -> Result<ClientOptions, BackendError> {
+        let mut settings = self.url.settings.clone();
+        if let Some((user, password)) = login {
+            let credential = settings.credential.get_or_insert_default();
+            credential.username = Some(user)
+                .filter(|it| !it.is_empty())
+                .or(credential.username.take());
+            credential.password = Some(password);
+            credential.source.clone_from(&self.url.login_database);
+        }
+        // This looks up the SRV record, if the URL has one.
+        let mut options = ClientOptions::parse(settings).await.map_err(from_driver)?;
+        // No request waits for the login of another one.
+        let at_once = u32::try_from(REQUESTS_AT_ONCE).ok();
+        (options.max_pool_size, options.max_connecting) = (at_once, at_once);
+        // lock-core repeats requests, within its limits for a store in trouble.
+        options.retry_reads = Some(false);
+        // The driver does not notice that a proxy has closed an idle connection until it uses it.
+        options
+            .max_idle_time
+            .get_or_insert(REQUEST_LIMIT.saturating_mul(3));
+        Ok(options)
+    }
+}
+
+/// The error for a login, once the driver has tried each server and has found no primary. The
+/// driver itself would go on for 30 s, and then report a timeout without its cause as a value.
+///
+/// A backend that has worked before `awaits_election`. Otherwise its callers would open one client
+/// after the other during a failover.
+fn why_unreachable(event: &SdamEvent, awaits_election: bool) -> Option<BackendError> {
+    let SdamEvent::TopologyDescriptionChanged(change) = event else {
+        return None;
+    };
+    let servers = change.new_description.servers();
+    if servers.is_empty() && !change.previous_description.servers().is_empty() {
+        let error = BackendError::permanent("the URL's hosts are not members of one replica set");
+        return Some(error.with_advice("correct its hosts or its option replicaSet"));
+    }
+    let (silent, answered): (Vec<_>, Vec<_>) = servers
+        .values()
+        .partition(|server| server.server_type() == ServerType::Unknown);
+    let errors: Option<Vec<_>> = silent.iter().map(|server| server.error()).collect();
+    let errors = errors.filter(|_| !change.new_description.has_writable_server())?;
+    if !answered.is_empty() {
+        return (!awaits_election).then(no_primary);
+    }
+    let errors = errors.into_iter().cloned().map(from_driver);
+    // A member that is down says nothing about the settings.
+    errors.max_by_key(|error| error.kind() == BackendErrorKind::Permanent)
+}
+
+impl fmt::Display for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.url.fmt(f)
+    }
+}

@@ -1,0 +1,54 @@
+//! Checks the connection, the collection and the replica set, for operators.
+
+use std::slice;
+
+use lock_core::backend::force::{Finding, Verdict};
+use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_record::ChangeFeed as _;
+
+use crate::changes::Changes;
+use crate::connection::Server;
+use crate::{documents, layout};
+
+/// The trial lock of `check` tries the permissions to write.
+pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
+    if let Err(error) = server.connect().await {
+        let mut finding = Finding::not_connected(&error);
+        finding.advice = error.advice().map(Into::into).or(finding.advice);
+        return vec![finding];
+    }
+    let url = server.url();
+    let mut findings = vec![
+        Finding::passed("connection", format!("{url} has a primary that answers")),
+        Finding::tls(url.has_tls(), url.remote_hosts().is_empty(), "add tls=true"),
+    ];
+    findings.push(match layout::check(server).await {
+        Ok(true) => Finding::passed("table", "the collection exists"),
+        Ok(false) => {
+            let text = "the collection lacks its TTL index, so old documents stay";
+            Finding::new("table", Verdict::Warning, text, "run `fencelock init`")
+        }
+        Err(error) => finding("table", Verdict::Failed, &error),
+    });
+    if findings.iter().any(Finding::is_failure) {
+        return findings;
+    }
+    // This read needs the majority, as each write does.
+    if let Err(error) = documents::read(server, slice::from_ref(key)).await {
+        findings.push(finding("hosts", Verdict::Failed, &error));
+        return findings;
+    }
+    findings.push(match Changes(server.clone()).open().await {
+        Ok(_) => Finding::passed("wakeups", "a change stream wakes the waiters"),
+        Err(error) if error.kind() == BackendErrorKind::Unsupported => {
+            Finding::passed("wakeups", "waiters poll, because the server is standalone")
+        }
+        Err(error) => finding("wakeups", Verdict::Warning, &error),
+    });
+    findings
+}
+
+fn finding(topic: &'static str, verdict: Verdict, error: &BackendError) -> Finding {
+    let advice = error.advice().unwrap_or("check again");
+    Finding::new(topic, verdict, error.summary(), advice)
+}

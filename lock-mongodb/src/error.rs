@@ -1,0 +1,122 @@
+//! What an error means. The server's own text is left out: it can quote a record, and the owner in
+//! a record is enough to release its lock.
+
+use std::io;
+
+use lock_core::BackendErrorKind::{Permanent, Transient, Unknown};
+use lock_core::backend::BackendErrorCause::{Credentials, Tls};
+use lock_core::{BackendError, BackendErrorKind};
+use mongodb::error::{Error, ErrorKind};
+
+pub(crate) const DUPLICATE_KEY: i32 = 11000;
+pub(crate) const NOT_PRIMARY: i32 = 10107;
+
+/// A primary without its majority does not refuse a request. It only never answers.
+const CHECK_MEMBERS: &str = "check that the server runs. A replica set needs a primary, and a \
+                             majority of members with data: see rs.status()";
+
+pub(crate) fn no_answer() -> BackendError {
+    BackendError::unknown("no answer in time").with_advice(CHECK_MEMBERS)
+}
+
+pub(crate) fn no_primary() -> BackendError {
+    BackendError::transient("no primary is reachable").with_advice(CHECK_MEMBERS)
+}
+
+/// Adds advice to a failure to connect that has none.
+pub(crate) fn not_connected(error: BackendError) -> BackendError {
+    if error.advice().is_some() {
+        return error;
+    }
+    error.with_advice(format!("{CHECK_MEMBERS}. A server with TLS needs tls=true"))
+}
+
+pub(crate) fn strange_answer() -> BackendError {
+    BackendError::unknown("the answer is not that of MongoDB")
+}
+
+pub(crate) fn from_driver(error: Error) -> BackendError {
+    match *error.kind {
+        ErrorKind::Command(error) => from_code(error.code),
+        ErrorKind::ServerSelection { .. } => no_primary(),
+        ErrorKind::Authentication { .. } => from_code(18),
+        ErrorKind::Io(error) => from_io(&error),
+        ErrorKind::DnsResolve { message, .. } => BackendError::transient(message),
+        ErrorKind::InvalidTlsConfig { .. } => bad_tls_files(),
+        ErrorKind::IncompatibleServer { message, .. } => BackendError::permanent(message),
+        ErrorKind::InvalidArgument { .. } => {
+            BackendError::permanent("the driver refuses a setting")
+                .with_advice("check replicaSet, directConnection and the options for the login")
+        }
+        ErrorKind::ConnectionPoolCleared { .. } => {
+            BackendError::unknown("the connection has ended")
+        }
+        _ => strange_answer(),
+    }
+}
+
+pub(crate) fn bad_tls_files() -> BackendError {
+    BackendError::permanent("cannot read a file for TLS")
+        .with_advice("tlsCAFile needs PEM, and tlsCertificateKeyFile a certificate and its key")
+        .with_cause(Tls)
+}
+
+fn from_io(error: &io::Error) -> BackendError {
+    match error.kind() {
+        // rustls reports all its errors so.
+        io::ErrorKind::InvalidData => BackendError::permanent(format!("TLS has failed: {error}"))
+            .with_advice("name the server's CA in tlsCAFile, and a host of its certificate")
+            .with_cause(Tls),
+        io::ErrorKind::ConnectionRefused => BackendError::transient(error.to_string()),
+        _ => BackendError::unknown(format!("the connection has failed: {error}")),
+    }
+}
+
+/// The error for a code of the server.
+pub(crate) fn from_code(code: i32) -> BackendError {
+    let (kind, text, advice) = meaning(code);
+    BackendError::new(kind, format!("{text} (error {code})"))
+        .with_advice(advice)
+        .with_cause((code == 18).then_some(Credentials))
+}
+
+/// Whether the server is a secondary, or is stepping down or shutting down.
+pub(crate) const fn is_not_primary(code: i32) -> bool {
+    matches!(code, 91 | 189 | NOT_PRIMARY | 11600 | 11602 | 13435 | 13436)
+}
+
+/// The kind of the error with this code, its text, and advice.
+const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
+    match code {
+        // Atlas has the code 8000.
+        13 | 8000 => (
+            Permanent,
+            "the user lacks a permission",
+            "log in as a user with the role readWrite on the database",
+        ),
+        18 => (
+            Permanent,
+            "the login is refused",
+            "check the user, the password and authSource",
+        ),
+        121 => (
+            Permanent,
+            "the collection's validator refuses the document",
+            "remove it with collMod",
+        ),
+        50 | 64 | 100 | 148 => (Unknown, "no majority has answered in time", CHECK_MEMBERS),
+        // A primary that steps down during a command may have applied a part of it.
+        _ if is_not_primary(code) => (
+            Unknown,
+            "the server is not the primary",
+            "name the members of the replica set in the URL, without directConnection",
+        ),
+        // The server's limits of load refuse a command before it begins.
+        462 => (Transient, "the server is overloaded", ""),
+        _ => (
+            Unknown,
+            "the server has failed",
+            "look the code up in MongoDB's list of error codes",
+        ),
+    }
+}

@@ -1,0 +1,152 @@
+//! Reads a URL with the driver's parser, and takes out the settings that would weaken a lock.
+//!
+//! The driver's errors are left out, because they quote parts of the URL.
+
+use std::fmt;
+
+use lock_core::BackendError;
+use lock_core::backend::kit::{HostPort, UrlParts, invalid_url};
+use lock_core::backend::plaintext_password::is_local;
+use mongodb::options::{ConnectionString, HostInfo, ServerAddress, Tls};
+
+/// The name of the database and of the collection, unless the URL has others.
+const DEFAULT_NAME: &str = "fencelock";
+
+/// It displays without the user and the options.
+pub(crate) struct Url {
+    pub(crate) settings: ConnectionString,
+    pub(crate) database: String,
+    pub(crate) collection: String,
+    /// The `authSource` of the URL, which the driver only keeps if the URL has a user.
+    pub(crate) login_database: Option<String>,
+}
+
+impl Url {
+    pub(crate) fn parse(url: &str) -> Result<Self, BackendError> {
+        let parts = UrlParts::split(url);
+        parts.login()?;
+        let start = url.split_once('?').map_or(url, |(start, _)| start);
+        let start = format!("{start}{}", if parts.path.is_empty() { "/" } else { "" });
+        let (mut collection, mut login_database) = (DEFAULT_NAME.to_owned(), None);
+        let mut options = Vec::new();
+        for (name, value) in parts.parameters() {
+            match name.to_ascii_lowercase().as_str() {
+                "collection" => collection = UrlParts::decode(value)?,
+                option if is_overridden(option) => {}
+                option => {
+                    if option == "authsource" {
+                        login_database = Some(UrlParts::decode(value)?);
+                    }
+                    options.push(format!("{name}={value}"));
+                }
+            }
+        }
+        let settings = ConnectionString::parse(format!("{start}?{}", options.join("&")));
+        let settings = settings.map_err(|_| refusal(&start, parts))?;
+        let database = settings.default_database.as_deref();
+        let url = Self {
+            database: database.unwrap_or(DEFAULT_NAME).to_owned(),
+            collection,
+            login_database,
+            settings,
+        };
+        url.check().map_err(invalid_url)?;
+        Ok(url)
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
+        if self.collection.is_empty() || !self.collection.chars().all(is_allowed) {
+            return Err("the name of the collection has ASCII letters, digits, `_` and `-`");
+        }
+        // `local` is not replicated, and none of them has change streams.
+        if matches!(self.database.as_str(), "admin" | "config" | "local") {
+            return Err(
+                "the databases admin, config and local cannot keep locks: name another \
+                        one, and add authSource=admin if the user is there",
+            );
+        }
+        match &self.settings.tls {
+            Some(Tls::Enabled(tls)) if tls.allow_invalid_certificates == Some(true) => {
+                Err("the check of the certificate cannot be turned off: name its CA in tlsCAFile")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn has_tls(&self) -> bool {
+        match &self.settings.tls {
+            Some(tls) => matches!(tls, Tls::Enabled(_)),
+            None => matches!(self.settings.host_info, HostInfo::DnsRecord(_)),
+        }
+    }
+
+    /// The hosts that are not on this machine.
+    pub(crate) fn remote_hosts(&self) -> Vec<String> {
+        let is_remote = |it: &&_| matches!(it, ServerAddress::Tcp { host, .. } if !is_local(host));
+        match &self.settings.host_info {
+            HostInfo::HostIdentifiers(hosts) => {
+                hosts.iter().filter(is_remote).map(address).collect()
+            }
+            _ => self.hosts(),
+        }
+    }
+
+    fn hosts(&self) -> Vec<String> {
+        match &self.settings.host_info {
+            HostInfo::HostIdentifiers(hosts) => hosts.iter().map(address).collect(),
+            HostInfo::DnsRecord(name) => vec![name.clone()],
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// The driver would print an IPv6 address without its brackets.
+fn address(server: &ServerAddress) -> String {
+    let ServerAddress::Tcp { host, port } = server else {
+        return server.to_string();
+    };
+    let (host, port) = (host.clone(), port.unwrap_or(27017));
+    HostPort { host, port }.to_string()
+}
+
+/// Each command has its own write concern and read concern, and goes to the primary. The size of an
+/// application's pool does not fit the backend's client. The driver would refuse the last two.
+fn is_overridden(option: &str) -> bool {
+    const OPTIONS: &str = "w journal wtimeoutms readconcernlevel readpreference readpreferencetags \
+                           maxstalenessseconds minpoolsize maxpoolsize maxconnecting \
+                           sockettimeoutms compressors";
+    OPTIONS.split(' ').any(|it| it == option)
+}
+
+/// Finds the part that the driver refuses. It names an option only by its position, because a
+/// password may be in the wrong place.
+fn refusal(start: &str, parts: UrlParts<'_>) -> BackendError {
+    if ConnectionString::parse(start).is_err() {
+        return invalid_url(
+            "write mongodb://user:password@host:27017,host:27017/database, or mongodb+srv:// with \
+             one host and no port, and percent-encode the user and the password",
+        );
+    }
+    let is_refused = |(name, value): (&str, &str)| {
+        let is_ours = name == "collection" || is_overridden(&name.to_ascii_lowercase());
+        !is_ours && ConnectionString::parse(format!("{start}?{name}={value}")).is_err()
+    };
+    match parts
+        .parameters()
+        .zip(1_usize..)
+        .find(|(it, _)| is_refused(*it))
+    {
+        Some((_, number)) => invalid_url(format!(
+            "the MongoDB driver refuses option number {number}: correct or remove it"
+        )),
+        None => invalid_url("its options are repeated, or contradict each other"),
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (hosts, database) = (self.hosts().join(","), &self.database);
+        write!(f, "mongodb://{hosts}/{database}.{}", self.collection)
+    }
+}

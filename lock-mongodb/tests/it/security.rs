@@ -1,0 +1,101 @@
+//! Logins, permissions and TLS.
+
+use std::convert::Infallible;
+use std::future::ready;
+
+use lock_core::backend::BackendErrorCause;
+use lock_core::{BackendErrorKind, Locks};
+use lock_mongodb::MongodbBackend;
+use lock_testkit::server::{Authority, Directory};
+use mongodb::bson::doc;
+
+use crate::support::{SECOND, SECURE, locks, needs_server, new_name};
+
+/// The permissions that the guide names.
+const ACTIONS: [&str; 4] = ["find", "insert", "update", "listIndexes"];
+
+/// The URL of a new user that may list the collections, and has `actions` on ours.
+fn url_with(actions: &[&str]) -> String {
+    let name = new_name();
+    let on = |collection, actions: &[&str]| {
+        doc! { "resource": { "db": "shop", "collection": collection }, "actions": actions }
+    };
+    let privileges = vec![on("fencelock", actions), on("", &["listCollections"])];
+    SECURE.run(
+        "shop",
+        doc! { "createRole": &name, "privileges": privileges, "roles": [] },
+    );
+    SECURE.run(
+        "shop",
+        doc! { "createUser": &name, "pwd": "secret", "roles": [&name] },
+    );
+    SECURE.url().replace("app:", &format!("{name}:"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_attempt_names_a_missing_permission() {
+    needs_server!();
+    for missing in ACTIONS {
+        let others = Vec::from_iter(ACTIONS.into_iter().filter(|it| *it != missing));
+        let lock = locks(url_with(&others)).await.lock(new_name());
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(
+            !error.is_retryable() && error.to_string().contains("readWrite"),
+            "{error}"
+        );
+    }
+    let lock = locks(url_with(&ACTIONS)).await.lock(new_name());
+    lock.try_acquire().await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_password_and_an_unknown_ca_are_permanent_errors_with_their_cause() {
+    needs_server!();
+    let (directory, url) = (Directory::new(), SECURE.url());
+    let other = directory.path().join("other");
+    std::fs::write(&other, Authority::new().certificate()).unwrap();
+    let (start, _) = url.split_once("&tlsCAFile").unwrap();
+    for (url, cause) in [
+        (
+            url.replace("secret", "very-wrong"),
+            BackendErrorCause::Credentials,
+        ),
+        (
+            format!("{start}&tlsCAFile={}", other.display()),
+            BackendErrorCause::Tls,
+        ),
+        (
+            format!("{start}&tlsCAFile={}.missing", other.display()),
+            BackendErrorCause::Tls,
+        ),
+        (start.to_owned(), BackendErrorCause::Tls),
+    ] {
+        let error = MongodbBackend::connect(url).await.unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+        assert_eq!(error.known_cause(), Some(cause), "{error}");
+        let printed = format!("{error:?}");
+        assert!(
+            !printed.contains("very-wrong") && !printed.contains("secret"),
+            "{printed}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_gives_the_login_for_a_url_without_one_or_only_the_password() {
+    needs_server!();
+    for (url, user) in [
+        (
+            SECURE.url().replace("app:secret@", "") + "&authSource=admin",
+            "root",
+        ),
+        (SECURE.url().replace("app:secret@", ""), "app"),
+        (SECURE.url().replace(":secret", ""), ""),
+    ] {
+        let ask = move || ready(Ok::<_, Infallible>((user.to_owned(), "secret".to_owned())));
+        let backend = MongodbBackend::builder(url).with_credentials(ask).connect();
+        let locks = Locks::new(backend.await.unwrap()).with_ttl(300 * SECOND);
+        let lock = locks.lock(new_name()).with_op_timeout(30 * SECOND);
+        lock.try_acquire().await.unwrap().release().await.unwrap();
+    }
+}

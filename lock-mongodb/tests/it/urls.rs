@@ -1,0 +1,65 @@
+//! URLs are checked before anything is sent.
+
+use lock_core::{BackendError, BackendErrorKind, LockBackend as _};
+use lock_mongodb::MongodbBackend;
+
+fn address(url: &str) -> Result<String, BackendError> {
+    let backend = MongodbBackend::builder(url).connect_lazy()?;
+    assert!(!format!("{backend:?}").contains("secret"));
+    Ok(backend.address().unwrap())
+}
+
+#[test]
+fn the_urls_of_applications_name_hosts_a_database_and_a_collection() {
+    for (url, expected) in [
+        ("mongodb://localhost", "localhost:27017/fencelock.fencelock"),
+        (
+            "mongodb://localhost:1?collection=locks",
+            "localhost:1/fencelock.locks",
+        ),
+        (
+            "mongodb://u:secret@a:1,b:2/shop?tls=true&replicaSet=s",
+            "a:1,b:2/shop.fencelock",
+        ),
+        (
+            "mongodb://[::1]:1/shop?w=0&socketTimeoutMS=5&minPoolSize=100&compressors=zstd",
+            "[::1]:1/shop.fencelock",
+        ),
+        (
+            "mongodb+srv://u:secret@cluster.example.net/?retryWrites=true&w=majority&appName=a",
+            "cluster.example.net/fencelock.fencelock",
+        ),
+    ] {
+        assert_eq!(address(url).unwrap(), format!("mongodb://{expected}"));
+    }
+}
+
+#[test]
+fn an_invalid_url_gets_advice_and_no_part_of_it_is_repeated() {
+    for (url, advice) in [
+        ("mongodb://", "write mongodb://"),
+        ("mongodb://u:secret/x@h/shop", "%2F"),
+        ("mongodb://u:secret", "write mongodb://"),
+        ("mongodb+srv://a.example.net:1/shop", "no port"),
+        ("mongodb://h/shop?w=1&secret=1", "option number 2"),
+        ("mongodb://h/shop?tls=secret", "option number 1"),
+        ("mongodb://h/shop?tls=true&ssl=false", "contradict"),
+        ("mongodb://h/shop?collection=$secret", "ASCII letters"),
+        ("mongodb://h/shop?collection=", "ASCII letters"),
+        ("mongodb://h/local", "cannot keep locks"),
+        ("mongodb://u:secret@h/admin", "authSource=admin"),
+        ("mongodb://h/shop?tlsInsecure=true", "tlsCAFile"),
+        (
+            "mongodb://h/shop?tlsAllowInvalidCertificates=true",
+            "tlsCAFile",
+        ),
+    ] {
+        let error = address(url).unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::Invalid, "{url}");
+        let text = format!("{error:?}");
+        assert!(
+            text.contains(advice) && !text.contains("secret"),
+            "{url}: {text}"
+        );
+    }
+}
