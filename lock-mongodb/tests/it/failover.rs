@@ -17,7 +17,7 @@ async fn try_to_steal(rival: &Locks, guards: &[LockGuard], end: impl Fn() -> boo
     let mut busy = 0;
     for guard in guards.iter().cycle().take_while(|_| !end()) {
         let attempt = rival.lock(guard.key().name()).try_acquire().await;
-        busy += usize::from(attempt.expect_err("the lock has a holder").is_busy());
+        busy += usize::from(attempt.unwrap_err().is_busy());
         sleep(SECOND / 20).await;
     }
     busy
@@ -66,7 +66,7 @@ async fn a_primary_without_its_majority_grants_nothing_and_the_error_says_so() {
     let with_default_timeout = client.lock("other");
     let attempts = [&known, &new, &with_default_timeout].map(|lock| lock.try_acquire());
     for attempt in futures_util::future::join_all(attempts).await {
-        let error = attempt.expect_err("a failover would undo this grant");
+        let error = attempt.unwrap_err();
         assert!(error.is_retryable() && !error.is_busy(), "{error}");
         assert!(error.to_string().contains("majority"), "{error}");
     }
