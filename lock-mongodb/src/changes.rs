@@ -11,7 +11,7 @@ use mongodb::error::{Error, ErrorKind};
 use tokio::sync::Mutex;
 
 use crate::connection::{Connection, Server, Target};
-use crate::error::{from_driver, is_not_primary};
+use crate::error::{from_driver, is_not_primary, needing};
 
 #[derive(Debug)]
 pub(crate) struct Changes(pub(crate) Server);
@@ -71,7 +71,7 @@ impl ChangeFeed for Changes {
 /// change streams must not cost the held locks their connections.
 fn of_stream(error: Error) -> BackendError {
     let is_refusal = matches!(&*error.kind, ErrorKind::Command(it) if !is_not_primary(it.code));
-    let error = from_driver(error);
+    let error = needing("changeStream")(error);
     if is_refusal {
         return error.with_kind(BackendErrorKind::Permanent);
     }

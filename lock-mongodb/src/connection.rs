@@ -25,7 +25,8 @@ use mongodb::{Client, Collection, Database, ServerType};
 use tokio::sync::mpsc;
 
 use crate::error::{
-    NOT_PRIMARY, bad_tls_files, from_code, from_driver, no_answer, no_primary, not_connected,
+    NOT_PRIMARY, bad_tls_files, from_code, from_driver, needing, no_answer, no_primary,
+    not_connected,
 };
 use crate::url::Url;
 
@@ -118,9 +119,19 @@ impl Server {
         answer
     }
 
-    pub(crate) async fn command(&self, command: Document) -> Result<Document, BackendError> {
-        self.send(async move |it| it.database.run_command(command).await.map_err(from_driver))
-            .await
+    /// Runs a command for which the user needs the permission for these `actions`.
+    pub(crate) async fn command(
+        &self,
+        command: Document,
+        actions: &'static str,
+    ) -> Result<Document, BackendError> {
+        self.send(async move |it| {
+            it.database
+                .run_command(command)
+                .await
+                .map_err(needing(actions))
+        })
+        .await
     }
 }
 
@@ -233,12 +244,14 @@ fn why_unreachable(event: &SdamEvent, awaits_election: bool) -> Option<BackendEr
         .partition(|server| server.server_type() == ServerType::Unknown);
     let errors: Option<Vec<_>> = silent.iter().map(|server| server.error()).collect();
     let errors = errors.filter(|_| !change.new_description.has_writable_server())?;
-    if !answered.is_empty() {
-        return (!awaits_election).then(no_primary);
-    }
+    // A refused login makes the driver take the primary for down. A member that is really down says
+    // nothing about the settings.
+    let is_permanent = |error: &BackendError| error.kind() == BackendErrorKind::Permanent;
     let errors = errors.into_iter().cloned().map(from_driver);
-    // A member that is down says nothing about the settings.
-    errors.max_by_key(|error| error.kind() == BackendErrorKind::Permanent)
+    match errors.max_by_key(is_permanent) {
+        Some(error) if is_permanent(&error) || answered.is_empty() => Some(error),
+        _ => (!awaits_election && !answered.is_empty()).then(no_primary),
+    }
 }
 
 impl fmt::Display for Connector {

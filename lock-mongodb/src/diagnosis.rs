@@ -8,9 +8,9 @@ use lock_record::ChangeFeed as _;
 
 use crate::changes::Changes;
 use crate::connection::Server;
-use crate::{documents, layout};
+use crate::documents;
+use crate::layout::{self, Layout};
 
-/// The trial lock of `check` tries the permissions to write.
 pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
     if let Err(error) = server.connect().await {
         let mut finding = Finding::not_connected(&error);
@@ -23,8 +23,8 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
         Finding::tls(url.has_tls(), url.remote_hosts().is_empty(), "add tls=true"),
     ];
     findings.push(match layout::check(server).await {
-        Ok(true) => Finding::passed("table", "the collection exists"),
-        Ok(false) => {
+        Ok(Layout::Complete) => Finding::passed("table", "the collection exists"),
+        Ok(_) => {
             let text = "the collection lacks its TTL index, so old documents stay";
             Finding::new("table", Verdict::Warning, text, "run `fencelock init`")
         }
@@ -33,9 +33,16 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
     if findings.iter().any(Finding::is_failure) {
         return findings;
     }
+    // The trial lock of `check` may have its document already.
+    if let Err(error) = documents::check_creation(server, key).await {
+        findings.push(finding("rights", Verdict::Failed, &error));
+        return findings;
+    }
     // This read needs the majority, as each write does.
     if let Err(error) = documents::read(server, slice::from_ref(key)).await {
-        findings.push(finding("hosts", Verdict::Failed, &error));
+        let is_refused = error.kind() == BackendErrorKind::Permanent;
+        let topic = if is_refused { "rights" } else { "hosts" };
+        findings.push(finding(topic, Verdict::Failed, &error));
         return findings;
     }
     findings.push(match Changes(server.clone()).open().await {

@@ -14,10 +14,13 @@ use mongodb::bson::{Bson, DateTime, Document, doc};
 use mongodb::options::ReadConcern;
 
 use crate::connection::Server;
-use crate::error::{DUPLICATE_KEY, from_code, from_driver, strange_answer};
+use crate::error::{DUPLICATE_KEY, from_code, from_driver, needing, strange_answer};
 
 /// How long a document stays after its last entry has ended.
 const DAY: Duration = Duration::from_secs(86_400);
+
+/// The permissions for a write that may create its document.
+const WRITING: &str = "insert or update";
 
 /// The documents that a read has found, with their keys.
 pub(crate) type Found = Vec<(String, Stored<i64>)>;
@@ -62,7 +65,7 @@ pub(crate) async fn write(
         "writeConcern": durable(),
         "maxTimeMS": millis(REQUEST_LIMIT),
     };
-    let answer = server.command(command).await?;
+    let answer = server.command(command, WRITING).await?;
     check_durable(&answer)?;
     let applied = answer.get_i32("n").map_err(|_| strange_answer())?;
     let errors = answer.get_array("writeErrors").into_iter().flatten();
@@ -75,6 +78,14 @@ pub(crate) async fn write(
         Some(&code) => Err(from_code(code)),
     };
     Ok((0..).take(count).map(result).collect())
+}
+
+/// Fails if the user may not create a document. It writes nothing.
+pub(crate) async fn check_creation(server: &Server, key: &LockKey) -> Result<(), BackendError> {
+    let statement = statement(key, None, 0, Draft::new("", None));
+    let update = doc! { "update": &server.url().collection, "updates": [statement] };
+    let command = doc! { "explain": update, "verbosity": "queryPlanner" };
+    server.command(command, WRITING).await.map(drop)
 }
 
 /// The write concern of each command. Anything less can be lost in a failover or a crash.
@@ -116,7 +127,7 @@ async fn find(server: &Server, filter: Document) -> Result<Found, BackendError> 
             let find = target.collection.find(filter).read_concern(level);
             // By default, the first answer has only 101 documents.
             let find = find.batch_size(u32::MAX / 2).max_time(REQUEST_LIMIT);
-            let cursor = find.await.map_err(from_driver)?;
+            let cursor = find.await.map_err(needing("find"))?;
             let found = cursor.map_ok(|document| stored(&document)).try_collect();
             found.await.map_err(from_driver)
         })
@@ -125,7 +136,7 @@ async fn find(server: &Server, filter: Document) -> Result<Found, BackendError> 
 
 /// The primary's time, by the clock of `$$NOW`.
 pub(crate) async fn now(server: &Server) -> Result<Stamp, BackendError> {
-    let hello = server.command(doc! { "hello": 1 }).await?;
+    let hello = server.command(doc! { "hello": 1 }, "hello").await?;
     let time = hello.get_datetime("localTime").ok();
     time.and_then(stamp).ok_or_else(strange_answer)
 }

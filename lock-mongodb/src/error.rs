@@ -28,11 +28,25 @@ pub(crate) fn not_connected(error: BackendError) -> BackendError {
     if error.advice().is_some() {
         return error;
     }
-    error.with_advice(format!("{CHECK_MEMBERS}. A server with TLS needs tls=true"))
+    error.with_advice(format!(
+        "{CHECK_MEMBERS}. Both sides must use TLS, or neither"
+    ))
 }
 
 pub(crate) fn strange_answer() -> BackendError {
     BackendError::unknown("the answer is not that of MongoDB")
+}
+
+/// Like [`from_driver`], for a request that needs the permission for these `actions`.
+pub(crate) fn needing(actions: &'static str) -> impl Fn(Error) -> BackendError {
+    move |error| match &*error.kind {
+        // Atlas has the code 8000.
+        ErrorKind::Command(refusal) if matches!(refusal.code, 13 | 8000) => {
+            let error = BackendError::permanent(format!("the permission for {actions} is missing"));
+            error.with_advice("log in as a user with the role readWrite on the database")
+        }
+        _ => from_driver(error),
+    }
 }
 
 pub(crate) fn from_driver(error: Error) -> BackendError {
@@ -88,12 +102,6 @@ pub(crate) const fn is_not_primary(code: i32) -> bool {
 /// The kind of the error with this code, its text, and advice.
 const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
     match code {
-        // Atlas has the code 8000.
-        13 | 8000 => (
-            Permanent,
-            "the user lacks a permission",
-            "log in as a user with the role readWrite on the database",
-        ),
         18 => (
             Permanent,
             "the login is refused",
@@ -104,12 +112,17 @@ const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
             "the collection's validator refuses the document",
             "remove it with collMod",
         ),
+        13297 => (
+            Permanent,
+            "the database exists with other capital letters",
+            "spell it as on the server",
+        ),
         50 | 64 | 100 | 148 => (Unknown, "no majority has answered in time", CHECK_MEMBERS),
         // A primary that steps down during a command may have applied a part of it.
         _ if is_not_primary(code) => (
             Unknown,
             "the server is not the primary",
-            "name the members of the replica set in the URL, without directConnection",
+            "a replica set needs a majority of its members, and a URL without directConnection",
         ),
         // The server's limits of load refuse a command before it begins.
         462 => (Transient, "the server is overloaded", ""),

@@ -111,11 +111,11 @@ fn address(server: &ServerAddress) -> String {
 }
 
 /// Each command has its own write concern and read concern, and goes to the primary. The size of an
-/// application's pool does not fit the backend's client. The driver would refuse the last two.
+/// application's pool does not fit the backend's client. The driver would refuse the last four.
 fn is_overridden(option: &str) -> bool {
     const OPTIONS: &str = "w journal wtimeoutms readconcernlevel readpreference readpreferencetags \
                            maxstalenessseconds minpoolsize maxpoolsize maxconnecting \
-                           sockettimeoutms compressors";
+                           sockettimeoutms timeoutms compressors uuidrepresentation";
     OPTIONS.split(' ').any(|it| it == option)
 }
 

@@ -20,6 +20,7 @@ fn an_operator_sets_the_store_up_and_finds_and_frees_the_lock_of_a_job() {
     let run = |options: &str| code(on_set(stage.run(options, "echo ran >> log")));
     let (failed, said) = told(on_set(stage.run("--try", "echo ran >> log")));
     assert!(failed != 0 && said.contains("fencelock init"), "{said}");
+    assert!(!said.contains("CREATE TABLE"), "{said}");
     assert_ne!(code(tool("check")), 0);
 
     assert_eq!([code(tool("init")), code(tool("init"))], [0, 0]);

@@ -101,6 +101,27 @@ async fn a_collection_on_which_locks_would_break_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_cleanup_is_added_to_a_collection_of_locks_and_not_to_one_with_other_data() {
+    needs_server!();
+    for has_data in [false, true] {
+        let (url, name) = new_collection();
+        SET.members[0].run("shop", doc! { "create": &name });
+        let guard = locks(&url).await.lock("k").try_acquire().await.unwrap();
+        guard.release().await.unwrap();
+        if has_data {
+            let order = doc! { "delete_after": DateTime::from_millis(0) };
+            SET.members[0].run("shop", doc! { "insert": &name, "documents": [order] });
+        }
+        let backend = MongodbBackend::connect(&url).await.unwrap();
+        let created = backend.create_collection().await;
+        assert_eq!(created.is_err(), has_data, "{created:?}");
+        let findings = backend.diagnose(&LockKey::new("k").unwrap()).await;
+        let lacks_index = findings.iter().any(|it| it.text.contains("TTL index"));
+        assert_eq!(lacks_index, has_data, "{findings:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn names_and_labels_stay_text() {
     needs_server!();
     let (url, collection) = created().await;

@@ -4,12 +4,13 @@ use std::convert::Infallible;
 use std::future::ready;
 
 use lock_core::backend::BackendErrorCause;
-use lock_core::{BackendErrorKind, Locks};
+use lock_core::backend::force::Finding;
+use lock_core::{BackendErrorKind, ForceRelease as _, LockKey, Locks};
 use lock_mongodb::MongodbBackend;
 use lock_testkit::server::{Authority, Directory};
 use mongodb::bson::doc;
 
-use crate::support::{SECOND, SECURE, locks, needs_server, new_name};
+use crate::support::{SECOND, SECURE, SET, locks, needs_server, new_name};
 
 /// The permissions that the guide names.
 const ACTIONS: [&str; 4] = ["find", "insert", "update", "listIndexes"];
@@ -33,14 +34,19 @@ fn url_with(actions: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_attempt_names_a_missing_permission() {
+async fn the_first_attempt_and_the_diagnosis_name_a_missing_permission() {
     needs_server!();
     for missing in ACTIONS {
         let others = Vec::from_iter(ACTIONS.into_iter().filter(|it| *it != missing));
-        let lock = locks(url_with(&others)).await.lock(new_name());
+        let url = url_with(&others);
+        let backend = MongodbBackend::connect(&url).await.unwrap();
+        let findings = backend.diagnose(&LockKey::new("k").unwrap()).await;
+        let names_it = |it: &Finding| it.is_failure() && it.text.contains(missing);
+        assert!(findings.iter().any(names_it), "{findings:?}");
+        let lock = locks(url).await.lock(new_name());
         let error = lock.try_acquire().await.unwrap_err();
         assert!(
-            !error.is_retryable() && error.to_string().contains("readWrite"),
+            !error.is_retryable() && error.to_string().contains(missing),
             "{error}"
         );
     }
@@ -56,6 +62,10 @@ async fn a_wrong_password_and_an_unknown_ca_are_permanent_errors_with_their_caus
     std::fs::write(&other, Authority::new().certificate()).unwrap();
     let (start, _) = url.split_once("&tlsCAFile").unwrap();
     for (url, cause) in [
+        (
+            SET.url().replace("//", "//app:very-wrong@"),
+            BackendErrorCause::Credentials,
+        ),
         (
             url.replace("secret", "very-wrong"),
             BackendErrorCause::Credentials,
