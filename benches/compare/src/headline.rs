@@ -136,7 +136,9 @@ impl Headline {
     fn panels<'a>(&self, outcomes: &'a Outcomes) -> Vec<plot::Panel<'a>> {
         let panel = |(workload, heading): &(&'static str, &'static str)| {
             let outcome = outcomes.get(workload)?;
-            let ours = outcome.names().find(|it| it.starts_with("fencelock "))?;
+            // The baseline of a workload may be fencelock on another store.
+            let ours = format!("fencelock ({}", workload.split('-').next()?);
+            let ours = outcome.names().find(|it| it.starts_with(&ours))?;
             let is_shown = |name: &&str| {
                 let is_variant = name.starts_with("fencelock ") && *name != ours;
                 let is_control =
