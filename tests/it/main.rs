@@ -32,6 +32,8 @@ mod once;
 mod quorum;
 mod readme;
 mod recipes;
+#[cfg(all(feature = "files", unix))]
+mod service;
 #[cfg(all(feature = "redis", unix))]
 mod shop;
 mod spawned;

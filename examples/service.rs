@@ -1,0 +1,138 @@
+//! A web shop with a lock for each order, a leader's loop, a daily job and a graceful stop:
+//! `cargo run --features files --example service`. `LOCK_URL` names the store, and `ADDRESS` the
+//! address to listen on.
+#![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
+
+use std::{env, error::Error, time::Duration};
+
+use axum::extract::{Path, State};
+use axum::{Router, http::StatusCode, routing::post};
+use fencelock::{FencingToken, FileBackend, LockError, Locks, Per, Term};
+use tokio::{net::TcpListener, signal, sync::watch};
+
+/// Becomes `true` when the service should stop.
+type Stop = watch::Receiver<bool>;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    run(connect().await?).await
+}
+
+/// Connects to the store of `LOCK_URL`. Without that variable, the locks are in files.
+pub async fn connect() -> Result<Locks, Box<dyn Error>> {
+    let locks = match env::var("LOCK_URL") {
+        Err(env::VarError::NotPresent) => {
+            let directory = env::temp_dir().join("shop-locks");
+            eprintln!("LOCK_URL is not set: using {directory:?}, for this machine only");
+            Locks::new(FileBackend::open(directory).await?)
+        }
+        url => fencelock::connect(url?).await?,
+    };
+    Ok(locks.with_prefix("shop:").with_process_label())
+}
+
+/// Runs the three parts until a signal arrives, and then stops gracefully.
+pub async fn run(locks: Locks) -> Result<(), Box<dyn Error>> {
+    let (sender, stop) = watch::channel(false);
+    tokio::spawn(async move {
+        stop_signal().await;
+        sender.send(true)
+    });
+    // Each part returns after the signal. An error in one of them ends the other two.
+    let result = tokio::try_join!(
+        serve(&locks, stop.clone()),
+        lead(&locks, stop.clone()),
+        report(&locks, stop.clone()),
+    );
+
+    locks.drain(Duration::from_secs(20)).await; // waits for the work of `guard.spawn`
+    locks.shutdown().await; // releases every lock that is still held
+    result?;
+    Ok(())
+}
+
+async fn serve(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
+    let address = env::var("ADDRESS").unwrap_or("127.0.0.1:3000".to_owned());
+    let listener = TcpListener::bind(address).await?;
+    println!("listening on {}", listener.local_addr()?);
+    let app = Router::new()
+        .route("/orders/{order}/payment", post(pay))
+        .with_state(locks.clone());
+    axum::serve(listener, app)
+        .with_graceful_shutdown(stopped(stop))
+        .await?;
+    Ok(())
+}
+
+/// A lock for each order.
+async fn pay(State(locks): State<Locks>, Path(order): Path<u64>) -> StatusCode {
+    let guard = match locks.lock(("order", order)).try_acquire().await {
+        Ok(guard) => guard,
+        Err(LockError::Busy { .. }) => return StatusCode::CONFLICT,
+        Err(_) => return StatusCode::SERVICE_UNAVAILABLE,
+    };
+    // axum drops this handler if the client disconnects. The spawned task finishes the payment.
+    let payment = guard.spawn(async move |guard| charge(order, guard.fencing_token()).await);
+    match payment.await {
+        Ok(()) => StatusCode::OK,
+        Err(_lost) => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// A leader's loop.
+async fn lead(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
+    let election = locks.election("outbox");
+    tokio::select! {
+        result = election.run(async |term| send_outbox(term).await) => result?,
+        () = stopped(stop) => {} // drops the other future, so a leader resigns
+    }
+    Ok(())
+}
+
+/// A repeated job.
+async fn report(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
+    let daily = locks.lock("report").once_per(Per::Day);
+    daily
+        .repeat(stopped(stop), async |guard| {
+            send_report(guard.period().name()).await
+        })
+        .await?;
+    Ok(())
+}
+
+async fn stopped(mut stop: Stop) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}
+
+/// Ready after Ctrl-C or SIGTERM, which systemd and Kubernetes send.
+async fn stop_signal() {
+    #[cfg(unix)]
+    if let Ok(mut term) = signal::unix::signal(signal::unix::SignalKind::terminate()) {
+        tokio::select! {
+            _ = signal::ctrl_c() => return,
+            _ = term.recv() => return,
+        }
+    }
+    let _ = signal::ctrl_c().await;
+}
+
+// The work of the shop. Replace these three functions with your own.
+
+async fn charge(order: u64, token: Option<FencingToken>) {
+    println!("charging order {order} with the token {token:?}");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    println!("charged order {order}");
+}
+
+async fn send_outbox(term: Term) {
+    loop {
+        println!("sending the outbox with the token {}", term.token());
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+async fn send_report(day: &str) -> std::io::Result<()> {
+    println!("sending the report for {day}");
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    Ok(())
+}
