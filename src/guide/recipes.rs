@@ -151,6 +151,39 @@
 #![cfg_attr(not(feature = "postgres-sqlx-0_9"), doc = "```ignore")]
 #![doc = include_str!("../../examples/bank.rs")]
 #![doc = "```"]
+//!
+//! # A whole service
+//!
+//! [One whole service](crate::guide::service) explains this program and the four files after it.
+//!
+#![cfg_attr(feature = "files", doc = "```no_run")]
+#![cfg_attr(not(feature = "files"), doc = "```ignore")]
+#![doc = include_str!("../../examples/service.rs")]
+#![doc = "```"]
+//!
+//! ## A systemd unit
+//!
+#![doc = "```ini"]
+#![doc = include_str!("../../examples/service/shop.service")]
+#![doc = "```"]
+//!
+//! ## A Dockerfile
+//!
+#![doc = "```dockerfile"]
+#![doc = include_str!("../../examples/service/Dockerfile")]
+#![doc = "```"]
+//!
+//! ## A Kubernetes Deployment
+//!
+#![doc = "```yaml"]
+#![doc = include_str!("../../examples/service/kubernetes.yaml")]
+#![doc = "```"]
+//!
+//! ## A crontab line
+//!
+#![doc = "```text"]
+#![doc = include_str!("../../examples/service/crontab")]
+#![doc = "```"]
 
 // For the links above.
 use crate::*;
