@@ -85,6 +85,19 @@
 #![doc = include_str!("../../examples/refresh.rs")]
 #![doc = "```"]
 //!
+//! # Single flight: load a missing value once
+//!
+//! When a cache entry is missing, all its callers would load it at the same time: a cache stampede.
+//! Here one caller loads the value. The others wait for the same lock as
+//! [readers](crate::guide::read_write_locks), so they all continue together when the load ends.
+//!
+//! If the load fails, only its caller gets the error. The others then try one after the other,
+//! until one of them succeeds or their wait of 30 s ends.
+//!
+#![doc = "```no_run"]
+#![doc = include_str!("../../examples/single_flight.rs")]
+#![doc = "```"]
+//!
 //! # Many readers and one writer
 //!
 #![doc = "```no_run"]
@@ -99,6 +112,27 @@
 #![doc = include_str!("../../examples/exports.rs")]
 #![doc = "```"]
 //!
+//! # Spread shards over the live workers
+//!
+//! Each shard is a lock, so it never has two workers. Two
+//! [shared locks](crate::guide::read_write_locks) balance the shards without a coordinator:
+//!
+//! - Each worker holds `members`. The number of its holders is the number of live workers, and a
+//!   worker keeps at most its share of the shards, rounded up.
+//! - A worker that has less than its share, rounded down, holds `hungry`. Meanwhile the others keep
+//!   only that smaller share. Without this rule, 16 shards on 7 workers could stay at
+//!   3, 3, 3, 3, 3, 1 and 0.
+//!
+//! A new worker gets its shards within a few rounds. The shards of a dead worker move after the
+//! ttl. In each round, a worker reads two locks, and may make an attempt for each shard.
+//!
+//! **Warning:** When a shard moves, its task is cancelled at any `.await`. Keep its progress where
+//! the next worker finds it.
+//!
+#![doc = "```no_run"]
+#![doc = include_str!("../../examples/shards.rs")]
+#![doc = "```"]
+//!
 //! # Keep the order of jobs
 //!
 //! Several processes get jobs, for example from a message queue, and those of one account must run
@@ -110,6 +144,16 @@
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/in_order.rs")]
+#![doc = "```"]
+//!
+//! # Jobs and several locks in blocking code
+//!
+//! The module `blocking` has single locks. For a job or a set of locks, call the async API through
+//! `Runtime::block_on`. The guards are renewed in the background while the thread computes or
+//! sleeps.
+//!
+#![doc = "```no_run"]
+#![doc = include_str!("../../examples/blocking_code.rs")]
 #![doc = "```"]
 //!
 //! # Commit a transaction inside the lock
@@ -142,6 +186,18 @@
 //!
 //! If the locks are in the same PostgreSQL database, the transaction can also check the lock, and
 //! fails if it is lost. The example `account` shows it with two processes.
+//!
+//! # Beside your own connection pool
+//!
+//! Give the locks connections of their own. If a renewal had to wait for the application's pool, an
+//! exhausted pool would cost you the locks.
+//!
+//! | The application uses | Create the locks with |
+//! |---|---|
+//! | sqlx on PostgreSQL | `PostgresBackend::from_sqlx(&pool)`, as in the next recipe. It takes the pool's settings, and opens its own connections |
+//! | sea-orm on PostgreSQL | the URL. `from_sqlx` with its inner pool needs the same version of sqlx, and is untested |
+//! | diesel, bb8, deadpool-redis or redis 0.x | the same URL, passed to [`connect`](crate::connect()). The versions of your clients do not matter |
+//! | SQLite | a `file://` URL of a local directory, for the processes of one machine |
 //!
 //! # A service on sqlx, with a checked transaction
 //!

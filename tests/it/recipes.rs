@@ -17,6 +17,10 @@ use axum::http::header::RETRY_AFTER;
 use fencelock::{Locks, MemoryBackend, Per, Period};
 use tokio::time::sleep;
 
+mod blocking_code;
+mod shards;
+mod single_flight;
+
 #[path = "../../examples/exports.rs"]
 mod exports;
 #[path = "../../examples/in_order.rs"]
