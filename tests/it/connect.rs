@@ -74,7 +74,7 @@ fn an_empty_url_is_an_error() {
 
 #[test]
 fn an_unknown_scheme_lists_those_of_this_build() {
-    for url in ["mongodb://localhost", "localhost:6379"] {
+    for url in ["gopher://localhost", "localhost:6379"] {
         let said = refusal(Connector::new(url));
         for scheme in ["redis://", "fred+redis://", "postgres://", "memory://"] {
             assert!(said.contains(scheme), "{said}");

@@ -194,7 +194,7 @@ fn a_url_may_come_from_a_file_that_an_editor_has_saved() {
     assert_eq!(status(&saved).stdout, b"free\n");
     for (url, advice) in [
         (" ", "the store's URL is missing"),
-        ("mongodb://localhost", "the scheme is unknown: use redis://"),
+        ("gopher://localhost", "the scheme is unknown: use redis://"),
         ("memory://", "do not exclude other processes"),
     ] {
         let refused = status(url);
