@@ -83,7 +83,7 @@ fn a_new_project_connects_to_mongodb_and_redis_over_tls() {
         #[tokio::main]
         async fn main() -> Result<(), Box<dyn std::error::Error>> {
             for url in std::env::args().skip(1) {
-                let store = fencelock::connect(&url).await?;
+                let store = fencelock::Connector::new(url).connect().await?;
                 store.set_up().await?;
                 store.locks().run("job", async |_| println!("locked")).await?;
             }
