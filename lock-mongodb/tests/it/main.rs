@@ -9,6 +9,7 @@
 
 mod collection;
 mod conformance;
+mod crowd;
 mod deployment;
 mod failover;
 mod requests;

@@ -22,7 +22,8 @@ fn the_urls_of_applications_name_hosts_a_database_and_a_collection() {
             "a:1,b:2/shop.fencelock",
         ),
         (
-            "mongodb://[::1]:1/shop?w=0&socketTimeoutMS=5&minPoolSize=100&compressors=zstd&timeoutMS=5",
+            "mongodb://[::1]:1/shop?w=0&socketTimeoutMS=5&minPoolSize=100\
+             &compressors=zstd&timeoutMS=5",
             "[::1]:1/shop.fencelock",
         ),
         (
