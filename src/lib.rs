@@ -26,9 +26,12 @@
 //!
 //! # Where to look
 //!
+//! In your first hour, read [how it works](guide::how_it_works),
+//! [which call to use](guide::which_call), [one whole service](guide::service) and
+//! [production](guide::production), in this order.
+//!
 //! | Page | Content |
 //! |---|---|
-//! | the first hour | [how it works](guide::how_it_works), [which call to use](guide::which_call), [one whole service](guide::service) and [production](guide::production), in this order |
 //! | [`guide`] | [leader election](guide::leader_election), [scheduled jobs](guide::scheduled_jobs), [read-write locks and semaphores](guide::read_write_locks), [fairness](guide::fairness), [timeouts](guide::timeouts), [stores](guide::stores) and more |
 //! | [`connect()`], [`Connector`] | the store of a URL |
 //! | [`Locks`], [`DistributedLock`], [`LockGuard`] | the API: where locks come from, how they are taken, what a holder can do |

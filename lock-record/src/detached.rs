@@ -1,4 +1,4 @@
-//! Requests over a client library whose futures must not be dropped.
+//! Requests over a client library that does not allow its futures to be dropped.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -23,7 +23,8 @@
 //! | `adapter/clock.rs` | samples of the store's clock |
 //! | `adapter/cache.rs` | the last view of each key |
 //! | `renewals.rs` | a batch of renewals, as single requests |
-//! | `detached.rs`, `feed.rs` | requests that outlast their callers, and wake-ups from a stream of changes |
+//! | `detached.rs` | requests that outlast their callers |
+//! | `feed.rs` | wake-ups from a stream of changes |
 //! | `check.rs` | the check of a store |
 //! | `kit/` | names, URLs and requests, for the stores that speak HTTP |
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]

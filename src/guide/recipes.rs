@@ -192,12 +192,13 @@
 //! Give the locks connections of their own. If a renewal had to wait for the application's pool, an
 //! exhausted pool would cost you the locks.
 //!
-//! | The application uses | Create the locks with |
-//! |---|---|
-//! | sqlx on PostgreSQL | `PostgresBackend::from_sqlx(&pool)`, as in the next recipe. It takes the pool's settings, and opens its own connections |
-//! | sea-orm on PostgreSQL | the URL. `from_sqlx` with its inner pool needs the same version of sqlx, and is untested |
-//! | diesel, bb8, deadpool-redis or redis 0.x | the same URL, passed to [`connect`](crate::connect()). The versions of your clients do not matter |
-//! | SQLite | a `file://` URL of a local directory, for the processes of one machine |
+//! - **sqlx on PostgreSQL:** use `PostgresBackend::from_sqlx(&pool)`, as in the next recipe. It
+//!   takes the pool's settings, and opens its own connections.
+//! - **sea-orm on PostgreSQL:** pass the URL. `from_sqlx` with its inner pool needs the same
+//!   version of sqlx, and is untested.
+//! - **diesel, bb8, deadpool-redis or redis 0.x:** pass the same URL to
+//!   [`connect`](crate::connect()). The versions of your clients do not matter.
+//! - **SQLite:** use a `file://` URL of a local directory, for the processes of one machine.
 //!
 //! # A service on sqlx, with a checked transaction
 //!
