@@ -18,6 +18,15 @@ use crate::locks::{Store, longest};
 ///
 /// The [`guide`](crate::guide) describes URLs, the permissions of the user, and what a new leader
 /// of etcd does to a lock.
+///
+/// ```
+/// # use lock_etcd::{EtcdBackend, lock_core::Locks};
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let locks = Locks::new(EtcdBackend::connect("etcd://localhost:2379/locks/").await?);
+/// let guard = locks.lock("report").acquire().await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct EtcdBackend {
     pub(crate) store: Arc<Store>,
@@ -35,6 +44,15 @@ impl EtcdBackend {
     /// # Cancel safety
     ///
     /// Nothing is lost but the connection.
+    ///
+    /// ```
+    /// # use lock_etcd::{EtcdBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = EtcdBackend::connect("etcd://a:2379,b:2379,c:2379/locks/").await?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, BackendError> {
         Self::builder(url).connect().await
     }
@@ -45,6 +63,15 @@ impl EtcdBackend {
     /// # Errors
     ///
     /// If the URL is invalid, or a certificate that it names cannot be read.
+    ///
+    /// ```
+    /// # use lock_etcd::{EtcdBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = EtcdBackend::connect_lazy("etcd://localhost:2379/locks/")?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn connect_lazy(url: impl AsRef<str>) -> Result<Self, BackendError> {
         Self::builder(url).connect_lazy()
     }

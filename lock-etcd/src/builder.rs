@@ -25,6 +25,17 @@ pub struct EtcdBackendBuilder {
 
 impl EtcdBackend {
     /// Settings for the cluster at `url`: see [`connect`](Self::connect).
+    ///
+    /// ```
+    /// # use lock_etcd::EtcdBackend;
+    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> { todo!() }
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = EtcdBackend::builder("etcd://localhost:2379/locks/")
+    ///     .with_credentials(read_user_and_password)
+    ///     .connect()
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder(url: impl AsRef<str>) -> EtcdBackendBuilder {
         EtcdBackendBuilder {
             url: url.as_ref().to_owned(),

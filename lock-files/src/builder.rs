@@ -28,6 +28,15 @@ impl FileBackend {
     /// # Cancel safety
     ///
     /// The directory may or may not have been created.
+    ///
+    /// ```
+    /// # use lock_files::{FileBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = FileBackend::open("/var/lib/shop/locks").await?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn open(directory: impl AsRef<Path>) -> Result<Self, BackendError> {
         // Errors name the directory, and the URL of another store may have a password.
         if directory.as_ref().to_string_lossy().contains("://") {
@@ -44,6 +53,15 @@ impl FileBackend {
     }
 
     /// Settings for the directory of a URL: `file:///directory[?allow_network=true]`.
+    ///
+    /// ```
+    /// # use lock_files::{FileBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = FileBackend::builder("file:///var/lib/shop/locks").connect().await?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder(url: impl AsRef<str>) -> FileBackendBuilder {
         let target = url::parse(url.as_ref());
         FileBackendBuilder { target }

@@ -96,6 +96,16 @@ impl FredBackend {
     ///
     /// [`Invalid`](BackendErrorKind::Invalid) for a client without a reconnect policy, because it
     /// would stop working when it loses its connection. A cluster's client does not need one.
+    ///
+    /// ```
+    /// # use lock_fred::{FredBackend, lock_core::Locks};
+    /// # use lock_fred::fred::prelude::{Builder, ClientLike, Config};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = Builder::from_config(Config::from_url("redis://127.0.0.1:6379")?).build()?;
+    /// client.init().await?;
+    /// let locks = Locks::new(FredBackend::from_client(client)?);
+    /// # Ok(()) }
+    /// ```
     pub fn from_client(client: Client) -> Result<Self, BackendError> {
         Self::from_clients(std::slice::from_ref(&client))
     }
@@ -106,6 +116,16 @@ impl FredBackend {
     ///
     /// As [`from_client`](Self::from_client), and [`Invalid`](BackendErrorKind::Invalid) for an
     /// empty pool.
+    ///
+    /// ```
+    /// # use lock_fred::{FredBackend, lock_core::Locks};
+    /// # use lock_fred::fred::prelude::{Builder, ClientLike, Config};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let pool = Builder::from_config(Config::from_url("redis://127.0.0.1:6379")?).build_pool(4)?;
+    /// pool.init().await?;
+    /// let locks = Locks::new(FredBackend::from_pool(&pool)?);
+    /// # Ok(()) }
+    /// ```
     pub fn from_pool(pool: &Pool) -> Result<Self, BackendError> {
         Self::from_clients(pool.clients())
     }

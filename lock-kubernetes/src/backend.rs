@@ -16,6 +16,17 @@ use crate::store::Leases;
 use crate::turns::Turns;
 
 /// Locks on the Leases of one namespace. See the [guide](crate::guide).
+///
+/// ```
+/// # use lock_kubernetes::{KubernetesBackend, lock_core::Locks};
+/// # async fn doc(client: kube::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let backend = KubernetesBackend::new("shop", client, |client, request| async move {
+///     client.send(request.map(Into::into)).await
+/// })?;
+/// let locks = Locks::new(backend);
+/// let guard = locks.lock("report").acquire().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct KubernetesBackend(pub(crate) RecordBackend<Leases>);
 

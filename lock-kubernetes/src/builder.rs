@@ -19,6 +19,15 @@ pub struct KubernetesBackendBuilder {
 
 impl KubernetesBackend {
     /// Settings for a URL: `kubernetes://[namespace][?context=..&kubeconfig=..&margin=..]`.
+    ///
+    /// ```
+    /// # use lock_kubernetes::{KubernetesBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = KubernetesBackend::builder("kubernetes://shop").connect().await?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder(url: impl AsRef<str>) -> KubernetesBackendBuilder {
         let url = Url::parse(url.as_ref(), &["context", "kubeconfig"]);
         KubernetesBackendBuilder { url }

@@ -34,6 +34,16 @@ use crate::store::Store;
 /// memory is limited to about twice the largest number of locks that were held at the same time.
 ///
 /// Methods with a `key: &str` are for tests. They need the whole key, prefix included.
+///
+/// ```
+/// # use lock_memory::{MemoryBackend, lock_core::Locks};
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let backend = MemoryBackend::new();
+/// let (first, second) = (Locks::new(backend.client()), Locks::new(backend.client()));
+/// let guard = first.lock("report").acquire().await?;
+/// assert!(second.lock("report").try_acquire().await.is_err_and(|error| error.is_busy()));
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Default)]
 pub struct MemoryBackend {
     pub(crate) store: Arc<Store>,
@@ -42,6 +52,15 @@ pub struct MemoryBackend {
 
 impl MemoryBackend {
     /// Creates a new, empty store.
+    ///
+    /// ```
+    /// # use lock_memory::{MemoryBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let locks = Locks::new(MemoryBackend::new());
+    /// let guard = locks.lock("report").acquire().await?;
+    /// assert!(guard.is_held());
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn new() -> Self {
         Self::default()

@@ -14,6 +14,15 @@ use crate::store::Store;
 use crate::url::Url;
 
 /// A lock backend on MongoDB: see the [`guide`](crate::guide).
+///
+/// ```
+/// # use lock_mongodb::{MongodbBackend, lock_core::Locks};
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let backend = MongodbBackend::connect("mongodb://localhost/shop").await?;
+/// backend.create_collection().await?;
+/// let guard = Locks::new(backend).lock("report").acquire().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct MongodbBackend(RecordBackend<Store>);
 
@@ -30,11 +39,31 @@ impl MongodbBackend {
     /// # Cancel safety
     ///
     /// Nothing is lost but the connection.
+    ///
+    /// ```
+    /// # use lock_mongodb::{MongodbBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = MongodbBackend::connect("mongodb://app:password@localhost/shop").await?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, BackendError> {
         Self::builder(url).connect().await
     }
 
     /// Settings for the deployment at `url`.
+    ///
+    /// ```
+    /// # use lock_mongodb::MongodbBackend;
+    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> { todo!() }
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = MongodbBackend::builder("mongodb://localhost/shop")
+    ///     .with_credentials(read_user_and_password)
+    ///     .connect()
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder(url: impl AsRef<str>) -> MongodbBackendBuilder {
         MongodbBackendBuilder {
             url: url.as_ref().to_owned(),

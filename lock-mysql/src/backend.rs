@@ -21,6 +21,15 @@ use crate::url::{Mode, Url};
 
 /// A lock backend on MySQL or MariaDB: see the [`guide`](crate::guide). Clones share their
 /// connections.
+///
+/// ```
+/// # use lock_mysql::{MysqlBackend, lock_core::Locks};
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let backend = MysqlBackend::connect("mysql://app@localhost/shop").await?;
+/// backend.create_table().await?;
+/// let guard = Locks::new(backend).lock("report").acquire().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct MysqlBackend(pub(crate) OrderedRecords);
 
@@ -40,11 +49,31 @@ impl MysqlBackend {
     /// # Cancel safety
     ///
     /// Nothing is lost but the connection.
+    ///
+    /// ```
+    /// # use lock_mysql::{MysqlBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = MysqlBackend::connect("mysql://app:password@localhost/shop").await?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, BackendError> {
         Self::builder(url).connect().await
     }
 
     /// Settings for the database at `url`.
+    ///
+    /// ```
+    /// # use lock_mysql::MysqlBackend;
+    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> { todo!() }
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = MysqlBackend::builder("mysql://app@localhost/shop")
+    ///     .with_credentials(read_user_and_password)
+    ///     .connect()
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder(url: impl AsRef<str>) -> MysqlBackendBuilder {
         MysqlBackendBuilder {
             url: url.as_ref().to_owned(),

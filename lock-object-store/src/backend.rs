@@ -12,6 +12,17 @@ use crate::folder::Folder;
 use crate::store::Objects;
 
 /// Locks in one folder of an object store. See the [guide](crate::guide).
+///
+/// ```
+/// # use std::sync::Arc;
+/// # use lock_object_store::{ObjectStoreBackend, lock_core::Locks};
+/// # use lock_object_store::object_store::ObjectStore;
+/// # async fn doc(bucket: Arc<dyn ObjectStore>) -> Result<(), Box<dyn std::error::Error>> {
+/// let backend = ObjectStoreBackend::open(bucket, "locks").await?;
+/// let locks = Locks::new(backend);
+/// let guard = locks.lock("report").acquire().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct ObjectStoreBackend(pub(crate) RecordBackend<Objects>);
 

@@ -21,6 +21,15 @@ pub struct ObjectStoreBackendBuilder {
 impl ObjectStoreBackend {
     /// Settings for a URL: `s3://bucket/folder`, `gs://bucket/folder` or `az://container/folder`.
     /// The [guide](crate::guide) has their options and variables.
+    ///
+    /// ```
+    /// # use lock_object_store::{ObjectStoreBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = ObjectStoreBackend::builder("s3://shop/locks").connect().await?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder(url: impl AsRef<str>) -> ObjectStoreBackendBuilder {
         ObjectStoreBackendBuilder {
             url: Url::parse(url.as_ref(), &["endpoint", "region", "account"]),

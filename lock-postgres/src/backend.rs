@@ -24,6 +24,15 @@ use crate::{table, url};
 /// Create its table first: run [`TABLE`](Self::TABLE) and [`MIGRATION`](Self::MIGRATION) in your
 /// migrations, or call [`migrate`](Self::migrate). The [`guide`](crate::guide) describes the
 /// permissions of the user, poolers and failover.
+///
+/// ```
+/// # use lock_postgres::{PostgresBackend, lock_core::Locks};
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let backend = PostgresBackend::connect("postgres://app@localhost/shop").await?;
+/// backend.migrate().await?;
+/// let guard = Locks::new(backend).lock("report").acquire().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
@@ -85,6 +94,15 @@ impl PostgresBackend {
     /// # Cancel safety
     ///
     /// Nothing is lost but the connection.
+    ///
+    /// ```
+    /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = PostgresBackend::connect("postgres://app:password@localhost/shop").await?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, BackendError> {
         Self::builder(url).connect().await
     }
@@ -95,6 +113,15 @@ impl PostgresBackend {
     /// # Errors
     ///
     /// If the URL is invalid.
+    ///
+    /// ```
+    /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = PostgresBackend::connect_lazy("postgres://app@localhost/shop")?;
+    /// let locks = Locks::new(backend);
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn connect_lazy(url: impl AsRef<str>) -> Result<Self, BackendError> {
         Self::builder(url).connect_lazy()
     }
@@ -108,6 +135,16 @@ impl PostgresBackend {
     /// # Errors
     ///
     /// If the system has no thread left.
+    ///
+    /// ```
+    /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
+    /// # use lock_postgres::tokio_postgres::{Config, NoTls};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut config = Config::new();
+    /// config.host("localhost").user("app").dbname("shop");
+    /// let locks = Locks::new(PostgresBackend::from_config(config, NoTls)?);
+    /// # Ok(()) }
+    /// ```
     pub fn from_config<T>(config: Config, tls: T) -> Result<Self, BackendError>
     where
         T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
@@ -147,6 +184,17 @@ impl PostgresBackend {
     /// [`with_listener`](Self::with_listener). Locks are renewed only while the application does
     /// not block the runtime of the connection. A long list of locks delays all other requests of
     /// this client until it is read or dropped.
+    ///
+    /// ```
+    /// # use std::sync::Arc;
+    /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
+    /// # use lock_postgres::tokio_postgres::{self, NoTls};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let (client, connection) = tokio_postgres::connect("host=localhost user=app", NoTls).await?;
+    /// tokio::spawn(connection);
+    /// let locks = Locks::new(PostgresBackend::from_client(Arc::new(client)));
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn from_client(client: Arc<Client>) -> Self {
         let transport = Transport::Borrowed(Borrowed::Client(client));
@@ -161,6 +209,17 @@ impl PostgresBackend {
     ///
     /// **Warning:** renewals wait for a connection of the pool. If the application keeps all of
     /// them for a ttl, its locks are lost.
+    ///
+    /// ```
+    /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
+    /// # use lock_postgres::deadpool_postgres::Pool;
+    /// # async fn doc(pool: Pool) -> Result<(), Box<dyn std::error::Error>> {
+    /// // The listener wakes waiters, which would poll otherwise.
+    /// let backend = PostgresBackend::from_pool(pool.clone())
+    ///     .with_listener("postgres://app@localhost/shop")?;
+    /// let locks = Locks::new(backend);
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "deadpool")]
     #[must_use]
     pub fn from_pool(pool: deadpool_postgres::Pool) -> Self {

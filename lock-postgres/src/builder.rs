@@ -20,6 +20,17 @@ pub struct PostgresBackendBuilder {
 
 impl PostgresBackend {
     /// Settings for the database at `url`: see [`connect`](Self::connect).
+    ///
+    /// ```
+    /// # use lock_postgres::PostgresBackend;
+    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> { todo!() }
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let backend = PostgresBackend::builder("postgres://app@localhost/shop")
+    ///     .with_credentials(read_user_and_password)
+    ///     .connect()
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder(url: impl AsRef<str>) -> PostgresBackendBuilder {
         PostgresBackendBuilder {
             url: url.as_ref().to_owned(),

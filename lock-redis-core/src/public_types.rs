@@ -18,6 +18,17 @@ macro_rules! public_types {
         ///
         /// Clones share their connections. Each tokio runtime gets connections of its own, so a
         /// backend can be kept in a `static` and used by several runtimes.
+        ///
+        /// ```
+        #[doc = concat!("# use ", $crate_name, "::lock_core::Locks;")]
+        #[doc = concat!("# use ", $crate_name, "::", stringify!($Backend), ";")]
+        /// # async fn doc(url: &str) -> Result<(), Box<dyn std::error::Error>> {
+        #[doc = concat!("let backend = ", stringify!($Backend), "::connect(url).await?;")]
+        /// let locks = Locks::new(backend);
+        /// let guard = locks.lock("report").acquire().await?;
+        /// guard.release().await?;
+        /// # Ok(()) }
+        /// ```
         #[derive(Clone)]
         pub struct $Backend($crate::Backend<$client>);
 
@@ -64,11 +75,33 @@ macro_rules! public_types {
             /// # Cancel safety
             ///
             /// Dropping the future leaves nothing behind.
+            ///
+            /// ```
+            #[doc = concat!("# use ", $crate_name, "::lock_core::Locks;")]
+            #[doc = concat!("# use ", $crate_name, "::", stringify!($Backend), ";")]
+            /// # async fn doc(url: &str) -> Result<(), Box<dyn std::error::Error>> {
+            #[doc = concat!("let backend = ", stringify!($Backend), "::connect(url).await?;")]
+            /// let locks = Locks::new(backend);
+            /// let guard = locks.lock("report").acquire().await?;
+            /// # Ok(()) }
+            /// ```
             pub async fn connect(url: impl AsRef<str>) -> Result<Self, ::lock_core::BackendError> {
                 Self::builder(url).connect().await
             }
 
             /// Returns a builder with settings for [`connect`](Self::connect).
+            ///
+            /// ```
+            #[doc = concat!("# use ", $crate_name, "::lock_core::Locks;")]
+            #[doc = concat!("# use ", $crate_name, "::", stringify!($Backend), ";")]
+            /// # async fn doc(url: &str) -> Result<(), Box<dyn std::error::Error>> {
+            #[doc = concat!("let backend = ", stringify!($Backend), "::builder(url)")]
+            ///     .with_replicas(1)
+            ///     .connect()
+            ///     .await?;
+            /// let locks = Locks::new(backend);
+            /// # Ok(()) }
+            /// ```
             pub fn builder(url: impl AsRef<str>) -> $Builder {
                 let url = url.as_ref().to_owned();
                 $Builder($crate::Builder::new($crate::Servers::Server(url)))

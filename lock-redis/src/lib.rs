@@ -57,6 +57,16 @@ use {RedisBackend as Backend, RedisBackendBuilder as Builder};
 impl RedisBackend {
     /// Opens its own connections with the settings of a client, such as TLS certificates. It
     /// connects at the first call.
+    ///
+    /// ```
+    /// # use lock_redis::{RedisBackend, lock_core::Locks};
+    /// # use lock_redis::redis;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = redis::Client::open("redis://127.0.0.1:6379")?;
+    /// let locks = Locks::new(RedisBackend::from_client(client));
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn from_client(client: redis::Client) -> Self {
         let server = lock_redis_core::Deployment::from_endpoint(client::endpoint(&client));
@@ -75,6 +85,16 @@ impl RedisBackend {
     /// 500 ms by default. If the server answers more slowly, each renewal fails and all locks are
     /// lost. Create the manager with `ConnectionManagerConfig::set_response_timeout(None)`: each
     /// operation on a lock has a timeout of its own.
+    ///
+    /// ```
+    /// # use lock_redis::{RedisBackend, lock_core::Locks};
+    /// # use lock_redis::redis::{self, aio::ConnectionManager};
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = redis::Client::open("redis://127.0.0.1:6379")?;
+    /// let manager = ConnectionManager::new(client).await?;
+    /// let locks = Locks::new(RedisBackend::from_manager(manager));
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn from_manager(manager: ConnectionManager) -> Self {
         // A manager never sends a request twice.
@@ -92,6 +112,16 @@ impl RedisBackend {
     ///
     /// **Warning:** The connection's response timeout applies, as with `from_manager`. Create the
     /// connection with `AsyncConnectionConfig::set_response_timeout(None)`.
+    ///
+    /// ```
+    /// # use lock_redis::{RedisBackend, lock_core::Locks};
+    /// # use lock_redis::redis;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = redis::Client::open("redis://127.0.0.1:6379")?;
+    /// let connection = client.get_multiplexed_async_connection().await?;
+    /// let locks = Locks::new(RedisBackend::from_connection(connection));
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn from_connection(
         connection: impl ConnectionLike + Clone + Send + Sync + 'static,

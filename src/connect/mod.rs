@@ -90,6 +90,15 @@ impl Connector {
 
     /// For a list of URLs, such as the arguments of a command. Each item is read as by
     /// [`new`](Self::new).
+    ///
+    /// ```
+    /// # use fencelock::Connector;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let urls = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"];
+    /// // Several URLs make a quorum.
+    /// let locks = Connector::from_urls(urls).connect().await?.locks();
+    /// # Ok(()) }
+    /// ```
     pub fn from_urls(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let urls = urls.into_iter().flat_map(|text| urls::split(text.as_ref()));
         Self {
@@ -164,6 +173,15 @@ impl Connector {
     /// # Cancel safety
     ///
     /// Dropping the future leaves nothing behind.
+    ///
+    /// ```
+    /// # use fencelock::Connector;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let connector = Connector::new(std::env::var("LOCK_URL")?).for_several_processes();
+    /// let store = connector.connect().await?;
+    /// let locks = store.locks();
+    /// # Ok(()) }
+    /// ```
     pub async fn connect(self) -> Result<Store, BackendError> {
         let targets = self.targets()?;
         if let [target] = targets.as_slice() {
@@ -182,6 +200,15 @@ impl Connector {
     /// # Errors
     ///
     /// Those of [`connect`] that concern the URL.
+    ///
+    /// ```
+    /// # use fencelock::Connector;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let locks = Connector::new("redis://127.0.0.1:6379").connect_lazy()?.locks();
+    /// // The first request opens the connection.
+    /// let guard = locks.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn connect_lazy(self) -> Result<Store, BackendError> {
         Store::new(open_lazily(&self.targets()?)?)
     }

@@ -10,6 +10,15 @@ use super::kind::Member;
 
 /// The store of a URL, or a quorum of several. Created by [`Connector`](super::Connector). Clones
 /// share their connections.
+///
+/// ```
+/// # use fencelock::Connector;
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let store = Connector::new("postgres://app@localhost/shop").connect().await?;
+/// store.set_up().await?;
+/// let guard = store.locks().lock("report").acquire().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Store {
     members: Vec<Member>,
@@ -93,6 +102,15 @@ impl Store {
     /// # Cancel safety
     ///
     /// Each store may or may not have been set up. You may call it again.
+    ///
+    /// ```
+    /// # use fencelock::Connector;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let store = Connector::new("postgres://app@localhost/shop").connect().await?;
+    /// store.set_up().await?; // creates the table if it is missing
+    /// let locks = store.locks();
+    /// # Ok(()) }
+    /// ```
     pub async fn set_up(&self) -> Result<(), BackendError> {
         let mut result = Ok(());
         for member in &self.members {

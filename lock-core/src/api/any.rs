@@ -41,6 +41,16 @@ pub struct AnyLock {
 }
 
 /// The lock that an [`AnyLock`] has taken. It dereferences to the [`LockGuard`].
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn consume(shard: usize) {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let guard = locks.any(["shard:0", "shard:1"]).acquire().await?;
+/// println!("this worker holds {}", guard.key());
+/// guard.run(consume(guard.index())).await?;
+/// # Ok(()) }
+/// ```
 #[must_use = "dropping the guard releases the lock"]
 #[clippy::has_significant_drop]
 #[derive(Debug)]
@@ -76,6 +86,18 @@ impl AnyLock {
     /// # Cancel safety
     ///
     /// If the future is dropped, a lock that it may have taken is released in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn consume(shard: usize) {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.any(["shard:0", "shard:1"]).try_acquire().await {
+    ///     Ok(guard) => guard.run(consume(guard.index())).await?,
+    ///     Err(error) if error.is_busy() => println!("each shard has a worker"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn try_acquire(&self) -> Result<AnyLockGuard, LockError> {
         self.try_in_turn(Duration::MAX).await
     }
@@ -92,6 +114,16 @@ impl AnyLock {
     ///
     /// If the future is dropped, you lose your place in each queue, and any lock that it may have
     /// taken is released in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn consume(shard: usize) {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let shards = locks.any((0..16).map(|shard| ("shard", shard)));
+    /// let guard = shards.acquire().await?;
+    /// guard.run(consume(guard.index())).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn acquire(&self) -> Result<AnyLockGuard, LockError> {
         let (start, retry) = (Moment::now(), self.options.retry());
         match self
@@ -188,6 +220,16 @@ impl AnyLockGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, the release continues in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn consume(shard: usize) {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let guard = locks.any(["shard:0", "shard:1"]).acquire().await?;
+    /// guard.run(consume(guard.index())).await?;
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn release(self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
         self.guard.release()
     }

@@ -46,6 +46,16 @@ pub struct Candidate {
 
 /// Tells whether a [`Candidate`] leads, and does not keep its candidacy alive. Created by
 /// [`Candidate::observer`], and cheap to clone.
+///
+/// ```
+/// # use lock_core::Locks;
+/// # async fn doc(locks: Locks) {
+/// let candidate = locks.election("scheduler").spawn();
+/// let observer = candidate.observer();
+/// // The handler of a readiness route.
+/// let readiness = move || if observer.is_leader() { 200 } else { 503 };
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct CandidateObserver(watch::Sender<State>);
 
@@ -123,6 +133,20 @@ impl Candidate {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect: the next call returns the term.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let mut candidate = locks.election("scheduler").spawn();
+    /// while let Some(term) = candidate.next_term().await {
+    ///     if term.run(schedule_jobs()).await.is_ok() {
+    ///         candidate.resign().await;
+    ///     }
+    /// }
+    /// candidate.stop().await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn next_term(&mut self) -> Option<Term> {
         self.state
             .send_if_modified(|state| !std::mem::replace(&mut state.has_work_loop, true));
@@ -149,6 +173,16 @@ impl Candidate {
     /// # Cancel safety
     ///
     /// If the future is dropped after its first poll, the release continues in the background.
+    ///
+    /// ```
+    /// # use lock_core::Candidate;
+    /// # fn is_healthy() -> bool { true }
+    /// # async fn doc(candidate: Candidate) {
+    /// if candidate.is_leader() && !is_healthy() {
+    ///     candidate.resign().await; // another candidate takes over
+    /// }
+    /// # }
+    /// ```
     pub async fn resign(&self) {
         release(take_guard(&self.state, None)).await;
     }
@@ -164,6 +198,16 @@ impl Candidate {
     /// # Cancel safety
     ///
     /// As for [`resign`](Self::resign).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn shutdown_signal() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let candidate = locks.election("scheduler").spawn();
+    /// shutdown_signal().await;
+    /// candidate.stop().await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn stop(&self) -> Result<(), LockError> {
         let guard = take_guard(&self.state, Some(Ok(())));
         self.task.abort();

@@ -12,6 +12,24 @@ use crate::types::error::{LockError, LossReason};
 ///
 /// **Warning:** the statement does not fail if the lock is lost. Commit only if
 /// [`verdict`](Self::verdict) returns `Ok`.
+///
+/// ```
+/// # use lock_core::CheckStatement;
+/// # struct Transaction;
+/// # impl Transaction {
+/// #     async fn query_text(&self, sql: &str) -> std::io::Result<String> { todo!() }
+/// #     async fn execute(&self, sql: &str) -> std::io::Result<()> { Ok(()) }
+/// #     async fn commit(self) -> std::io::Result<()> { Ok(()) }
+/// # }
+/// # async fn doc(check: CheckStatement, transaction: Transaction)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// // `check` is from `backend.check_statement(&guard)`. This is the order for PostgreSQL.
+/// let answer = transaction.query_text(check.sql()).await?;
+/// check.verdict(&answer)?;
+/// transaction.execute("UPDATE account SET balance = balance + 1").await?;
+/// transaction.commit().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "run the statement, and pass its answer to `verdict`"]
 pub struct CheckStatement {

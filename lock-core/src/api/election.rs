@@ -109,6 +109,17 @@ impl Election {
     /// # Cancel safety
     ///
     /// If the future is dropped, `lead` is dropped, and a leader resigns in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// locks.election("scheduler").run(async |term| {
+    ///     println!("leading in term {}", term.token());
+    ///     schedule_jobs().await; // dropped if the leadership is lost
+    /// }).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn run<T, F>(&self, lead: F) -> Result<T, LockError>
     where
         F: Clone + AsyncFnOnce(Term) -> T,
@@ -136,6 +147,18 @@ impl Election {
 
     /// Takes part in the election in a task of the current runtime, and returns its handle. An
     /// error that a retry cannot fix ends the task: see [`Candidate::stop`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let mut candidate = locks.election("scheduler").spawn();
+    /// if let Some(term) = candidate.next_term().await {
+    ///     term.run(schedule_jobs()).await?;
+    /// }
+    /// candidate.stop().await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use = "dropping the handle ends the candidacy"]
     pub fn spawn(&self) -> Candidate {
         Candidate::spawn(self.clone())
@@ -205,6 +228,17 @@ impl Election {
 /// One term of a leader. Clone it for other tasks and threads that work for the leader. They do not
 /// end with the term by themselves: they wait for [`lost`](Self::lost), or check
 /// [`is_held`](Self::is_held).
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn save(token: lock_core::FencingToken) {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// locks.election("scheduler").run(async |term| {
+///     // The resource rejects the writes of an earlier leader by their token.
+///     save(term.token()).await;
+/// }).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Term {
     token: FencingToken,
@@ -250,6 +284,17 @@ impl Term {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # use lock_core::Term;
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(term: Term) {
+    /// tokio::select! {
+    ///     reason = term.lost() => println!("no longer the leader: {reason}"),
+    ///     () = schedule_jobs() => {}
+    /// }
+    /// # }
+    /// ```
     pub async fn lost(&self) -> LossReason {
         self.loss.lost().await
     }
@@ -265,6 +310,17 @@ impl Term {
     /// # Cancel safety
     ///
     /// As cancel safe as `future`.
+    ///
+    /// ```
+    /// # use lock_core::{Candidate, Term};
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(candidate: Candidate, term: Term) {
+    /// match term.run(schedule_jobs()).await {
+    ///     Ok(()) => candidate.resign().await,
+    ///     Err(error) => println!("the term has ended: {error}"),
+    /// }
+    /// # }
+    /// ```
     pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
         let output = run_while_held(caught(future), self.lost(), || self.loss.check()).await?;
         let output = output.unwrap_or_else(|panic| {
@@ -301,6 +357,16 @@ impl Leader {
 }
 
 /// Observes the leader of an election. Created by [`Election::watch`].
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let mut watch = locks.election("scheduler").watch();
+/// if let Some(leader) = watch.changed().await? {
+///     println!("{:?} leads in term {}", leader.label, leader.term);
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct LeaderWatch {
     election: Election,
@@ -323,6 +389,16 @@ impl LeaderWatch {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect: the next call returns the change.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let mut watch = locks.election("scheduler").watch();
+    /// while watch.changed().await?.is_none() {
+    ///     println!("waiting for a leader");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn changed(&mut self) -> Result<Option<Leader>, LockError> {
         self.election.check()?;
         let lock = &self.election.lock;

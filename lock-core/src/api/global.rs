@@ -23,6 +23,15 @@ impl Locks {
     /// # Errors
     ///
     /// [`LockError::Invalid`] if there is a global instance already. It is not replaced.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// locks.install_global()?;
+    /// // Anywhere else in the program:
+    /// let guard = Locks::global()?.lock("report").acquire().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn install_global(self) -> Result<(), LockError> {
         INSTALLED.set(self).map_err(|_| {
             LockError::invalid(

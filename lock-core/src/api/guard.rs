@@ -27,6 +27,16 @@ use crate::types::released::Released;
 /// safe enough, send the [`fencing_token`](Self::fencing_token) with the write, and let the
 /// resource reject older tokens.
 ///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn write_report() {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let guard = locks.lock("report").acquire().await?;
+/// guard.run(write_report()).await?; // cancelled if the lock is lost
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
+///
 /// # Dropping a guard
 ///
 /// Dropping the guard releases the lock in the background, on the runtime on which it was acquired,
@@ -272,6 +282,16 @@ impl LockGuard {
     ///
     /// If a renewal without an answer may have made the entry last longer than this guard, the
     /// entry is shortened in the background, where the backend supports it.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn write_report() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let guard = locks.lock("report").try_acquire().await?;
+    /// guard.run(write_report()).await?;
+    /// guard.leave_to_expire(); // the next report has to wait until the ttl ends
+    /// # Ok(()) }
+    /// ```
     pub fn leave_to_expire(mut self) {
         self.policy = Some(GuardPolicy::LeaveToExpire);
     }

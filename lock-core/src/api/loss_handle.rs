@@ -10,6 +10,19 @@ use crate::types::fencing::FencingToken;
 use crate::types::key::LockKey;
 
 /// Waits for the loss of a lock, in any task. It neither holds nor renews the lock.
+///
+/// ```
+/// # use lock_core::Locks;
+/// # fn write_next_page() -> bool { false }
+/// # async fn doc(locks: Locks) -> Result<(), Box<dyn std::error::Error>> {
+/// let guard = locks.lock("report").acquire().await?;
+/// let loss = guard.loss();
+/// tokio::task::spawn_blocking(move || {
+///     while loss.is_held() && write_next_page() {}
+/// }).await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct LossHandle {
     pub(super) lease: Arc<Lease>,
@@ -25,6 +38,17 @@ impl LossHandle {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # use lock_core::LockGuard;
+    /// # async fn doc(guard: LockGuard) {
+    /// let loss = guard.loss();
+    /// tokio::spawn(async move {
+    ///     let reason = loss.lost().await;
+    ///     println!("{} is no longer held: {reason}", loss.key());
+    /// });
+    /// # }
+    /// ```
     pub async fn lost(&self) -> LossReason {
         self.lease.ended().await
     }

@@ -5,6 +5,15 @@
 /// [`release`](crate::LockGuard::release) and
 /// [`leave_to_expire`](crate::LockGuard::leave_to_expire) do not depend on it. If an acquisition is
 /// cancelled, a lock that it took already is always released.
+///
+/// ```
+/// # use lock_core::{GuardPolicy, LockError, Locks};
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let lock = locks.lock("report").with_guard(GuardPolicy::LeaveToExpire);
+/// let guard = lock.acquire().await?;
+/// drop(guard); // the lock stays busy until its ttl ends
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub enum GuardPolicy {

@@ -61,6 +61,17 @@ impl PostgresBackend {
     /// # Errors
     ///
     /// If the system has no thread left.
+    ///
+    /// ```
+    /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
+    /// # use lock_postgres::SqlxPool;
+    /// # async fn doc(pool: impl SqlxPool) -> Result<(), Box<dyn std::error::Error>> {
+    /// // `pool` is the `sqlx::PgPool` of the application.
+    /// let backend = PostgresBackend::from_sqlx(&pool)?;
+    /// backend.migrate().await?;
+    /// let locks = Locks::new(backend);
+    /// # Ok(()) }
+    /// ```
     pub fn from_sqlx(pool: &impl SqlxPool) -> Result<Self, BackendError> {
         pool.backend()
     }

@@ -13,6 +13,16 @@ use crate::types::released::Released;
 /// Several held locks, which end together: when one of them is lost, all of them count as lost.
 ///
 /// Dropping the guard releases the locks in the background, as for a [`LockGuard`].
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn transfer(from: u32, to: u32) {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let guard = locks.all([("account", 1), ("account", 2)]).acquire().await?;
+/// guard.run(transfer(1, 2)).await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
 #[must_use = "dropping the guard releases the locks: keep it, as in `let guard = ..`. \
               `let _ = ..` drops it at once"]
 #[clippy::has_significant_drop]
@@ -64,6 +74,17 @@ impl LockSetGuard {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # use lock_core::LockSetGuard;
+    /// # async fn transfer(from: u32, to: u32) {}
+    /// # async fn doc(guard: LockSetGuard) {
+    /// tokio::select! {
+    ///     reason = guard.lost() => println!("a lock is lost: {reason}"),
+    ///     () = transfer(1, 2) => {}
+    /// }
+    /// # }
+    /// ```
     pub async fn lost(&self) -> LossReason {
         let mut watch = LossWatch::new(&self.guards);
         let Err(loss) = watch.run(pending::<Infallible>()).await;
@@ -85,6 +106,16 @@ impl LockSetGuard {
     /// # Cancel safety
     ///
     /// As cancel safe as `future`.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn transfer(from: u32, to: u32) {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let guard = locks.all([("account", 1), ("account", 2)]).acquire().await?;
+    /// // The transfer is cancelled if either lock is lost.
+    /// guard.run(transfer(1, 2)).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
         let output = self.run_until_lost(future).await?;
         self.check().map(|()| output)
@@ -108,6 +139,15 @@ impl LockSetGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, the release continues in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, LockSetGuard, Released};
+    /// # async fn doc(guard: LockSetGuard) -> Result<(), LockError> {
+    /// if guard.release().await? != Released::Released {
+    ///     println!("a lock had expired before the release");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn release(self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
         let released = self.guards.into_iter().map(LockGuard::release);
         let released = join_in_batches(released.collect());
@@ -129,6 +169,17 @@ impl LockSetGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, the call continues in the background.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn write_report() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let guard = locks.all(["report:sales", "report:stock"]).try_acquire().await?;
+    /// guard.run(write_report()).await?;
+    /// guard.keep_for(Duration::from_secs(60 * 60)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn keep_for(
         self,
         period: Duration,

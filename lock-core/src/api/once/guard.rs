@@ -26,6 +26,17 @@ use crate::types::error::{BackendError, LockError, LossReason};
 ///
 /// Call [`done`](Self::done) after the job has succeeded. Dropping the guard releases the lock, and
 /// leaves the period to the next caller.
+///
+/// ```
+/// # use lock_core::{LockError, Locks, Per};
+/// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// if let Some(guard) = locks.lock("backup").once_per(Per::Day).acquire().await? {
+///     backup(guard.period().name()).await?;
+///     guard.done().await?;
+/// }
+/// # Ok(()) }
+/// ```
 #[must_use = "dropping the guard releases the lock, and the period is not done"]
 #[clippy::has_significant_drop]
 #[derive(Debug)]
@@ -68,6 +79,16 @@ impl PeriodGuard {
     ///
     /// If the future is dropped, the call continues in the background. A
     /// [shutdown](crate::Locks::shutdown) waits for it, and so does the end of the runtime.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, PeriodGuard};
+    /// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(guard: PeriodGuard) -> Result<(), LockError> {
+    /// // After an error, the guard is dropped, and the period stays open.
+    /// backup(guard.period().name()).await?;
+    /// guard.done().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn done(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         Succeeded(Some(self)).record()
     }
@@ -78,6 +99,17 @@ impl PeriodGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, the lock is released in the background, perhaps without the note.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, PeriodGuard};
+    /// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(guard: PeriodGuard) -> Result<(), LockError> {
+    /// match backup(guard.period().name()).await {
+    ///     Ok(()) => guard.done().await?,
+    ///     Err(_) => guard.failed().await,
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn failed(self) {
         self.failed_with(JobFailure::Error).await;
     }
@@ -88,6 +120,18 @@ impl PeriodGuard {
     /// # Cancel safety
     ///
     /// As for `failed`.
+    ///
+    /// ```
+    /// # use lock_core::{JobFailure, LockError, PeriodGuard};
+    /// # async fn doc(guard: PeriodGuard, status: std::process::ExitStatus)
+    /// # -> Result<(), LockError> {
+    /// match status.code() {
+    ///     Some(0) => guard.done().await?,
+    ///     Some(code) => guard.failed_with(JobFailure::ExitCode(code)).await,
+    ///     None => guard.failed().await,
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn failed_with(mut self, cause: JobFailure) {
         self.last_poll.take();
         let cause = self.recorder.loss_or(cause);

@@ -99,6 +99,16 @@ impl DistributedLock {
 
     /// Like [`once_per`](Self::once_per), for one certain period, such as today in another time
     /// zone.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per, Period};
+    /// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let today = Period::now_in(Per::Day, "Europe/Berlin")?;
+    /// let job = locks.lock("backup").once_in(today);
+    /// job.with(async |guard| backup(guard.period().name()).await).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn once_in(self, period: Period) -> OncePer {
         OncePer::new(self, When::In(period))
     }
@@ -154,6 +164,18 @@ impl OncePer {
     ///
     /// If the future is dropped, the lock is released in the background. With
     /// [`any_result`](Self::any_result), the period may be used up.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let nightly = locks.lock("backup").once_per(Per::Day);
+    /// if let Some(guard) = nightly.acquire().await? {
+    ///     guard.run(backup(guard.period().name())).await??;
+    ///     guard.done().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn acquire(&self) -> Result<Option<PeriodGuard>, LockError> {
         Box::pin(self.take(true)).await
     }
@@ -167,6 +189,21 @@ impl OncePer {
     /// # Cancel safety
     ///
     /// As for `acquire`.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn write_report() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("report").once_per(Per::Day).try_acquire().await {
+    ///     Ok(Some(guard)) => {
+    ///         guard.run(write_report()).await?;
+    ///         guard.done().await?;
+    ///     }
+    ///     Ok(None) | Err(LockError::Busy { .. }) => {} // done, or running elsewhere
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn try_acquire(&self) -> Result<Option<PeriodGuard>, LockError> {
         Box::pin(self.take(false)).await
     }
@@ -186,6 +223,17 @@ impl OncePer {
     ///
     /// If the future is dropped or the body panics, the lock is released in the background. A body
     /// that has succeeded is still recorded.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let nightly = locks.lock("backup").once_per(Per::Day);
+    /// if nightly.with(async |guard| backup(guard.period().name()).await).await?.is_none() {
+    ///     println!("today's backup was done before");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn with<T, E, F>(&self, body: F) -> Result<Option<T>, E>
     where
         E: From<LockError>,
@@ -203,6 +251,19 @@ impl OncePer {
     /// # Cancel safety
     ///
     /// As for `with`.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let nightly = locks.lock("backup").once_per(Per::Day);
+    /// match nightly.try_with(async |guard| backup(guard.period().name()).await).await {
+    ///     Ok(_) => println!("today's backup is done"),
+    ///     Err(LockError::Busy { holder, .. }) => println!("{holder} runs the backup"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn try_with<T, E, F>(&self, body: F) -> Result<Option<T>, E>
     where
         E: From<LockError>,
@@ -252,6 +313,19 @@ impl OncePer {
     /// # Cancel safety
     ///
     /// As for [`with`](Self::with).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn export() -> std::io::Result<u64> { Ok(7) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let nightly = locks.lock("export").once_per(Per::Day);
+    /// match nightly.try_run(async |_guard| export().await).await? {
+    ///     Some(Ok(rows)) => println!("exported {rows} rows"),
+    ///     Some(Err(error)) => println!("the export has failed: {error}"),
+    ///     None => println!("today's export was done before"),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn try_run<T, E, F>(&self, body: F) -> Result<Option<Result<T, E>>, LockError>
     where
         F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>,

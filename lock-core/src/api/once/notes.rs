@@ -122,6 +122,15 @@ impl DistributedLock {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// for run in locks.lock("backup").job_runs().await? {
+    ///     println!("{}: {} since {}", run.period, run.state, run.since);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn job_runs(&self) -> Result<Vec<JobRun>, LockError> {
         let mut keys = [USED_UP, FAILED].concat();
         // That note can outlast the lock by a ttl.
@@ -148,6 +157,19 @@ impl DistributedLock {
     /// # Cancel safety
     ///
     /// If the future is dropped, the note may be missing.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn write_report() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let lock = locks.lock("report");
+    /// let guard = lock.try_acquire().await?;
+    /// guard.run(write_report()).await?;
+    /// guard.keep_for(Duration::from_secs(60 * 60)).await?;
+    /// lock.note_as_kept().await?;
+    /// # Ok(()) }
+    /// ```
     #[doc(hidden)]
     pub async fn note_as_kept(&self) -> Result<(), LockError> {
         let Some(holder) = self.status().await? else {
@@ -168,6 +190,15 @@ impl DistributedLock {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// if locks.lock("report").is_only_kept().await? {
+    ///     println!("the report is done, and its lock is kept until the next one is due");
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[doc(hidden)]
     pub async fn is_only_kept(&self) -> Result<bool, LockError> {
         let (Some(holder), Ok(note)) = (self.status().await?, self.note(KEPT)) else {

@@ -19,6 +19,15 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 ///
 /// Machines agree on a period by its name. So the wall clock only names the period: the time that
 /// is left of it counts on the monotonic clock, from when this value was created.
+///
+/// ```
+/// # use lock_core::{LockError, Locks, Per, Period};
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let today = Period::now_in(Per::Day, "Europe/Berlin")?;
+/// println!("{today} ends in {:?}", today.remaining());
+/// let job = locks.lock("backup").once_in(today);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Period {
     per: Per,
