@@ -117,6 +117,15 @@ rust_version() {
     echo "Rust $ours is enough for all of them"
 }
 
+# actionlint checks the `run` steps only if it finds shellcheck.
+workflows() {
+    command -v micromamba >/dev/null || [ -n "${CI:-}" ] || skip 'actionlint is installed with micromamba'
+    PATH=$(scripts/server actionlint=1.7):$PATH
+    PATH=$(scripts/server shellcheck=0.11):$PATH
+    actionlint .github/workflows/*.yml
+    shellcheck scripts/archive
+}
+
 cargo_deny() {
     # Building it would take minutes.
     cargo deny --version 2>/dev/null || PATH=$(scripts/server cargo-deny=0.19):$PATH
