@@ -1,10 +1,9 @@
 //! Settings of the server and of the network that locks must cope with.
 
 use futures_util::future::join_all;
-use lock_core::{BackendErrorKind, ForceRelease as _, LockKey, Locks};
+use lock_core::{ForceRelease as _, LockKey, Locks};
 use lock_mysql::MysqlBackend;
 use lock_testkit::server::MysqlServer;
-use tokio::time::sleep;
 
 use crate::support::*;
 
@@ -92,7 +91,11 @@ async fn a_tls_setting_that_cannot_work_fails_at_once_and_is_rarely_tried_again(
     let server = start();
     let url = format!("{}?ssl-mode=required", server.url());
     let error = MysqlBackend::connect(&url).await.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+    assert_eq!(
+        error.kind(),
+        lock_core::BackendErrorKind::Permanent,
+        "{error}"
+    );
 
     let locks = Locks::new(MysqlBackend::builder(url).connect_lazy().unwrap());
     let (start, before) = (
@@ -102,7 +105,7 @@ async fn a_tls_setting_that_cannot_work_fails_at_once_and_is_rarely_tried_again(
     for _ in 0..100 {
         let error = locks.lock("k").acquire().await.unwrap_err();
         assert!(!error.is_retryable(), "{error}");
-        sleep(SECOND / 25).await;
+        tokio::time::sleep(SECOND / 25).await;
     }
     let allowed = 2 + start.elapsed().as_secs().ilog2();
     let logins = status(&server, "Aborted_connects") - before;
