@@ -24,7 +24,7 @@ mod supervisor;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::FromArgMatches as _;
 use commands::{check, init, inspect, jobs, manual, release, watch};
 use failure::Failure;
 use log::print_error;
@@ -74,7 +74,7 @@ fn internal() -> Option<Result<u8, Failure>> {
 }
 
 fn parse() -> Result<Arguments, clap::Error> {
-    let matches = Arguments::command().try_get_matches();
+    let matches = Arguments::parser().try_get_matches();
     let matches = matches.map_err(pitfalls::with_suggestion)?;
     local::refuse_url(&matches)?;
     let arguments = Arguments::from_arg_matches(&matches)?;

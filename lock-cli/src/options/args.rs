@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{ArgGroup, Args, Parser, Subcommand};
+use clap::{ArgGroup, Args, Command, CommandFactory as _, Parser, Subcommand};
 use fencelock::Per;
 
 use crate::options::help;
@@ -29,10 +29,30 @@ pub(crate) struct Arguments {
     pub(crate) verbose: bool,
 }
 
+impl Arguments {
+    /// The definition for parsing. Its `run --help` has one line for each option and a summary,
+    /// because the manual page has the rest. `run -h` has only the usual options.
+    pub(crate) fn parser() -> Command {
+        let command = Self::command();
+        if std::env::args_os().any(|argument| argument == "-h") {
+            return command;
+        }
+        command.mut_subcommands(|task| {
+            if task.get_name() != "run" {
+                return task;
+            }
+            let (summary, reference) = (help::RUN_SUMMARY, help::RUN_VARIABLES_AND_CODES);
+            task.mut_args(|option| option.long_help(None).hide_short_help(false))
+                .after_long_help(None)
+                .after_help(format!("{summary}\n\n{reference}"))
+        })
+    }
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
     /// Run a command while holding a lock
-    #[command(after_long_help = help::RUN)]
+    #[command(after_long_help = format!("{}\n\n{}", help::RUN_DETAILS, help::RUN_VARIABLES_AND_CODES))]
     Run(Run),
     /// Leader election: run a command on one machine at a time, and again after a loss
     #[command(after_long_help = help::LEAD)]
@@ -479,8 +499,6 @@ pub(crate) struct Start {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     fn parse(arguments: &[&str]) -> Result<Run, clap::Error> {

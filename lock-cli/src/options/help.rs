@@ -1,4 +1,4 @@
-//! The texts that follow the lists of arguments in `--help`.
+//! The texts that follow the lists of arguments in `--help` and in the manual pages.
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -103,7 +103,22 @@ Servers with limits:
   poll, without FIFO order. They also do behind a pooler of PostgreSQL, unless --wakeup-url names
   the server itself.";
 
-pub(crate) const RUN: &str = "\
+/// The end of `run --help`, before [`RUN_VARIABLES_AND_CODES`].
+pub(crate) const RUN_SUMMARY: &str = "\
+How it works:
+  fencelock takes the lock, starts the command, renews the lock while the command runs, and then
+  releases it. If the lock is lost, the command gets SIGTERM, and SIGKILL before the lock's
+  deadline. With the default ttl, the command has about 10 seconds to exit: see --grace.
+
+Scheduled jobs:
+  For a job that cron starts on several machines, use --once-per, which follows the calendar. Use
+  --every for a minimum time between two runs.
+
+The manual page has the details of each option, and explains signals, daemons, the order of waiters
+and quorums. To read it: fencelock man DIRECTORY && man DIRECTORY/fencelock-run.1";
+
+/// The manual page of `run` has this text in place of [`RUN_SUMMARY`].
+pub(crate) const RUN_DETAILS: &str = "\
 How it works:
   fencelock takes the lock, starts the command in a new process group, and renews the lock ten times
   per ttl, or three times in a bucket. When the command exits, the processes that it has left get
@@ -165,8 +180,9 @@ Signals and input:
 
   The command reads the standard input of fencelock. In a terminal it can ask questions, and Ctrl-C
   and Ctrl-Z work as without fencelock. A suspended command loses its lock, and is ended, unless it
-  is continued in time.
+  is continued in time.";
 
+pub(crate) const RUN_VARIABLES_AND_CODES: &str = "\
 Environment of the command, in addition to that of fencelock, which includes LOCK_URL:
   FENCELOCK_KEY       the key, prefix included
   FENCELOCK_PREFIX    the part of the key that is the prefix
@@ -212,7 +228,7 @@ How it works:
   write after its term has ended. So send the number with every write, and let the resource refuse
   smaller ones. With several --url, terms have no numbers.
 
-`fencelock run --help` describes signals, the environment and the exit codes, which are the same.";
+Signals, the environment and the exit codes are those of `fencelock run`: see its manual page.";
 
 pub(crate) const STATUS: &str = "\
 `fencing token N at most` is an upper bound of the holder's token, a number that grows with each

@@ -484,7 +484,7 @@ fn invalid_arguments_have_their_own_exit_code() {
 }
 
 #[test]
-fn the_help_explains_environment_signals_and_exit_codes() {
+fn the_help_names_the_variables_the_exit_codes_and_the_rare_options() {
     let stage = Stage::new();
     let help = Tool::start(stage.tool(["run", "--help"])).output();
     assert_eq!(help.status.code(), Some(0));
@@ -493,8 +493,8 @@ fn the_help_explains_environment_signals_and_exit_codes() {
         "FENCELOCK_TOKEN",
         "FENCELOCK_DEADLINE",
         "SIGKILL",
-        "setsid",
-        "nohup",
+        "--op-timeout",
+        "fencelock-run.1",
         " 75 ",
         " 79 ",
         " 69 ",

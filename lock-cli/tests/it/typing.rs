@@ -25,6 +25,7 @@ fn the_short_help_is_short() {
         ("-h", 25),
         ("status -h", 20),
         ("run -h", 30),
+        ("run --help", 100),
         ("status --help", 60),
     ] {
         let help = printed(stage.tool(typed.split(' ')));
@@ -67,10 +68,16 @@ fn each_command_has_a_manual_page() {
     assert!(printed(stage.tool(["man"])).contains(".TH fencelock 1"));
     printed(stage.tool(["man", "man1"]));
     let page = stage.read("man1/fencelock-run.1");
-    assert!(
-        page.contains("once\\-per") && page.contains("ten times per ttl"),
-        "{page}"
-    );
+    for words in [
+        "once\\-per",
+        "ten times per ttl",
+        "setsid",
+        "nohup",
+        "FENCELOCK_TOKEN",
+        "the smallest one applies",
+    ] {
+        assert!(page.contains(words), "{words} is missing in:\n{page}");
+    }
 }
 
 #[test]
