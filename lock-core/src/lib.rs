@@ -81,6 +81,10 @@
 //!
 //! None is on by default, and each only adds to the API.
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
+// `cargo doc --no-deps` documents the crates of the workspace in any order, and rustdoc links to
+// this one only if it knows where its pages are. An application has no such folder with
+// `--no-deps`, so only our package `quickstart` enables the feature.
+#![cfg_attr(feature = "relative-doc-links", doc(html_root_url = "../"))]
 
 mod api;
 pub mod backend;
