@@ -10,7 +10,7 @@ const AT_MOST: u32 = 3;
 
 /// Runs an export as soon as fewer than three others are running. Waits for up to a minute.
 pub async fn export<T>(locks: &Locks, export: impl Future<Output = T>) -> Result<T, LockError> {
-    let lock = locks.lock("export").at_most(AT_MOST);
+    let lock = locks.lock("export").permits(AT_MOST);
     let lock = lock.with_wait(Duration::from_secs(60));
     lock.with(async |_guard| Ok(export.await)).await
 }

@@ -227,7 +227,7 @@ async fn decrease_stock(
         )
     })?;
     let lock = shop.locks().lock(("stock", product));
-    let lock = lock.with_retry(RetryPolicy::every(Duration::from_millis(100)).at_most(5));
+    let lock = lock.with_retry(RetryPolicy::every(Duration::from_millis(100)).max_retries(5));
     lock.with(async |_guard| {
         let stock = shop.files.stock(product)?;
         shop.work().await;

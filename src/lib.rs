@@ -82,7 +82,7 @@ pub use lock_core::{
     AnyLock, AnyLockGuard, BackendError, Candidate, CandidateObserver, CheckStatement,
     DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, Leader, LeaderWatch,
     LocalHandoff, Lock, LockError, LockGuard, LockName, LockOptions, LockSet, LockSetGuard, Locks,
-    LossHandle, LossReason, PassingOn, Quorum, Released, RenewalPolicy, RetryPolicy, Term, Ticket,
+    LossHandle, LossReason, Quorum, Released, RenewalPolicy, RetryPolicy, Term, Ticket,
     process_label, with_lock,
 };
 

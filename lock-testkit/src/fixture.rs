@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::{ForceRelease, LockBackend, LockKey, PassingOn};
+use lock_core::{ForceRelease, LocalHandoff, LockBackend, LockKey};
 
 use crate::ability::Ability;
 use crate::case::Case;
@@ -66,7 +66,7 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 
     /// How often a lock passes from waiter to waiter within one process before other processes get
     /// a turn. Default: up to 64 times within 5 ms, as in applications.
-    const PASSING_ON: PassingOn = PassingOn::at_most(64);
+    const PASSING_ON: LocalHandoff = LocalHandoff::at_most(64);
 
     /// Whether a request costs the store milliseconds of processor time. Default: `false`.
     ///
@@ -187,7 +187,7 @@ pub struct Constants {
     is_record_store: bool,
     gaps: &'static [Gap],
     pub(crate) resolution: Duration,
-    pub(crate) passing_on: PassingOn,
+    pub(crate) passing_on: LocalHandoff,
 }
 
 impl Constants {

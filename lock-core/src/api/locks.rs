@@ -97,6 +97,14 @@ impl Locks {
 
     /// Creates the lock called `name`: text, or a tuple of parts such as `("order", 7)`
     /// ([`LockName`]). Sends nothing. An invalid name is reported when the lock is used.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let order = locks.lock(("order", 7));
+    /// assert_eq!(order.key().as_str(), "order:7");
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn lock(&self, name: impl LockName) -> DistributedLock {
         DistributedLock::new(&self.context, &self.prefix, &name, self.options.clone())
@@ -119,6 +127,13 @@ impl Locks {
     }
 
     /// Creates an [`AnyLock`], which takes any one of the locks called `names`. Sends nothing.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let shard = locks.any((0..16).map(|number| ("shard", number))).acquire().await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn any<N: LockName>(&self, names: impl IntoIterator<Item = N>) -> AnyLock {
         AnyLock::new(
@@ -129,6 +144,13 @@ impl Locks {
 
     /// Creates an [`Election`], in which one of several processes is the leader. All candidates use
     /// the same `name`, which is also the name of the leader's lock. Sends nothing.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// locks.election("scheduler").run(async |_term| println!("leading")).await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn election(&self, name: impl LockName) -> Election {
         Election::new(self.lock(name))
@@ -177,6 +199,17 @@ impl Locks {
     /// # Cancel safety
     ///
     /// See [`DistributedLock::with`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn import() -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.try_with("import", async |_guard| import().await).await {
+    ///     Err(error) if error.is_busy() => println!("another import is running"),
+    ///     result => result?,
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn try_with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
     where
         E: From<LockError>,
@@ -211,6 +244,34 @@ impl Locks {
         lock.run(body).await
     }
 
+    /// Like [`run`](Self::run), but makes one attempt to take the lock: see
+    /// [`DistributedLock::try_run`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::try_run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`DistributedLock::with`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.try_run("cleanup", async |_guard| println!("cleaning up")).await {
+    ///     Err(error) if error.is_busy() => println!("another process cleans up"),
+    ///     result => result?,
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn try_run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
+    where
+        F: AsyncFnOnce(&LockGuard) -> T,
+    {
+        let lock = self.lock(name);
+        lock.try_run(body).await
+    }
+
     /// Turns a ticket into a guard, with a new owner and a greater fencing token. The options are
     /// those of this `Locks`, the prefix is that of the ticket. Takes at most two operation
     /// timeouts.
@@ -225,6 +286,14 @@ impl Locks {
     /// # Cancel safety
     ///
     /// If the future is dropped, the lock either still belongs to the ticket or is released.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Ticket};
+    /// # async fn doc(locks: Locks, ticket: Ticket) -> Result<(), LockError> {
+    /// // The other process has called `guard.into_ticket()`, and sent the ticket.
+    /// let guard = locks.resume(&ticket).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn resume(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {
         let key = ticket.key();
         if !self.context.store.capabilities.hand_over {

@@ -98,6 +98,8 @@ impl Locks {
     /// Waits until all work of [`LockGuard::spawn`] has ended, at most for `limit`, and returns
     /// whether it has. That is the work under the locks of this `Locks` and of its clones.
     ///
+    /// It does not wait for a closure of `run` or `with`, so await the tasks that call those.
+    ///
     /// New work can start meanwhile, and is waited for too. So first stop accepting requests, then
     /// call this, and then [`shutdown`](Self::shutdown), which cancels the work that is left.
     ///

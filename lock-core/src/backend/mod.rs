@@ -58,8 +58,7 @@ pub mod threaded;
 /// that time as their `patience`. Before the drop, each call is polled once more. The kit learns
 /// both the timeout and the last poll from thread-local variables, so use it inside the future of
 /// the call, and not in a spawned task: [`Reconnecting`](kit::Reconnecting) then answers that a
-/// request without a connection was not sent, and [`Combiner`](kit::Combiner) groups similar
-/// timeouts.
+/// request without a connection was not sent.
 ///
 /// A backend reports failures as errors. It logs only warnings about the deployment that no error
 /// would show, such as a password that is sent without encryption.

@@ -44,6 +44,7 @@ pub struct LocalHandoff {
 }
 
 /// Another name of [`LocalHandoff`].
+#[doc(hidden)]
 pub type PassingOn = LocalHandoff;
 
 impl Default for LocalHandoff {

@@ -112,6 +112,7 @@ impl LockOptions {
     }
 
     /// Another name of [`with_local_handoff`](Self::with_local_handoff).
+    #[doc(hidden)]
     #[must_use]
     pub const fn with_passing_on(self, handoff: LocalHandoff) -> Self {
         self.with_local_handoff(handoff)
@@ -219,6 +220,7 @@ impl LockOptions {
     }
 
     /// Another name of [`local_handoff`](Self::local_handoff).
+    #[doc(hidden)]
     #[must_use]
     pub const fn passing_on(&self) -> LocalHandoff {
         self.local_handoff

@@ -13,10 +13,10 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 /// When `acquire` retries and when it gives up.
 ///
 /// If the store wakes waiters, the delays apply only while the store fails, and to policies with
-/// [`at_most`](Self::at_most). Otherwise a waiter tries again when it is woken, and periodically in
-/// case a wake-up was lost.
+/// [`max_retries`](Self::max_retries). Otherwise a waiter tries again when it is woken, and
+/// periodically in case a wake-up was lost.
 ///
-/// The default time limit is 30 s. [`at_most`](Self::at_most),
+/// The default time limit is 30 s. [`max_retries`](Self::max_retries),
 /// [`give_up_after`](Self::give_up_after) and [`wait_forever`](Self::wait_forever) replace it.
 ///
 /// ```
@@ -25,7 +25,7 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 /// use fencelock::RetryPolicy;
 ///
 /// // One attempt, and up to three more, half a second apart.
-/// let policy = RetryPolicy::every(Duration::from_millis(500)).at_most(3);
+/// let policy = RetryPolicy::every(Duration::from_millis(500)).max_retries(3);
 /// assert_eq!(policy.delays().collect::<Vec<_>>(), [Duration::from_millis(500); 3]);
 /// assert_eq!(policy.wait_limit(), None);
 /// ```
@@ -89,9 +89,15 @@ impl RetryPolicy {
     /// Gives up after `retries` attempts beyond the first. Attempts after a wake-up do not count.
     /// Removes the default time limit.
     #[must_use]
-    pub const fn at_most(mut self, retries: u32) -> Self {
+    pub const fn max_retries(mut self, retries: u32) -> Self {
         self.at_most = Some(retries);
         self
+    }
+
+    /// The same as [`max_retries`](Self::max_retries).
+    #[must_use]
+    pub const fn at_most(self, retries: u32) -> Self {
+        self.max_retries(retries)
     }
 
     /// Gives up after waiting for `wait`; zero means one attempt. An attempt that has started may

@@ -46,6 +46,7 @@ macro_rules! option_setters {
         }
 
         /// Another name of [`with_local_handoff`](Self::with_local_handoff).
+        #[doc(hidden)]
         #[must_use]
         pub fn with_passing_on(self, handoff: LocalHandoff) -> Self {
             self.with_local_handoff(handoff)

@@ -31,7 +31,7 @@ impl MisuseLog {
             }
             Misuse::PeriodOfReader => {
                 "shared().keep_for(..) keeps only writers out, and other readers repeat the work; \
-                 leave shared() out, or use at_most(..)"
+                 leave shared() out, or use permits(..)"
             }
             Misuse::Forked => {
                 "these locks were created before a fork, and may report the locks of the parent as \

@@ -119,6 +119,30 @@ async fn work_under_several_locks_is_like_that_under_one() {
     assert!(lost.is_err());
 }
 
+#[tokio::test(start_paused = true)]
+async fn try_run_makes_one_attempt_and_keeps_the_result_of_its_body() {
+    let backend = Scripted::honest();
+    let (locks, both) = (locks(&backend), both(&backend));
+    let busy = locks.lock("b").acquire().await.unwrap();
+    let (refused, waited) = timed(both.try_run(async |_| panic!("has run"))).await;
+    assert!(matches!(refused, Err(LockError::Busy { .. })) && waited < SECOND);
+    let (refused, waited) = timed(locks.try_run("b", async |_| panic!("has run"))).await;
+    assert!(matches!(refused, Err(LockError::Busy { .. })) && waited < SECOND);
+    busy.release().await.unwrap();
+
+    let held = both.try_run(async |_| backend.entries().len()).await;
+    assert!(held.unwrap() == 2 && is_free(&backend));
+    let failed = locks.try_run("b", async |_| Err::<(), _>("failed")).await;
+    assert!(failed.unwrap() == Err("failed") && is_free(&backend));
+    let lost = both.try_run(async |_| backend.evict("a")).await;
+    assert!(matches!(lost, Err(LockError::Lost { .. })));
+
+    let kept = both.keep_for(HOUR);
+    kept.try_run(async |_| ()).await.unwrap();
+    sleep(HOUR - SECOND).await;
+    assert!(kept.try_run(async |_| ()).await.unwrap_err().is_busy());
+}
+
 /// The first lock is held for longer than its ttl, progress period or entry while the caller waits.
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_waits_for_a_lock_keeps_the_others() {

@@ -48,7 +48,7 @@ async fn a_reader_need_not_ask_if_its_process_has_a_writer() {
 async fn unsupported_locks_and_bad_limits_send_nothing() {
     let backend = Scripted::honest().with_capabilities(Capabilities::new());
     let lock = lock(&backend);
-    for lock in [lock.clone().shared(), lock.clone().at_most(5)] {
+    for lock in [lock.clone().shared(), lock.clone().permits(5)] {
         for answer in [lock.acquire().await, lock.try_acquire().await] {
             let error = answer.unwrap_err();
             assert!(matches!(error, LockError::Unsupported { .. }), "{error:?}");
@@ -131,7 +131,7 @@ async fn a_cancelled_reader_leaves_nothing_behind() {
 async fn a_shutdown_ends_all_holders_and_waiters() {
     let backend = Scripted::honest();
     let locks = locks(&backend);
-    let lock = patient(locks.lock("k")).at_most(2);
+    let lock = patient(locks.lock("k")).permits(2);
     let holders = [lock.acquire().await.unwrap(), lock.acquire().await.unwrap()];
     let waiting = waiter(&lock);
     sleep(MS).await;

@@ -507,3 +507,20 @@ fn a_lock_can_have_several_holders() {
     }
     assert!(backend.is_empty());
 }
+
+#[test]
+fn closures_run_under_the_lock_and_their_try_forms_do_not_wait() {
+    let (backend, locks) = memory();
+    let other = on(&backend);
+    let is_held = |_: &blocking::LockGuard| !is_free(&other, "k");
+    assert!(locks.run("k", is_held).unwrap() && is_free(&other, "k"));
+    assert!(locks.try_run("k", is_held).unwrap() && is_free(&other, "k"));
+    let failed = locks.try_with("k", |_| lock_core::LockKey::new(""));
+    assert!(matches!(failed, Err(LockError::Invalid { .. })) && is_free(&other, "k"));
+
+    let _guard = other.lock("k").acquire().unwrap();
+    let refused = locks.try_run("k", |_| panic!("has run"));
+    assert!(matches!(refused, Err(LockError::Busy { .. })));
+    let refused = locks.try_with("k", blocking::LockGuard::check);
+    assert!(matches!(refused, Err(LockError::Busy { .. })));
+}

@@ -42,11 +42,17 @@ impl DistributedLock {
         self
     }
 
-    /// Takes the lock as a semaphore: see [`crate::DistributedLock::at_most`].
+    /// Takes one permit of a semaphore: see [`crate::DistributedLock::permits`].
     #[must_use]
-    pub fn at_most(mut self, holders: u32) -> Self {
-        self.lock = self.lock.at_most(holders);
+    pub fn permits(mut self, holders: u32) -> Self {
+        self.lock = self.lock.permits(holders);
         self
+    }
+
+    /// The same as [`permits`](Self::permits).
+    #[must_use]
+    pub fn at_most(self, holders: u32) -> Self {
+        self.permits(holders)
     }
 
     /// The key of the lock.
@@ -60,6 +66,17 @@ impl DistributedLock {
     /// # Errors
     ///
     /// See [`crate::DistributedLock::try_acquire`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("import").try_acquire() {
+    ///     Ok(_guard) => println!("importing"),
+    ///     Err(error) if error.is_busy() => println!("another import is running"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn try_acquire(&self) -> Result<LockGuard, LockError> {
         let lock = self.lock.clone();
         let guard = self
@@ -75,6 +92,15 @@ impl DistributedLock {
     /// # Errors
     ///
     /// See [`crate::DistributedLock::acquire`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let guard = locks.lock("import").acquire()?;
+    /// println!("importing");
+    /// let _ = guard.release(); // a failed release does not undo the work
+    /// # Ok(()) }
+    /// ```
     pub fn acquire(&self) -> Result<LockGuard, LockError> {
         let lock = self.lock.clone();
         let guard = self
@@ -106,16 +132,101 @@ impl DistributedLock {
     ///
     /// A failed release is not an error: it is retried in the background, and the body's result
     /// counts.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// locks.lock("import").with(|guard| {
+    ///     for part in 0..100 {
+    ///         guard.check()?;
+    ///         println!("importing part {part}");
+    ///     }
+    ///     Ok(())
+    /// })
+    /// # }
+    /// ```
     pub fn with<T, E, F>(&self, body: F) -> Result<T, E>
     where
         E: From<LockError>,
         F: FnOnce(&LockGuard) -> Result<T, E>,
     {
-        let guard = self.acquire()?;
-        let result = body(&guard);
-        guard.finish(result.is_err())?;
-        result
+        call_with(self.acquire()?, body)
     }
+
+    /// Like [`with`](Self::with), but makes one attempt to take the lock, and does not wait.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`try_acquire`](Self::try_acquire), and otherwise those of
+    /// [`with`](Self::with).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("import").try_with(|guard| guard.check()) {
+    ///     Err(error) if error.is_busy() => println!("another import is running"),
+    ///     result => result?,
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: FnOnce(&LockGuard) -> Result<T, E>,
+    {
+        call_with(self.try_acquire()?, body)
+    }
+
+    /// Like [`with`](Self::with), for a body that returns any value.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`acquire`](Self::acquire), and [`LockError::Lost`] if the lock was lost
+    /// before the body was done.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let sum = locks.lock("sum").run(|_guard| 1 + 1)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn run<T, F>(&self, body: F) -> Result<T, LockError>
+    where
+        F: FnOnce(&LockGuard) -> T,
+    {
+        self.with(|guard| Ok(body(guard)))
+    }
+
+    /// Like [`run`](Self::run), but makes one attempt to take the lock, and does not wait.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`try_acquire`](Self::try_acquire), and [`LockError::Lost`] as for `run`.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("cleanup").try_run(|_guard| println!("cleaning up")) {
+    ///     Err(error) if error.is_busy() => println!("another process cleans up"),
+    ///     result => result?,
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn try_run<T, F>(&self, body: F) -> Result<T, LockError>
+    where
+        F: FnOnce(&LockGuard) -> T,
+    {
+        self.try_with(|guard| Ok(body(guard)))
+    }
+}
+
+fn call_with<T, E: From<LockError>>(
+    guard: LockGuard,
+    body: impl FnOnce(&LockGuard) -> Result<T, E>,
+) -> Result<T, E> {
+    let result = body(&guard);
+    guard.finish(result.is_err())?;
+    result
 }
 
 impl fmt::Debug for DistributedLock {

@@ -115,12 +115,65 @@ impl Locks {
     /// # Errors
     ///
     /// See [`DistributedLock::with`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// locks.with("import", |guard| guard.check())?;
+    /// # Ok(()) }
+    /// ```
     pub fn with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
     where
         E: From<LockError>,
         F: FnOnce(&LockGuard) -> Result<T, E>,
     {
         self.lock(name).with(body)
+    }
+
+    /// Like [`with`](Self::with), but makes one attempt to take the lock: see
+    /// [`DistributedLock::try_with`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::try_with`].
+    pub fn try_with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
+    where
+        E: From<LockError>,
+        F: FnOnce(&LockGuard) -> Result<T, E>,
+    {
+        self.lock(name).try_with(body)
+    }
+
+    /// Like [`with`](Self::with), for a body that returns any value: see [`DistributedLock::run`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::run`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let sum = locks.run("sum", |_guard| 1 + 1)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
+    where
+        F: FnOnce(&LockGuard) -> T,
+    {
+        self.lock(name).run(body)
+    }
+
+    /// Like [`run`](Self::run), but makes one attempt to take the lock: see
+    /// [`DistributedLock::try_run`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::try_run`].
+    pub fn try_run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
+    where
+        F: FnOnce(&LockGuard) -> T,
+    {
+        self.lock(name).try_run(body)
     }
 
     /// Turns a ticket into a guard: see [`crate::Locks::resume`].

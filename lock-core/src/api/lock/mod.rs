@@ -102,7 +102,7 @@ impl DistributedLock {
     #[must_use]
     #[doc(alias = "rwlock")]
     pub fn shared(self) -> Self {
-        self.at_most(UNLIMITED)
+        self.permits(UNLIMITED)
     }
 
     /// Takes one permit of a semaphore that has `holders` permits.
@@ -114,14 +114,20 @@ impl DistributedLock {
     /// ```
     /// # use lock_core::{LockError, Locks};
     /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// let one_of_five = locks.lock("export").at_most(5).acquire().await?;
+    /// let one_of_five = locks.lock("export").permits(5).acquire().await?;
     /// # Ok(()) }
     /// ```
     #[must_use]
     #[doc(alias = "semaphore")]
-    pub fn at_most(mut self, holders: u32) -> Self {
+    pub fn permits(mut self, holders: u32) -> Self {
         self.at_most = holders;
         self
+    }
+
+    /// The same as [`permits`](Self::permits).
+    #[must_use]
+    pub fn at_most(self, holders: u32) -> Self {
+        self.permits(holders)
     }
 
     option_setters!();

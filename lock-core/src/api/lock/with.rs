@@ -35,6 +35,18 @@ impl DistributedLock {
     ///
     /// If the future is dropped or the body panics, the body is dropped and the lock is released in
     /// the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn write_report() -> std::io::Result<()> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), Box<dyn std::error::Error>> {
+    /// // The errors of the lock and of the body have one type.
+    /// locks.lock("report").with(async |_guard| {
+    ///     write_report().await?;
+    ///     Ok(())
+    /// }).await
+    /// # }
+    /// ```
     pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
     where
         E: From<LockError>,
@@ -123,6 +135,16 @@ impl DistributedLock {
     /// # Cancel safety
     ///
     /// As for [`with`](Self::with).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.lock("cleanup").try_run(async |_guard| println!("cleaning up")).await {
+    ///     Err(error) if error.is_busy() => Ok(()), // another process does it
+    ///     result => result,
+    /// }
+    /// # }
+    /// ```
     pub async fn try_run<T, F>(&self, body: F) -> Result<T, LockError>
     where
         F: AsyncFnOnce(&LockGuard) -> T,
@@ -134,10 +156,10 @@ impl DistributedLock {
         Ok(output)
     }
 
-    /// Keeps the lock after [`with`](Self::with), [`try_with`](Self::try_with) and
-    /// [`run`](Self::run) until `period` after it was granted, so that work runs once per period on
-    /// all machines. If the body returns an error, the lock is released. For a job that runs once
-    /// for each day or hour of the calendar, use `once_per` (feature `calendar`).
+    /// Keeps the lock after [`with`](Self::with), [`run`](Self::run) and their `try_` forms until
+    /// `period` after it was granted, so that work runs once per period on all machines. If the
+    /// body of `with` returns an error, the lock is released. For a job that runs once for each day
+    /// or hour of the calendar, use `once_per` (feature `calendar`).
     ///
     /// If the store fails after the work, the result of the body counts, and the lock ends with its
     /// ttl.
@@ -147,7 +169,7 @@ impl DistributedLock {
     /// - [`acquire`](Self::acquire) and [`try_acquire`](Self::try_acquire) ignore the period,
     ///   because they cannot know whether the work succeeds. Call [`LockGuard::keep_for`] after it.
     /// - A [`shared`](Self::shared) lock that is kept excludes only writers. To let work run
-    ///   several times per period, use [`at_most`](Self::at_most).
+    ///   several times per period, use [`permits`](Self::permits).
     ///
     /// ```
     /// # use std::time::Duration;

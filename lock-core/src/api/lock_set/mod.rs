@@ -60,10 +60,16 @@ impl LockSet {
         self.map(DistributedLock::shared)
     }
 
-    /// Takes all locks as semaphores: see [`DistributedLock::at_most`].
+    /// Takes one permit of each lock, as of a semaphore: see [`DistributedLock::permits`].
+    #[must_use]
+    pub fn permits(self, holders: u32) -> Self {
+        self.map(|lock| lock.permits(holders))
+    }
+
+    /// The same as [`permits`](Self::permits).
     #[must_use]
     pub fn at_most(self, holders: u32) -> Self {
-        self.map(|lock| lock.at_most(holders))
+        self.permits(holders)
     }
 
     /// Keeps all locks after the work: see [`DistributedLock::keep_for`].
@@ -99,6 +105,17 @@ impl LockSet {
     /// # Cancel safety
     ///
     /// If the future is dropped, locks that it has taken are released in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.all(["seat:4", "seat:5"]).try_acquire().await {
+    ///     Ok(_guard) => println!("both seats are ours"),
+    ///     Err(LockError::Busy { key, .. }) => println!("{key} is taken"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn try_acquire(&self) -> Result<LockSetGuard, LockError> {
         self.warn_of_period();
         self.take(false).await
@@ -120,6 +137,15 @@ impl LockSet {
     /// # Cancel safety
     ///
     /// If the future is dropped, locks that it has taken are released in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let guard = locks.all(["orders", "stock"]).acquire().await?;
+    /// guard.run(async { println!("exporting both tables") }).await?;
+    /// let _ = guard.release().await; // a failed release does not undo the work
+    /// # Ok(()) }
+    /// ```
     pub async fn acquire(&self) -> Result<LockSetGuard, LockError> {
         self.warn_of_period();
         self.take(true).await
@@ -143,6 +169,15 @@ impl LockSet {
     ///
     /// If the future is dropped or the body panics, the body is dropped and the locks are released
     /// in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn transfer() -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let accounts = locks.all([("account", 9), ("account", 3)]);
+    /// accounts.with(async |_guard| transfer().await).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
     where
         E: From<LockError>,
@@ -165,6 +200,18 @@ impl LockSet {
     /// # Cancel safety
     ///
     /// As for [`with`](Self::with).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn transfer() -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let accounts = locks.all([("account", 9), ("account", 3)]);
+    /// match accounts.try_with(async |_guard| transfer().await).await {
+    ///     Err(error) if error.is_busy() => println!("try again later"),
+    ///     result => result?,
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
     where
         E: From<LockError>,
@@ -187,12 +234,50 @@ impl LockSet {
     /// # Cancel safety
     ///
     /// As for [`with`](Self::with).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let rows = locks.all(["orders", "stock"]).run(async |_guard| 7).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn run<T, F>(&self, body: F) -> Result<T, LockError>
     where
         F: AsyncFnOnce(&LockSetGuard) -> T,
     {
         self.check_period()?;
         let guard = self.take(true).await?;
+        let output = guard.run_until_lost(body(&guard)).await?;
+        guard.finish(false, self.period()).await?;
+        Ok(output)
+    }
+
+    /// Like [`run`](Self::run), but makes one attempt to take each lock.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`try_acquire`](Self::try_acquire), and [`LockError::Lost`] as for `run`.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`with`](Self::with).
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.all(["orders", "stock"]).try_run(async |_guard| 7).await {
+    ///     Ok(rows) => println!("{rows} rows"),
+    ///     Err(error) if error.is_busy() => println!("a table is in use"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn try_run<T, F>(&self, body: F) -> Result<T, LockError>
+    where
+        F: AsyncFnOnce(&LockSetGuard) -> T,
+    {
+        self.check_period()?;
+        let guard = self.take(false).await?;
         let output = guard.run_until_lost(body(&guard)).await?;
         guard.finish(false, self.period()).await?;
         Ok(output)

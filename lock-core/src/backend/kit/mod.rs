@@ -5,24 +5,16 @@
 //! | [`Reconnecting`] | opens a connection once for all callers, and replaces it when it is closed, silent or demoted |
 //! | [`PerRuntime`] | keeps a value, such as a connection, for each tokio runtime |
 //! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
-//! | [`hedged`], [`keep_hedging`] | start another login beside one that hangs |
 //! | [`Logins`] | runs a login with its credentials, its time limit and its pauses |
-//! | [`LoginTimeout`] | limits the time of a login, and gives the next one more after a timeout |
-//! | [`LoginPauses`] | spaces the logins with a setting that cannot work |
 //! | [`within`] | limits the time of an operator's call |
 //! | [`explain_timeout`] | says in the error of a timeout what the call was waiting for |
 //! | [`UrlParts`], [`HostPort`] | split a URL, and keep its password out of errors |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
 //! | [`CredentialsSource`] | asks the application for user and password for each new connection |
 //! | [`read_credentials_file`] | reads a password or certificates, with a size limit |
-//! | [`Batches`] | lets requests that are ready at the same time go out together |
-//! | [`Combiner`] | sends one request at a time for each key, with all steps that are ready |
 //! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
 //! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
-//! | [`Silence`] | decides when a connection that the application owns counts as lost |
 //! | [`JobKeys`] | finds the scheduled jobs among the keys of its entries |
-//! | [`AbortOnDrop`] | ends a task with its owner |
-//! | [`lock`] | locks a mutex, and ignores poisoning |
 //! | [`Quoted`] | prints a key or a label in a message |
 //! | [`warn`] | tells the operator of a dangerous setting |
 //!
@@ -51,24 +43,30 @@ mod warnings;
 
 pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
-pub use self::batches::{Batches, PendingRequest};
-pub use self::combiner::Combiner;
 pub use self::credentials::CredentialsSource;
 pub use self::files::read_credentials_file;
-pub use self::hedging::{hedged, keep_hedging};
 pub use self::jobs::JobKeys;
-pub use self::login_pauses::LoginPauses;
-pub use self::login_timeout::LoginTimeout;
 pub use self::logins::Logins;
 pub use self::operators::{OPERATOR_TIMEOUT, within};
-pub use self::per_runtime::{PerRuntime, current_runtime};
+pub use self::per_runtime::PerRuntime;
 pub use self::reconnecting::{Connect, Open, PendingReply, Reconnecting};
 pub use self::resolver::Resolver;
-pub use self::silence::Silence;
 pub use self::subscribers::{Subscribers, Subscription};
 pub use self::timeouts::explain_timeout;
 pub use self::url::{HostPort, UrlParts, invalid_url};
 pub use self::warnings::warn;
-pub use crate::runtime::mutex::lock;
-pub use crate::runtime::task::AbortOnDrop;
 pub use crate::types::quoted::Quoted;
+
+// The stores of this repository tune their connections with these parts. A new store needs none of
+// them, so the documentation leaves them out. Released programs use them, so they stay public.
+#[doc(hidden)]
+pub use {
+    self::batches::{Batches, PendingRequest},
+    self::combiner::Combiner,
+    self::hedging::{hedged, keep_hedging},
+    self::login_pauses::LoginPauses,
+    self::login_timeout::LoginTimeout,
+    self::per_runtime::current_runtime,
+    self::silence::Silence,
+    crate::runtime::{mutex::lock, task::AbortOnDrop},
+};

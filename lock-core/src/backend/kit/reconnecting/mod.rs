@@ -46,7 +46,7 @@ pub trait Connect: Display + Send + Sync + 'static {
     type Connection: Send + Sync + 'static;
 
     /// Opens a connection to a server that can grant locks. This needs a time limit of its own,
-    /// such as a [`LoginTimeout`](super::LoginTimeout).
+    /// such as that of [`Logins`](super::Logins).
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, BackendError>> + Send;
 
     /// Whether `connection` may get another request: it is not known to be closed, or to lead to a
@@ -323,7 +323,7 @@ impl<C: Connect> Reconnecting<C> {
     }
 
     /// Notes that a request goes over `open`, and was `sent` at this moment. If the result is
-    /// dropped unfinished, the request counts towards the connection's [`Silence`].
+    /// dropped unfinished, the request counts as one that the connection has not answered.
     pub const fn pending_reply<'a>(
         &'a self,
         open: &'a Arc<Open<C::Connection>>,
