@@ -1,7 +1,7 @@
 //! The programs of the README and of CONTRIBUTING.md work as printed.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use lock_testkit::server::{Directory, RedisServer};
@@ -24,50 +24,64 @@ fn four_processes_count_right_only_with_the_lock() {
     assert_eq!(server.cli(&["DBSIZE"]).integer(), 0);
 }
 
-/// A new project, which does not get our `Cargo.lock`.
-struct Project(Directory);
-
-impl Project {
-    fn with_features(features: &str) -> Self {
-        let project = Self(Directory::new());
-        let mut add = project.cargo(&format!("add fencelock --features {features} --path"));
-        add.arg(checkout());
-        let init = project.cargo("init --vcs none --name first");
-        let tokio = project.cargo("add tokio --features macros,rt-multi-thread");
-        for step in [init, add, tokio] {
-            let output = Output::of(step);
-            assert_eq!(output.code, Some(0), "{output}");
-        }
-        project
-    }
-
-    fn cargo(&self, arguments: &str) -> Command {
-        let mut cargo = command(env!("CARGO"), arguments, &[]);
-        let target = concat!(env!("CARGO_TARGET_TMPDIR"), "/first");
-        cargo
-            .current_dir(self.0.path())
-            .env("CARGO_TARGET_DIR", target);
-        cargo
-    }
-
-    fn run(&self, program: &str) -> Command {
-        fs::write(self.0.path().join("src/main.rs"), program).unwrap();
-        self.cargo("run")
-    }
+/// The first block of this language in the README.
+fn printed(language: &str) -> String {
+    let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
+    let fence = format!("```{language}");
+    let lines = readme.lines().skip_while(|it| !it.starts_with(&fence));
+    let lines: Vec<_> = lines.skip(1).take_while(|it| *it != "```").collect();
+    lines.join("\n")
 }
 
 fn checkout() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
+/// A new project, which does not get our `Cargo.lock`.
+struct Project {
+    path: PathBuf,
+    _directory: Directory,
+}
+
+impl Project {
+    /// Runs the README's first commands in a copy of the checkout, with these features.
+    fn with_features(features: &str) -> Self {
+        const COPY: &str =
+            r#"mkdir clone; tar -c --exclude=.git --exclude=target -C "$1" . | tar -x -C clone"#;
+        let directory = Directory::new();
+        let commands = printed("sh").replace("--features redis", &format!("--features {features}"));
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-ec", &format!("{COPY}; cd clone\n{commands}"), "sh"])
+            .arg(checkout())
+            .current_dir(directory.path());
+        Output::of(shell).assert(0, "Adding tokio");
+        Self {
+            path: directory.path().join("first"),
+            _directory: directory,
+        }
+    }
+
+    fn cargo(&self, arguments: &str) -> Command {
+        let mut cargo = command(env!("CARGO"), arguments, &[]);
+        let target = concat!(env!("CARGO_TARGET_TMPDIR"), "/first");
+        cargo
+            .current_dir(&self.path)
+            .env("CARGO_TARGET_DIR", target);
+        cargo
+    }
+
+    fn run(&self, program: &str) -> Command {
+        fs::write(self.path.join("src/main.rs"), program).unwrap();
+        self.cargo("run")
+    }
+}
+
 #[test]
 fn the_first_program_gets_its_lock_in_a_new_project() {
     const PRINTED_URL: &str = "redis://127.0.0.1:6379";
     let (server, project) = (RedisServer::start(), Project::with_features("redis"));
-    let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
-    let lines = readme.lines().skip_while(|it| !it.starts_with("```rust"));
-    let lines: Vec<_> = lines.skip(1).take_while(|it| *it != "```").collect();
-    let program = lines.join("\n");
+    let program = printed("rust");
     assert!(program.contains(PRINTED_URL), "it would use another server");
     let program = program.replace(PRINTED_URL, &server.url());
     Output::of(project.run(&program)).assert(0, "\ncharging the card\n");
@@ -98,7 +112,7 @@ fn a_new_project_connects_to_mongodb_and_redis_over_tls() {
     );
     let mongodb = MongodbServer::start_secure(&authority.localhost());
     let redis = RedisOptions::new().with_tls(authority.localhost()).start();
-    let trusted = project.0.path().join("authority");
+    let trusted = project.path.join("authority");
     fs::write(&trusted, authority.certificate()).unwrap();
     // First, because Cargo would trust no other CA than that of the test either.
     assert!(project.cargo("fetch").status().unwrap().success());
@@ -106,6 +120,6 @@ fn a_new_project_connects_to_mongodb_and_redis_over_tls() {
     run.args(["--offline", "--", &mongodb.url(), &redis.url()])
         .env("SSL_CERT_FILE", trusted);
     Output::of(run).assert(0, "locked\nlocked\n");
-    let crates = fs::read_to_string(project.0.path().join("Cargo.lock")).unwrap();
+    let crates = fs::read_to_string(project.path.join("Cargo.lock")).unwrap();
     assert!(crates.contains("\"aws-lc-rs\"") && crates.contains("\"ring\""));
 }
