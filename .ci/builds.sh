@@ -71,6 +71,14 @@ links() {
         done <"$work/links"
     done
     rm -r "$pages"
+    # The default members, all at once, so that none of them finds the pages of lock-core.
+    cargo check --quiet --locked
+    cargo doc --quiet --locked --no-deps --jobs 8
+    if grep -rP '\[<code>[^<]*</code>\]' "$pages"/lock_* --files-with-matches; then
+        echo 'these pages have an unresolved link'
+        dead=1
+    fi
+    rm -r "$pages"
     return "$dead"
 }
 
