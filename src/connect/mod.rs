@@ -60,7 +60,7 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
     Ok(Connector::new(url).connect().await?.locks())
 }
 
-/// [`connect`] with the settings that all stores share. The builder of a store has the others.
+/// [`connect`] with the settings that several stores share. The builder of a store has the others.
 ///
 /// ```no_run
 /// use fencelock::Connector;

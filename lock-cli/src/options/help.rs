@@ -145,8 +145,8 @@ If the lock is lost:
 Waiting for the lock:
   Commands get the lock in FIFO order. So a command with --shared also waits while an earlier
   command without it is waiting. The first command that finds the lock free gets it on a quorum, on
-  Kubernetes, in a bucket, on Redis without the queue's permissions, on PostgreSQL before its table
-  is migrated or behind a pooler without --wakeup-url, and right after an outage.
+  MongoDB, on Kubernetes, in a bucket, on Redis without the queue's permissions, on PostgreSQL
+  before its table is migrated or behind a pooler without --wakeup-url, and right after an outage.
 
   Inside a command that has the same lock, fencelock makes a single attempt, because it could wait
   for the command around it.
