@@ -40,7 +40,8 @@ types! {
     TcpProxy: ;
 }
 
-const _: u32 = Network::ROUND_TRIPS;
+const _: [u32; 2] = [Network::ROUND_TRIPS, Network::WRITES_PER_RENEWAL];
+const _: bool = Network::TOKENS_OUTLAST_A_RESTORE;
 const _: Gap = Gap::Clock;
 const _: WallClock = || Duration::ZERO;
 const _: fn(Case) = Case::run::<Network>;
@@ -54,7 +55,10 @@ functions! {
         force_release_if: fn(&mut Honest, &str, &ForceCondition) -> ForceOutcome,
     }
     LateCopy { is_kept: fn(&LateCopy) -> bool, }
-    Network { is_here: fn() -> bool, }
+    Network {
+        is_here: fn() -> bool,
+        unknown_error: fn(&[u8]) -> Vec<u8>,
+    }
     Password { get: fn(&Password) -> String, }
     TcpProxy {
         start: fn(u16) -> TcpProxy,
@@ -65,6 +69,11 @@ functions! {
         redirect: fn(&TcpProxy, SocketAddr),
         connections: fn(&TcpProxy) -> usize,
         round_trips: fn(&TcpProxy) -> usize,
+        set_handshake_time: fn(&TcpProxy, Duration),
+        set_service_time: fn(&TcpProxy, Duration),
+        answer_with: fn(&TcpProxy, fn(&[u8]) -> Vec<u8>),
+        writes: fn(&TcpProxy) -> usize,
+        bytes_from_server: fn(&TcpProxy) -> usize,
     }
 }
 
@@ -79,6 +88,10 @@ fn hooks<D: Deployment>(deployment: &D, ports: &[u16], password: Password) {
     sends::<()>(deployment.demote());
     sends::<()>(deployment.set_password(&password.get()));
     sends::<Result<D::Backend, BackendError>>(deployment.client_with_password(ports, password));
+    is::<Result<D::Backend, BackendError>>(deployment.lazy_client(ports));
+    sends::<Vec<(D::Backend, &'static str)>>(deployment.misconfigured_clients(ports));
+    sends::<()>(deployment.back_up());
+    sends::<()>(deployment.restore());
 }
 
 fn late_copy(proxy: &TcpProxy, needle: impl AsRef<[u8]>) {
@@ -93,6 +106,10 @@ fn stall(proxy: &TcpProxy, needle: impl AsRef<[u8]>) -> LateCopy {
 
 fn opt_in() -> impl Iterator<Item = Case> {
     Case::opt_in()
+}
+
+fn of_every_topic() -> impl Iterator<Item = Case> {
+    Case::of_every_topic()
 }
 
 fn tools<F: Fixture, B: LockBackend>(
@@ -154,6 +171,8 @@ mod servers {
             pause: fn(&EtcdServer),
             resume: fn(&EtcdServer),
             grpc_proxy: fn(&EtcdServer) -> EtcdServer,
+            back_up: fn(&mut EtcdServer),
+            restore: fn(&mut EtcdServer),
         }
         MysqlServer {
             start_with: fn(&[&str]) -> MysqlServer,
@@ -215,11 +234,20 @@ cases! {
         a_first_address_that_refuses_is_skipped
         a_first_address_that_stays_silent_is_skipped
     }
+    broken_node {
+        a_client_leaves_a_node_that_answers_with_unknown_errors
+    }
+    capacity {
+        many_locks_outlast_a_store_that_serves_one_write_at_a_time
+    }
     connections {
         a_held_lock_outlives_a_silent_connection
         wakeups_arrive_again_after_a_silent_connection
         calls_work_after_an_idle_connection_was_closed
         a_request_that_was_never_sent_is_not_unknown
+    }
+    demotion {
+        a_demoted_server_grants_no_lock
     }
     distance {
         near_and_distant_waiters_are_all_served
@@ -240,11 +268,23 @@ cases! {
         a_late_extension_does_not_undo_a_later_one
         a_late_keep_for_keeps_the_entry_for_its_period
     }
+    latency {
+        locks_outlast_a_round_trip_of_more_than_a_fifth_of_their_ttl
+    }
+    misconfiguration {
+        a_wrong_setting_fails_at_once_and_is_rarely_tried_again
+    }
     passwords {
         new_connections_use_the_rotated_password
     }
     refusals {
         a_waiter_outlasts_refused_logins
+    }
+    restore {
+        tokens_grow_after_a_restart_with_older_data
+    }
+    silence {
+        locks_of_3_s_and_of_30_s_outlast_a_silent_connection
     }
     slowness {
         locks_outlast_slow_answers

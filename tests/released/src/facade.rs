@@ -24,7 +24,7 @@ same! {
     LossHandle, LossReason, Moment, NameWriter<'_>, Owner, Ownership, PassingOn, Place, Released,
     Renew, RenewRequest<'_>, RenewalPolicy, RetryPolicy, StaleToken, Ticket,
     Election, Leader, LeaderWatch, LocalHandoff, LockSet, LockSetGuard, Quorum, Term, Candidate,
-    AnyLock, AnyLockGuard, CandidateObserver,
+    AnyLock, AnyLockGuard, CandidateObserver, CheckStatement,
 }
 
 /// The module `backend`.
@@ -62,7 +62,11 @@ mod for_authors {
 const _: [fn() -> String; 2] = [fencelock::process_label, lock_core::process_label];
 
 #[cfg(feature = "calendar")]
-same! { fencelock, lock_core: JobRun, JobState, OncePer, Per, Period, PeriodGuard }
+same! {
+    fencelock, lock_core:
+    JobEvent, JobFailure, JobHistory, JobOutcome, JobRun, JobState, OncePer, Per, Period,
+    PeriodGuard,
+}
 
 fn with_lock() {
     returns::<Result<(), fencelock::LockError>>(fencelock::with_lock("name", async |_| Ok(())));

@@ -40,6 +40,9 @@ fn extended<F: Fixture>(fixture: fn() -> F) {
         fixture(),
     ));
     returns::<()>(cases::a_list_has_the_held_locks_of_its_prefix(fixture()));
+    returns::<()>(cases::a_list_of_jobs_has_each_job_of_its_prefix_once(
+        fixture(),
+    ));
     returns::<()>(cases::a_deleted_entry_cannot_replace_the_next_one(fixture()));
     returns::<()>(cases::a_client_with_a_wrong_clock_gets_no_held_lock(
         fixture(),

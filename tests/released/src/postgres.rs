@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lock_postgres::lock_core::{
-    BackendError, ForceRelease, LockBackend, LockError, LockGuard, Term,
+    BackendError, CheckStatement, ForceRelease, LockBackend, LockError, LockGuard, LossHandle, Term,
 };
 use lock_postgres::tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use lock_postgres::tokio_postgres::{Client, Config, IsolationLevel, Socket, Transaction};
@@ -12,7 +12,7 @@ use lock_postgres::{LockCheck, PostgresBackend, TransactionSource};
 use crate::{is, returns, sends};
 
 types! {
-    LockCheck: Clone, From<&'static LockGuard>, From<&'static Term>;
+    LockCheck: Clone, From<&'static LockGuard>, From<&'static Term>, From<LossHandle>;
     PostgresBackend: Clone, ForceRelease, LockBackend;
 }
 
@@ -76,6 +76,10 @@ fn begin<S: fencelock::TransactionSource, L: Into<LockCheck>>(
     returns::<Result<<S as TransactionSource>::Transaction, LockError>>(
         backend.begin_checked(source, lock),
     );
+}
+
+fn check_statement(backend: &PostgresBackend, lock: impl Into<LockCheck>) {
+    is::<Result<CheckStatement, LockError>>(backend.check_statement(lock));
 }
 
 fn begin_on_client(backend: &PostgresBackend, client: &mut Client, guard: &LockGuard) {

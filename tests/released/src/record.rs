@@ -70,6 +70,8 @@ fields! {
 }
 
 const _: fn(&str) -> Owner = stranger;
+const _: fn() -> Answer<u64> = lock_record::random_version;
+const _: (usize, Duration) = (lock_record::REQUESTS_AT_ONCE, lock_record::REQUEST_LIMIT);
 
 functions! {
     Backend { new: fn(Table) -> Backend, }
@@ -90,6 +92,7 @@ functions! {
         wakeups: fn(&Table) -> Option<Arc<dyn Wakeups>>,
         capabilities: fn(&Table) -> Capabilities,
         address: fn(&Table) -> Option<String>,
+        is_reserved: fn(&Table, &Version) -> bool,
     }
 }
 
@@ -166,6 +169,52 @@ fn renew<'a, F: Future<Output = Answer<Ownership>>>(
     one: impl Fn(&'a RenewRequest<'a>) -> F,
 ) {
     returns::<Vec<Answer<Ownership>>>(lock_record::renew_each(all, one));
+}
+
+/// The helpers for a store's client. The `ChangeFeed` has each item that has no default.
+mod clients {
+    use lock_core::Wakeups;
+    use lock_core::backend::SharedRuntime;
+    use lock_record::{ChangeFeed, DetachedRequests, FeedWakeups};
+
+    use super::Answer;
+    use crate::sends;
+
+    #[derive(Debug)]
+    struct Feed;
+
+    /// It is not `Sync`, which a stream does not need.
+    struct Stream(std::cell::Cell<u8>);
+
+    impl ChangeFeed for Feed {
+        type Stream = Stream;
+
+        async fn open(&self) -> Answer<Stream> {
+            Ok(Stream(0.into()))
+        }
+
+        async fn next(&self, _: &mut Stream) -> Answer<Option<String>> {
+            Ok(None)
+        }
+    }
+
+    types! {
+        DetachedRequests: Default;
+        FeedWakeups<Feed>: Wakeups;
+    }
+
+    fn feed<F: ChangeFeed>(feed: F, stream: &mut F::Stream, on: SharedRuntime) -> FeedWakeups<F> {
+        sends::<Answer<F::Stream>>(feed.open());
+        sends::<Answer<Option<String>>>(feed.next(stream));
+        FeedWakeups::new(feed, on)
+    }
+
+    fn detach<T: Send + 'static>(
+        requests: &DetachedRequests,
+        request: impl Future<Output = T> + Send + 'static,
+    ) {
+        sends::<Answer<Option<T>>>(requests.run(request));
+    }
 }
 
 /// The published stores use the kit, and accept each later version of lock-record.

@@ -1,4 +1,4 @@
-//! lock-etcd, lock-files, lock-kubernetes, lock-mysql and lock-object-store.
+//! lock-etcd, lock-files, lock-kubernetes, lock-mongodb, lock-mysql and lock-object-store.
 
 #[cfg(feature = "etcd")]
 mod etcd {
@@ -71,13 +71,44 @@ mod kubernetes {
     }
 }
 
+#[cfg(feature = "mongodb")]
+mod mongodb {
+    use std::time::Duration;
+
+    use lock_mongodb::lock_core::{BackendError, ForceRelease, LockBackend};
+    use lock_mongodb::{MongodbBackend, MongodbBackendBuilder};
+
+    same! { fencelock, lock_mongodb: MongodbBackend }
+    types! { MongodbBackend: ForceRelease, LockBackend; }
+    functions! { MongodbBackend { without_wakeups: fn(MongodbBackend) -> MongodbBackend, } }
+    constant! {
+        MongodbBackendBuilder {
+            with_margin(it: MongodbBackendBuilder, time: Duration) -> MongodbBackendBuilder;
+        }
+    }
+    builder!(lock_mongodb: MongodbBackend, MongodbBackendBuilder);
+    credentials!(MongodbBackendBuilder);
+
+    fn futures<U: AsRef<str> + Send>(url: U, backend: &MongodbBackend) {
+        crate::sends::<Result<MongodbBackend, BackendError>>(MongodbBackend::connect(url));
+        crate::sends::<Result<(), BackendError>>(backend.create_collection());
+    }
+}
+
 #[cfg(feature = "mysql")]
 mod mysql {
-    use lock_mysql::lock_core::{BackendError, ForceRelease, LockBackend};
+    use lock_mysql::lock_core::{
+        BackendError, CheckStatement, ForceRelease, LockBackend, LockError, LossHandle,
+    };
     use lock_mysql::{MysqlBackend, MysqlBackendBuilder};
 
     same! { fencelock, lock_mysql: MysqlBackend }
     types! { MysqlBackend: Clone, ForceRelease, LockBackend; }
+    functions! {
+        MysqlBackend {
+            check_statement: fn(&MysqlBackend, LossHandle) -> Result<CheckStatement, LockError>,
+        }
+    }
     constant! {
         MysqlBackend { without_wakeups(it: MysqlBackend) -> MysqlBackend; }
         MysqlBackendBuilder {

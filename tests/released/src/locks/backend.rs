@@ -266,3 +266,17 @@ fn role_and_idle(backend: &dyn lock_core::LockBackend, key: &LockKey) {
     crate::sends::<Result<Role, lock_core::BackendError>>(backend.role(key));
     crate::sends::<()>(backend.idle());
 }
+
+fields! {
+    AcquireRequest<'_> { patience: Option<Duration>, }
+    Busy { is_queued: bool, }
+    Capabilities { merged_renewals: bool, }
+}
+
+constant! {
+    Capabilities { with_merged_renewals(it: Capabilities, value: bool) -> Capabilities; }
+}
+
+const fn with_patience(it: AcquireRequest<'_>, patience: Option<Duration>) -> AcquireRequest<'_> {
+    it.with_patience(patience)
+}

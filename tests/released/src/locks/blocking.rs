@@ -31,6 +31,7 @@ functions! {
         with_key_in_logs: fn(DistributedLock, bool) -> DistributedLock,
         shared: fn(DistributedLock) -> DistributedLock,
         at_most: fn(DistributedLock, u32) -> DistributedLock,
+        permits: fn(DistributedLock, u32) -> DistributedLock,
         key: fn(&DistributedLock) -> &LockKey,
         try_acquire: fn(&DistributedLock) -> Result<LockGuard, LockError>,
         acquire: fn(&DistributedLock) -> Result<LockGuard, LockError>,
@@ -79,4 +80,26 @@ where
     let [one, two] = body;
     is::<Result<T, E>>(locks.lock("name").with(one));
     is::<Result<T, E>>(locks.with(name, two));
+}
+
+fn try_with<T, E, F>(locks: &Locks, name: impl LockName, [one, other]: [F; 2])
+where
+    E: From<LockError>,
+    F: FnOnce(&LockGuard) -> Result<T, E>,
+{
+    is::<Result<T, E>>(locks.lock("name").try_with::<T, E, F>(one));
+    is::<Result<T, E>>(locks.try_with(name, other));
+}
+
+fn run<T, F: FnOnce(&LockGuard) -> T>(locks: &Locks, name: impl LockName, [one, other]: [F; 2]) {
+    is::<Result<T, LockError>>(locks.lock("name").run::<T, F>(one));
+    is::<Result<T, LockError>>(locks.run(name, other));
+}
+
+fn try_run<T, F>(locks: &Locks, name: impl LockName, [one, other]: [F; 2])
+where
+    F: FnOnce(&LockGuard) -> T,
+{
+    is::<Result<T, LockError>>(locks.lock("name").try_run::<T, F>(one));
+    is::<Result<T, LockError>>(locks.try_run(name, other));
 }

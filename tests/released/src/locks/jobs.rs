@@ -56,6 +56,8 @@ functions! {
     JobRun { is_of: fn(&JobRun, &Period) -> bool, }
     OncePer {
         any_result: fn(OncePer) -> OncePer,
+        with_offset: fn(OncePer, Duration) -> OncePer,
+        with_max_retries: fn(OncePer, u32) -> OncePer,
         with_metric_label: fn(OncePer, &'static str) -> OncePer,
     }
     Period {
@@ -81,6 +83,17 @@ fn run<T, E, F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>>(job: &OncePer, [one, 
     returns::<Result<Option<Result<T, E>>, LockError>>(job.try_run::<T, E, F>(other));
 }
 
+fn with_time_zone(job: OncePer, zone: impl Into<String>) -> OncePer {
+    job.with_time_zone(zone)
+}
+
+fn repeat<T, E: Display, F>(job: &OncePer, stop: impl Future, body: F)
+where
+    F: AsyncFnMut(&PeriodGuard) -> Result<T, E>,
+{
+    returns::<Result<(), LockError>>(job.repeat(stop, body));
+}
+
 fn futures(lock: &DistributedLock, job: &OncePer, [one, other]: [PeriodGuard; 2]) {
     sends::<Result<Vec<JobRun>, LockError>>(lock.job_runs());
     sends::<Result<(), LockError>>(lock.note_as_kept());
@@ -91,6 +104,7 @@ fn futures(lock: &DistributedLock, job: &OncePer, [one, other]: [PeriodGuard; 2]
     sends::<Result<Option<u8>, LockError>>(job.try_with(async |_| Ok(1)));
     sends::<Result<Option<Result<u8, ()>>, LockError>>(job.run(async |_| Ok(1)));
     sends::<Result<Option<Result<u8, ()>>, LockError>>(job.try_run(async |_| Ok(1)));
+    sends::<Result<(), LockError>>(job.repeat(async {}, async |_| Ok::<_, LockError>(1)));
     spawns::<Result<(), LockError>>(one.done());
     spawns::<()>(other.failed());
 }

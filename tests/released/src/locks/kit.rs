@@ -4,15 +4,16 @@ use std::fmt::{self, Display};
 use std::hash::Hash;
 use std::net::SocketAddr;
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fencelock::backend::kit::{
-    Backoff, Batches, Combiner, Connect, CredentialsSource, HostPort, Open, PendingReply,
-    PendingRequest, PerRuntime, Quoted, Reconnecting, Resolver, Silence, Subscribers, Subscription,
-    UrlParts,
+    AbortOnDrop, Backoff, Batches, Combiner, Connect, CredentialsSource, HostPort, JobKeys, Open,
+    PendingReply, PendingRequest, PerRuntime, Quoted, Reconnecting, Resolver, Silence, Subscribers,
+    Subscription, UrlParts,
 };
 use lock_core::backend::{BackendError, LockKey, Moment, SharedRuntime, Wakeup, kit};
+use tokio::task::{JoinError, JoinHandle};
 
 use crate::{is, returns, sends};
 
@@ -40,12 +41,14 @@ type Client = Reconnecting<Server>;
 type Connection = Arc<Open<u8>>;
 
 types! {
+    AbortOnDrop: Future<Output = Result<(), JoinError>>;
     Backoff: Clone, Default;
     Batches<u8, u8, u8>: ;
     Client: Clone;
     Combiner<u8, u8, u8>: Default;
     CredentialsSource: Clone, RefUnwindSafe, UnwindSafe;
     HostPort: Clone, Display, Eq;
+    JobKeys: ;
     Open<u8>: std::ops::Deref<Target = u8>;
     PendingReply<'_, Server>: ;
     PendingRequest<'_>: ;
@@ -59,6 +62,7 @@ types! {
 }
 
 const _: [Duration; 2] = [CredentialsSource::TIMEOUT, kit::OPERATOR_TIMEOUT];
+const _: &str = JobKeys::MARK;
 const _: fn(&str) = kit::warn;
 const _: fn() -> Result<tokio::runtime::Handle, BackendError> = kit::current_runtime;
 
@@ -75,7 +79,15 @@ functions! {
         discard: fn(&Client, &Connection),
     }
     HostPort { parse: fn(&str, u16) -> Option<HostPort>, }
-    PendingReply<'static, Server> { finish: fn(PendingReply<'static, Server>), }
+    JobKeys {
+        new: fn(&str, usize) -> JobKeys,
+        is_full: fn(&JobKeys) -> bool,
+        finish: fn(JobKeys) -> Vec<LockKey>,
+    }
+    PendingReply<'static, Server> {
+        finish: fn(PendingReply<'static, Server>),
+        fail: fn(PendingReply<'static, Server>),
+    }
     Server { hedge_after: fn(&Server) -> Option<Duration>, }
     Silence {
         end: fn(&Silence),
@@ -183,11 +195,37 @@ fn timed<T, E, F: Future<Output = Result<T, E>>>(
     returns::<Result<T, BackendError>>(kit::within(Duration::ZERO, call));
 }
 
+fn keep_hedging<T, E, F: Future<Output = Result<T, E>>>(attempt: impl Fn() -> F) {
+    returns::<Result<T, E>>(kit::keep_hedging(Duration::ZERO, 1_usize, attempt));
+}
+
+fn explain_timeout<T>(
+    call: impl Future<Output = Result<T, BackendError>>,
+    timed_out: impl Fn() -> BackendError,
+) {
+    returns::<Result<T, BackendError>>(kit::explain_timeout(call, timed_out));
+}
+
+fn job_keys(jobs: &mut JobKeys, keys: impl IntoIterator<Item = impl AsRef<str>>) {
+    jobs.extend(keys);
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    kit::lock(mutex)
+}
+
+fn abort_on_drop<T>(task: JoinHandle<T>) {
+    returns::<Result<T, JoinError>>(AbortOnDrop(task));
+}
+
 fn helpers_are_send(combiner: &Combiner<u8, u8, u8>, key: &LockKey, time: Duration) {
     let send = |steps| async { Ok(steps) };
     sends::<Result<u8, BackendError>>(combiner.run((key, 0), 0, time, send));
     sends::<Result<u8, ()>>(kit::hedged(time, 1, || async { Ok(1) }));
     sends::<Result<u8, BackendError>>(kit::within(time, async { Ok(1) }));
+    sends::<Result<u8, ()>>(kit::keep_hedging(time, 1, || async { Ok(1) }));
+    let timed_out = || BackendError::transient("no answer");
+    sends::<Result<u8, BackendError>>(kit::explain_timeout(async { Ok(1) }, timed_out));
 }
 
 fn credentials_file(path: impl AsRef<std::path::Path>) -> std::io::Result<Vec<u8>> {

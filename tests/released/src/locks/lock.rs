@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lock_core::{
-    DistributedLock, FencingToken, GuardPolicy, Holder, LocalHandoff, Lock, LockBackend, LockError,
-    LockGuard, LockKey, LockName, LockOptions, Locks, LossHandle, LossReason, PassingOn, Released,
-    RenewalPolicy, RetryPolicy, Ticket, with_lock,
+    CheckStatement, DistributedLock, FencingToken, GuardPolicy, Holder, LocalHandoff, Lock,
+    LockBackend, LockError, LockGuard, LockKey, LockName, LockOptions, Locks, LossHandle,
+    LossReason, PassingOn, Released, RenewalPolicy, RetryPolicy, Ticket, with_lock,
 };
 
-use crate::{returns, sends, spawns};
+use crate::{is, returns, sends, spawns};
 
 types! {
+    CheckStatement: Clone;
     DistributedLock: Clone, Lock;
     LockGuard:;
     Locks: Clone;
@@ -25,6 +26,10 @@ types! {
 }
 
 functions! {
+    CheckStatement {
+        sql: fn(&CheckStatement) -> &str,
+        verdict: fn(&CheckStatement, &str) -> Result<(), LockError>,
+    }
     DistributedLock {
         with_ttl: fn(DistributedLock, Duration) -> DistributedLock,
         with_retry: fn(DistributedLock, RetryPolicy) -> DistributedLock,
@@ -39,6 +44,7 @@ functions! {
         with_key_in_logs: fn(DistributedLock, bool) -> DistributedLock,
         shared: fn(DistributedLock) -> DistributedLock,
         at_most: fn(DistributedLock, u32) -> DistributedLock,
+        permits: fn(DistributedLock, u32) -> DistributedLock,
         keep_for: fn(DistributedLock, Duration) -> DistributedLock,
         key: fn(&DistributedLock) -> &LockKey,
     }
@@ -128,6 +134,14 @@ fn try_run<T, F: AsyncFnOnce(&LockGuard) -> T>(lock: &DistributedLock, body: F) 
     returns::<Result<T, LockError>>(lock.try_run::<T, F>(body));
 }
 
+fn try_run_by_name<T>(locks: &Locks, name: impl LockName, body: impl AsyncFnOnce(&LockGuard) -> T) {
+    returns::<Result<T, LockError>>(locks.try_run(name, body));
+}
+
+fn check_statement(lock: LossHandle, sql: impl FnOnce(FencingToken) -> String) {
+    is::<Result<CheckStatement, LockError>>(CheckStatement::new(lock, sql));
+}
+
 // Async functions.
 
 fn acquiring(locks: &Locks, lock: &DistributedLock, ticket: &Ticket) {
@@ -136,6 +150,7 @@ fn acquiring(locks: &Locks, lock: &DistributedLock, ticket: &Ticket) {
     sends::<Result<Option<Holder>, LockError>>(lock.status());
     sends::<Result<LockGuard, LockError>>(locks.resume(ticket));
     sends::<bool>(locks.shutdown());
+    sends::<bool>(locks.drain(Duration::ZERO));
     sends::<Result<u8, LockError>>(lock.with(async |_: &LockGuard| Ok(1)));
     sends::<Result<u8, LockError>>(locks.with("name", async |_: &LockGuard| Ok(1)));
     sends::<Result<u8, LockError>>(lock.try_with(async |_: &LockGuard| Ok(1)));
@@ -143,6 +158,7 @@ fn acquiring(locks: &Locks, lock: &DistributedLock, ticket: &Ticket) {
     sends::<Result<u8, LockError>>(lock.run(async |_: &LockGuard| 1));
     sends::<Result<u8, LockError>>(lock.try_run(async |_: &LockGuard| 1));
     sends::<Result<u8, LockError>>(locks.run("name", async |_: &LockGuard| 1));
+    sends::<Result<u8, LockError>>(locks.try_run("name", async |_: &LockGuard| 1));
     sends::<Result<u8, LockError>>(with_lock("name", async |_: &LockGuard| Ok(1)));
 }
 
@@ -164,6 +180,15 @@ fn release(guard: LockGuard) -> impl Future<Output = Result<Released, LockError>
 
 fn keep_for(guard: LockGuard, period: Duration) {
     spawns::<Result<(), LockError>>(guard.keep_for(period));
+}
+
+/// The bound of the body has a trait that programs cannot name, so this passes actual bodies.
+fn spawn<T: Send + 'static>([one, other]: [LockGuard; 2], value: T) {
+    async fn work(guard: &LockGuard) -> bool {
+        guard.run(async {}).await.is_ok()
+    }
+    spawns::<Result<bool, LockError>>(one.spawn(work));
+    spawns::<Result<(bool, T), LockError>>(other.spawn(async |guard| (work(guard).await, value)));
 }
 
 fn into_ticket(guard: LockGuard) {

@@ -7,9 +7,12 @@ mod blocking;
 mod election;
 mod error;
 #[cfg(feature = "calendar")]
+mod history;
+#[cfg(feature = "calendar")]
 mod jobs;
 mod kit;
 mod lock;
+mod logins;
 #[cfg(feature = "mock")]
 mod mock;
 mod modules;

@@ -102,4 +102,5 @@ fn futures(store: &dyn ForceRelease, key: &LockKey, condition: &ForceCondition) 
     sends::<Result<LockDetails, BackendError>>(store.details(key));
     sends::<Vec<Finding>>(store.diagnose(key));
     sends::<Result<Option<Holder>, BackendError>>(store.end_blocker(key));
+    sends::<Result<Vec<LockKey>, BackendError>>(store.list_jobs("prefix", 1_usize));
 }

@@ -104,3 +104,8 @@ const fn retry(time: Duration, retries: u32) -> [RetryPolicy; 3] {
 const fn wait_limit(retry: &RetryPolicy) -> Option<Duration> {
     retry.wait_limit()
 }
+
+constant! {
+    LocalHandoff { with_linger(it: LocalHandoff, linger: Duration) -> LocalHandoff; }
+    RetryPolicy { max_retries(it: RetryPolicy, retries: u32) -> RetryPolicy; }
+}

@@ -29,6 +29,7 @@ functions! {
         with_options: fn(LockSet, LockOptions) -> LockSet,
         shared: fn(LockSet) -> LockSet,
         at_most: fn(LockSet, u32) -> LockSet,
+        permits: fn(LockSet, u32) -> LockSet,
         keep_for: fn(LockSet, Duration) -> LockSet,
     }
     LockSetGuard {
@@ -58,6 +59,10 @@ where
     returns::<Result<T, LockError>>(set.run(body));
 }
 
+fn try_run<T, F: AsyncFnOnce(&LockSetGuard) -> T>(set: &LockSet, body: F) {
+    returns::<Result<T, LockError>>(set.try_run::<T, F>(body));
+}
+
 fn run<F: Future>(guard: &LockSetGuard, future: F) {
     returns::<Result<F::Output, LockError>>(guard.run(future));
 }
@@ -68,6 +73,7 @@ fn futures(set: &LockSet, [one, other]: [LockSetGuard; 2], period: Duration) {
     sends::<Result<u8, LockError>>(set.with(async |_: &LockSetGuard| Ok(1)));
     sends::<Result<u8, LockError>>(set.try_with(async |_: &LockSetGuard| Ok(1)));
     sends::<Result<u8, LockError>>(set.run(async |_: &LockSetGuard| 1));
+    sends::<Result<u8, LockError>>(set.try_run(async |_: &LockSetGuard| 1));
     sends::<LossReason>(one.lost());
     sends::<Result<u8, LockError>>(one.run(async { 1 }));
     spawns::<Result<Released, LockError>>(one.release());

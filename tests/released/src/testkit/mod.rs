@@ -4,6 +4,8 @@
 mod checks;
 mod doubles;
 mod helpers;
+#[cfg(all(unix, feature = "mongodb"))]
+mod mongodb_servers;
 #[cfg(target_os = "linux")]
 mod nemesis;
 mod proxy;

@@ -39,6 +39,7 @@ const TTL: Duration = Duration::from_secs(600);
 
 enum Store {
     Server(Box<RedisServer>),
+    #[allow(dead_code, reason = "the tests on a cluster are optional")]
     Cluster(RedisCluster),
 }
 
@@ -91,6 +92,7 @@ macro_rules! client {
                 }
             )*
 
+            #[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
             mod deployments {
                 use super::*;
 

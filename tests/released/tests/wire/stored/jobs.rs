@@ -20,7 +20,7 @@ fn period(per: Per, zone: &str) -> Period {
     Period::at(per, UNIX_EPOCH + Duration::from_secs(1_798_806_896), zone).unwrap()
 }
 
-fn day() -> Period {
+pub(super) fn day() -> Period {
     period(Per::Day, "UTC")
 }
 

@@ -1,5 +1,5 @@
-//! The formats that df5f7b8 and fe7698c added, as frozen literals. Today's version must understand
-//! them, and must write each field that those versions read.
+//! The formats that df5f7b8, fe7698c and version 0.1.3 added, as frozen literals. Today's version
+//! must understand them, and must write each field that those versions read.
 
 mod claims;
 #[cfg(feature = "etcd")]
@@ -9,11 +9,17 @@ mod etcd_queue;
 #[cfg(feature = "files")]
 mod files;
 #[cfg(feature = "calendar")]
+mod history;
+#[cfg(feature = "calendar")]
 pub(crate) mod jobs;
 #[cfg(feature = "kubernetes")]
 mod leases;
+#[cfg(feature = "mongodb")]
+mod mongodb;
 #[cfg(feature = "mysql")]
 mod mysql;
+#[cfg(feature = "mysql")]
+mod mysql_queue;
 #[cfg(feature = "object-store")]
 mod objects;
 mod record;

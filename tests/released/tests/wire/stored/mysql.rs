@@ -1,6 +1,7 @@
 //! MySQL format 1: a table with one row of record format 1 for each lock.
 //!
-//! MySQL has no wake-ups. The waiters of both versions poll the row.
+//! The stand-in is version 0.1.2, whose waiters poll the row. `mysql_queue` has the named locks
+//! that version 0.1.3 added.
 
 use std::time::Duration;
 
@@ -13,17 +14,17 @@ use super::record::{assert_fields, assert_written, held};
 use super::{RELEASED, TODAY, TOKEN, assert_held, attempt, release};
 use crate::{SOON, TTL};
 
-const TABLE: &str = include_str!("mysql.sql");
+pub(super) const TABLE: &str = include_str!("mysql.sql");
 
 /// The clock of the columns `written` and `ends`.
 const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
 /// A stand-in for a process of the released version, which sends the statements of that version.
-struct Released(MysqlServer);
+pub(super) struct Released(pub(super) MysqlServer);
 
 #[derive(Debug)]
-struct Row {
-    record: Value,
+pub(super) struct Row {
+    pub(super) record: Value,
     version: u64,
     /// The time since `written`.
     age: Duration,
@@ -38,7 +39,7 @@ fn hex(text: &str) -> String {
 
 impl Released {
     /// Starts a server without a table. Its time zone must not show in the rows.
-    async fn start() -> (Self, MysqlBackend) {
+    pub(super) async fn start() -> (Self, MysqlBackend) {
         let old = Self(MysqlServer::start_with(&["--default-time-zone=+05:00"]));
         let backend = MysqlBackend::connect(old.url()).await.unwrap();
         (old, backend)
@@ -48,7 +49,7 @@ impl Released {
         format!("{}?ssl-mode=disabled", self.0.url())
     }
 
-    fn sql(&self, text: &str) -> String {
+    pub(super) fn sql(&self, text: &str) -> String {
         self.0.sql(&format!("USE shop; {text}"))
     }
 
@@ -56,7 +57,7 @@ impl Released {
         self.sql(&format!("{statement}; SELECT ROW_COUNT()")) == "1"
     }
 
-    fn read(&self, key: &str) -> Row {
+    pub(super) fn read(&self, key: &str) -> Row {
         let row = self.sql(&format!(
             "SELECT record, version, {NOW} - written, ends - written FROM `fencelock` \
              FORCE INDEX (PRIMARY) WHERE name IN ({})",
@@ -73,7 +74,7 @@ impl Released {
     }
 
     /// Creates the row of a held lock, unless the lock has one.
-    fn insert(&self, key: &str, owner: &str) -> bool {
+    pub(super) fn insert(&self, key: &str, owner: &str) -> bool {
         let (name, record) = (hex(key), hex(&held(key, owner).to_string()));
         self.changes_a_row(&format!(
             "INSERT IGNORE INTO `fencelock` (name, version, written, ends, record) \
@@ -82,7 +83,7 @@ impl Released {
     }
 
     /// Writes a record without holders, if the row still has the version of `row`.
-    fn release(&self, key: &str, row: &Row) -> bool {
+    pub(super) fn release(&self, key: &str, row: &Row) -> bool {
         let mut record = row.record.clone();
         record["holders"] = json!([]);
         let row = format!("name = {} AND version = {}", hex(key), row.version);
@@ -179,7 +180,10 @@ async fn a_job_that_is_done_stays_done() {
     let (old, _) = Released::start().await;
     old.sql(TABLE);
     assert!(old.insert(DONE_KEY, DONE_OWNER));
-    for url in [old.url(), old.url().replace("mysql://", "mariadb://")] {
+    let schemes = "mysql mariadb mysql2 trilogy jdbc:mysql jdbc:mariadb mariadb+pymysql \
+                   mysql+pymysql mysql+mysqldb mysql+mysqlconnector mysql+aiomysql mysql+asyncmy";
+    for scheme in schemes.split(' ') {
+        let url = old.url().replacen("mysql", scheme, 1);
         assert_done(&fencelock::connect(url).await.unwrap()).await;
     }
 }
