@@ -100,7 +100,7 @@ async fn a_period_without_its_effect_causes_one_warning() {
     }
 
     let _alone = ONE_AT_A_TIME.lock().await;
-    let (unused, readers) = (Some("guard.keep_for("), Some("at_most("));
+    let (unused, readers) = (Some("guard.keep_for("), Some("permits("));
     let advice = [
         unused, unused, unused, unused, readers, readers, None, None, None, None,
     ];
