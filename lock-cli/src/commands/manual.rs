@@ -22,6 +22,8 @@ pub(crate) fn man(directory: Option<&Path>) -> Result<u8, Failure> {
         // The usual synopsis has neither `--` nor the values of options.
         let usage = task.clone().render_usage().to_string();
         let usage = usage.replacen("Usage:", "fencelock", 1);
+        // An option that `-h` leaves out would have no text.
+        let task = task.mut_args(|option| option.hide_short_help(false));
         for_man(task).override_usage(usage)
     });
     let Some(directory) = directory else {

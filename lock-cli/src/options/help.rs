@@ -195,6 +195,7 @@ Environment of the command, in addition to that of fencelock, which includes LOC
                       them, a fencelock inside the command notices that it would wait for the
                       command itself
   FENCELOCK_JOB_<pid> on Linux: marks the processes of the command with this PID
+
   With several --key, FENCELOCK_KEY and FENCELOCK_TOKEN have a line for each, in the same order.
 
 Exit codes:
