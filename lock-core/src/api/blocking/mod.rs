@@ -63,6 +63,13 @@ impl Locks {
     /// # Errors
     ///
     /// [`BackendError`] if the system cannot start a thread.
+    ///
+    /// ```
+    /// # use lock_core::{BackendError, Locks, blocking};
+    /// # fn doc(locks: Locks) -> Result<(), BackendError> {
+    /// let for_threads = blocking::Locks::new(locks.clone())?;
+    /// # Ok(()) }
+    /// ```
     pub fn new(locks: crate::Locks) -> Result<Self, BackendError> {
         Ok(Self::with_driver(locks, Driver::start()?))
     }
@@ -136,6 +143,16 @@ impl Locks {
     /// # Errors
     ///
     /// See [`DistributedLock::try_with`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.try_with("import", |guard| guard.check()) {
+    ///     Err(error) if error.is_busy() => println!("another import is running"),
+    ///     result => result?,
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn try_with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
     where
         E: From<LockError>,
@@ -169,6 +186,16 @@ impl Locks {
     /// # Errors
     ///
     /// See [`DistributedLock::try_run`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, blocking::Locks};
+    /// # fn doc(locks: Locks) -> Result<(), LockError> {
+    /// match locks.try_run("cleanup", |_guard| println!("cleaning up")) {
+    ///     Err(error) if error.is_busy() => println!("another process cleans up"),
+    ///     result => result?,
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn try_run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
     where
         F: FnOnce(&LockGuard) -> T,

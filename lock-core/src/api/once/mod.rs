@@ -93,6 +93,17 @@ enum When {
 impl DistributedLock {
     /// Makes this the lock of a job that succeeds once for each day, or another period of the
     /// calendar. Each call of the result belongs to the period of [`Period::now`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn send_report() -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let daily = locks.lock("report").once_per(Per::Day);
+    /// if daily.with(async |_guard| send_report().await).await?.is_none() {
+    ///     println!("today's report was sent already");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn once_per(self, per: Per) -> OncePer {
         OncePer::new(self, When::Present(per))
     }
