@@ -247,6 +247,33 @@ mod tests {
         assert_eq!(database.known_layout(), Some(Layout::Migrated));
     }
 
+    /// Usually the cache lags for microseconds. Here it lags until the end of the transaction,
+    /// because a prepared statement that has all its locks does not refresh the cache.
+    #[tokio::test]
+    async fn a_table_that_was_just_created_is_not_taken_for_one_in_another_schema() {
+        use crate::statement::{Preamble, TableName};
+
+        let server = PostgresServer::start();
+        let connected = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await;
+        let (client, connection) = connected.unwrap();
+        let _connection = tokio::runtime::Handle::current().spawn(connection);
+        let text = statement::TABLES.text(&TableName::default(), Layout::Unmigrated);
+        let tables = client.prepare(&text.with_preamble(Preamble::None)).await;
+        let tables = tables.unwrap();
+        let are_ours = async || {
+            let rows = client.query(&tables, &[]).await.unwrap();
+            Vec::from_iter(rows.iter().map(|row| row.get::<_, Option<bool>>(1)))
+        };
+        client.batch_execute("BEGIN").await.unwrap();
+        assert_eq!(are_ours().await, []);
+        let cache_the_miss = client.batch_execute("SELECT to_regclass('fencelock')");
+        cache_the_miss.await.unwrap();
+        server.sql(TABLE);
+        assert_eq!(are_ours().await, []);
+        client.batch_execute("COMMIT").await.unwrap();
+        assert_eq!(are_ours().await, [Some(true)]);
+    }
+
     #[tokio::test]
     async fn rows_of_locks_that_were_free_for_a_day_are_deleted() {
         let server = PostgresServer::start();

@@ -11,4 +11,7 @@ SELECT nspname::text, c.oid = to_regclass(:table_name),
 FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
 WHERE relname = 'fencelock' AND relkind IN ('r', 'p', 'v', 'f')
   AND (relpersistence <> 't' OR c.oid = to_regclass(:table_name))
+  -- The query sees a new table a moment before the session's cache of names does. It counts as
+  -- missing until then, and not as a table that the search_path does not find.
+  AND (to_regclass(:table_name) IS NOT NULL OR nspname <> ALL (current_schemas(true)))
 ORDER BY nspname
