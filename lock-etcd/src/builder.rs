@@ -28,7 +28,9 @@ impl EtcdBackend {
     ///
     /// ```
     /// # use lock_etcd::EtcdBackend;
-    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> { todo!() }
+    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> {
+    /// #     Ok(("app".to_owned(), std::fs::read_to_string("/run/secrets/password")?))
+    /// # }
     /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
     /// let backend = EtcdBackend::builder("etcd://localhost:2379/locks/")
     ///     .with_credentials(read_user_and_password)

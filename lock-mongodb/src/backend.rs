@@ -56,7 +56,9 @@ impl MongodbBackend {
     ///
     /// ```
     /// # use lock_mongodb::MongodbBackend;
-    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> { todo!() }
+    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> {
+    /// #     Ok(("app".to_owned(), std::fs::read_to_string("/run/secrets/password")?))
+    /// # }
     /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
     /// let backend = MongodbBackend::builder("mongodb://localhost/shop")
     ///     .with_credentials(read_user_and_password)

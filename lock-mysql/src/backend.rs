@@ -66,7 +66,9 @@ impl MysqlBackend {
     ///
     /// ```
     /// # use lock_mysql::MysqlBackend;
-    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> { todo!() }
+    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> {
+    /// #     Ok(("app".to_owned(), std::fs::read_to_string("/run/secrets/password")?))
+    /// # }
     /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
     /// let backend = MysqlBackend::builder("mysql://app@localhost/shop")
     ///     .with_credentials(read_user_and_password)

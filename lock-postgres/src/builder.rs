@@ -23,7 +23,9 @@ impl PostgresBackend {
     ///
     /// ```
     /// # use lock_postgres::PostgresBackend;
-    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> { todo!() }
+    /// # async fn read_user_and_password() -> std::io::Result<(String, String)> {
+    /// #     Ok(("app".to_owned(), std::fs::read_to_string("/run/secrets/password")?))
+    /// # }
     /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
     /// let backend = PostgresBackend::builder("postgres://app@localhost/shop")
     ///     .with_credentials(read_user_and_password)

@@ -17,7 +17,7 @@ use crate::types::error::{LockError, LossReason};
 /// # use lock_core::CheckStatement;
 /// # struct Transaction;
 /// # impl Transaction {
-/// #     async fn query_text(&self, sql: &str) -> std::io::Result<String> { todo!() }
+/// #     async fn query_text(&self, sql: &str) -> std::io::Result<String> { Ok(sql.to_owned()) }
 /// #     async fn execute(&self, sql: &str) -> std::io::Result<()> { Ok(()) }
 /// #     async fn commit(self) -> std::io::Result<()> { Ok(()) }
 /// # }
