@@ -1,6 +1,6 @@
 //! MySQL format 1: a table with one row of record format 1 for each lock.
 //!
-//! The stand-in is version 0.1.2, whose waiters poll the row. `mysql_queue` has the named locks
+//! The stand-in is version 0.1.2. Its waiters poll the row. `mysql_queue` has the named locks
 //! that version 0.1.3 added.
 
 use std::time::Duration;
