@@ -2,7 +2,7 @@
 
 use crate::commands::inspect::print_line;
 use crate::failure::Failure;
-use crate::options::args::StoreArgs;
+use crate::options::store_args::StoreArgs;
 use crate::store::{Connecting, open};
 
 pub(crate) async fn init(args: &StoreArgs) -> Result<u8, Failure> {

@@ -9,7 +9,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
 use crate::failure::Failure;
 use crate::log::print_error;
-use crate::options::args::StoreArgs;
+use crate::options::store_args::StoreArgs;
 
 /// Refuses `--local` beside `--url`. clap's own rule for conflicts would also count `LOCK_URL`.
 pub(crate) fn refuse_url(matches: &ArgMatches) -> Result<(), clap::Error> {

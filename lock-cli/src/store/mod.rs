@@ -15,7 +15,7 @@ use self::password::PasswordFile;
 use self::recorder::Recorder;
 use crate::failure::Failure;
 use crate::log;
-use crate::options::args::StoreArgs;
+use crate::options::store_args::StoreArgs;
 
 /// How often connecting starts again while it gets no answer, and after which time.
 const MAX_ATTEMPTS: usize = 3;

@@ -15,7 +15,8 @@ use tracing::level_filters::LevelFilter;
 
 use crate::failure::Failure;
 use crate::log::{self, print_error};
-use crate::options::args::{Arguments, Run, Task};
+use crate::options::args::{Arguments, Task};
+use crate::options::run_args::Run;
 use crate::store::password::{Credentials, PasswordFile};
 use crate::store::{self, Connecting, Store};
 

@@ -8,7 +8,7 @@ use fencelock::{LockGuard, LockKey};
 use crate::commands::run::held::Held;
 use crate::commands::run::nesting::{PREFIX, TOKENS, mark};
 use crate::failure::Failure;
-use crate::options::args::Run;
+use crate::options::run_args::Run;
 
 /// Refuses so many keys that Linux would not start the command with their variables.
 pub(crate) fn check_size(run: &Run) -> Result<(), Failure> {

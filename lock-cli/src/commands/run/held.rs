@@ -16,7 +16,7 @@ use crate::duration::for_people;
 use crate::exit;
 use crate::failure::Failure;
 use crate::log::{self, print_error};
-use crate::options::args::Run;
+use crate::options::run_args::Run;
 use crate::options::times::divide;
 use crate::store::Store;
 

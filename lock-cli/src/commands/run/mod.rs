@@ -19,7 +19,7 @@ use self::held::Held;
 use crate::exit;
 use crate::failure::Failure;
 use crate::log::{self, print_error};
-use crate::options::args::Run;
+use crate::options::run_args::Run;
 use crate::options::times::divide;
 use crate::store::{Connecting, Store};
 use crate::supervisor::command::{POLL_INTERVAL, Plan, Running};

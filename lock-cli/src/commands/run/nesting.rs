@@ -6,7 +6,7 @@ use std::time::Duration;
 use fencelock::{DistributedLock, FencingToken, LockKey};
 use tokio::time::sleep;
 
-use crate::options::args::Run;
+use crate::options::run_args::Run;
 use crate::store::Store;
 
 /// The variable with a [`mark`] for each lock that a process runs under.
