@@ -14,6 +14,7 @@ mod conformance;
 mod example;
 mod feed;
 mod format;
+mod jobs;
 mod planted;
 mod requests;
 mod sim;

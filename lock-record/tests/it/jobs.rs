@@ -1,0 +1,47 @@
+//! Scheduled jobs that get a new process for each period, as cron starts them.
+
+use lock_core::{LockError, Locks, Per};
+use lock_record::RecordBackend;
+use tokio::time::sleep;
+
+use crate::sim::{Config, SECOND, Sim, USUAL};
+
+const PERIODS: usize = 20;
+
+/// Returns the number of periods in which the job has run, and the error that ended the series.
+async fn run_daily(backend: impl Fn() -> RecordBackend<Sim>) -> (usize, Option<LockError>) {
+    for day in 0..PERIODS {
+        let job = Locks::new(backend()).lock("k").once_per(Per::Day);
+        let job = job.with_time_zone("UTC");
+        match job.try_with(async |_| Ok::<_, LockError>(())).await {
+            Ok(result) => assert_eq!(result, Some(()), "day {day} was skipped"),
+            Err(error) => return (day, Some(error)),
+        }
+        sleep(86_400 * SECOND).await;
+    }
+    (PERIODS, None)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_runs_in_each_period() {
+    let sim = Sim::new(USUAL, 1);
+    let (runs, error) = run_daily(|| sim.backend(0)).await;
+    assert_eq!(runs, PERIODS, "{error:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_timestamps_a_job_fails_after_six_periods() {
+    for has_clock in [true, false] {
+        let sim = Sim::new(Config { has_clock, ..USUAL }, 1);
+        let backend = || match has_clock {
+            true => sim.backend(0).without_stamps(),
+            false => sim.backend(0),
+        };
+        let (runs, error) = run_daily(backend).await;
+        assert_eq!(runs, 6, "{error:?}");
+        assert!(
+            matches!(error, Some(LockError::Invalid { .. })),
+            "{error:?}"
+        );
+    }
+}
