@@ -247,6 +247,17 @@ async fn an_acquisition_that_is_dropped_at_any_point_leaves_nothing() {
     assert!(cuts > 12, "{cuts}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn try_run_can_be_cancelled_at_every_point() {
+    let backend = Scripted::honest().with_latency(5 * MS);
+    let leaks = LeakCheck::start();
+    let (locks, both) = (locks(&backend), both(&backend));
+    let is_clean = async |_| assert_quiet(&backend, &leaks, CLEAN).await;
+    let of_one = cancel_sweep(|_| locks.try_run("a", async |_| sleep(MS).await), is_clean).await;
+    let of_set = cancel_sweep(|_| both.try_run(async |_| sleep(MS).await), is_clean).await;
+    assert!(of_one >= 5 && of_set > of_one, "{of_one}, {of_set}");
+}
+
 const LOCKS: usize = 8;
 
 #[tokio::test(start_paused = true)]
