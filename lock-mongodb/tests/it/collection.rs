@@ -1,7 +1,8 @@
 //! The collection: its creation, its documents, its cleanup, and the layouts that are refused.
 
+use futures_util::future::join_all;
 use lock_core::backend::force::Verdict;
-use lock_core::{BackendErrorKind, ForceRelease as _, LockKey};
+use lock_core::{BackendErrorKind, ForceRelease as _, LockKey, Locks};
 use lock_mongodb::MongodbBackend;
 use lock_testkit::eventually;
 use lock_testkit::server::MongodbServer;
@@ -45,6 +46,22 @@ async fn a_missing_collection_is_named_and_the_same_client_works_after_its_creat
         findings.iter().all(|it| it.verdict == Verdict::Passed),
         "{findings:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_create_the_collection_at_the_same_time_all_succeed() {
+    needs_server!();
+    for _ in 0..5 {
+        let (url, _) = new_collection();
+        let backends = join_all((0..4).map(|_| MongodbBackend::connect(&url))).await;
+        join_all(backends.into_iter().enumerate().map(async |(n, backend)| {
+            let backend = backend.unwrap();
+            backend.create_collection().await.unwrap();
+            let guard = Locks::new(backend).lock(n.to_string()).acquire().await;
+            guard.unwrap().release().await.unwrap();
+        }))
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -150,6 +150,21 @@ async fn a_wrong_set_up_gets_advice() {
 }
 
 #[tokio::test]
+async fn clients_that_create_the_table_at_the_same_time_all_succeed() {
+    for round in 0..5 {
+        let url = format!("{}?table=race{round}", SHARED.url());
+        let backends = join_all((0..4).map(|_| MysqlBackend::connect(&url))).await;
+        join_all(backends.into_iter().enumerate().map(async |(n, backend)| {
+            let backend = backend.unwrap();
+            backend.create_table().await.unwrap();
+            let guard = Locks::new(backend).lock(n.to_string()).acquire().await;
+            guard.unwrap().release().await.unwrap();
+        }))
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn a_table_with_another_layout_is_refused() {
     for (table, change) in [
         ("signed", "MODIFY version BIGINT"),
