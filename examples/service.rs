@@ -58,9 +58,16 @@ async fn serve(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
     let app = Router::new()
         .route("/orders/{order}/payment", post(pay))
         .with_state(locks.clone());
-    axum::serve(listener, app)
-        .with_graceful_shutdown(stopped(stop))
-        .await?;
+    let server = axum::serve(listener, app).with_graceful_shutdown(stopped(stop.clone()));
+    // axum waits for open requests without a limit, even for a client that has stalled.
+    let grace_period = async {
+        stopped(stop).await;
+        tokio::time::sleep(Duration::from_secs(15)).await;
+    };
+    tokio::select! {
+        result = server.into_future() => result?,
+        () = grace_period => {}
+    }
     Ok(())
 }
 

@@ -95,6 +95,18 @@ fn a_stop_finishes_a_payment_whose_client_has_disconnected() {
 }
 
 #[test]
+fn a_stalled_client_does_not_block_the_stop() {
+    let shop = Shop::new(LONG_TTL);
+    let mut replica = shop.start(None);
+    let mut stalled = TcpStream::connect(replica.address().unwrap()).unwrap();
+    stalled.write_all(b"POST /orders/1/pay").unwrap();
+    // The server reads that half of a request meanwhile.
+    assert_eq!(status(replica.request_payment(2)), 200);
+    replica.stop("TERM");
+    assert!(shop.holder("outbox").is_none());
+}
+
+#[test]
 fn the_standby_leads_when_the_ttl_of_a_killed_leader_ends() {
     let shop = Shop::new(6);
     let [mut leader, standby] = shop.start_two();
