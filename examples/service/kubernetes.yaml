@@ -39,8 +39,8 @@ spec:
       labels: {app: shop}
     spec:
       serviceAccountName: shop
-      # 15 s for open requests and a running report, 20 s for `drain`, and 5 s for `shutdown`.
-      terminationGracePeriodSeconds: 40
+      # 15 s for open requests and a running report, 20 s for `drain`, and 10 s for a silent store.
+      terminationGracePeriodSeconds: 45
       containers:
         - name: shop
           image: shop:1 # from the Dockerfile beside this file; add your registry
