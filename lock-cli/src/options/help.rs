@@ -164,7 +164,8 @@ Scheduled jobs:
   The exit code 0 uses up the period, but not after SIGTERM, SIGINT, SIGQUIT or SIGHUP, except with
   --signal-command-only. Once a job has read from the terminal, only the job sees Ctrl-C, so its
   exit code alone decides. A job that has succeeded runs again only if its machine or the store
-  failed before that was recorded. To repeat a job by hand, leave out --once-per.
+  failed before that was recorded, or if the store has lost its data. To repeat a job by hand, leave
+  out --once-per.
 
 Quorum (Redlock):
   With three or five URLs, a command has the lock while a majority of the servers grants it. So one

@@ -1,6 +1,6 @@
 //! Scheduled jobs that get a new process for each period, as cron starts them.
 
-use lock_core::{LockError, Locks, Per};
+use lock_core::{LockError, Locks, Per, Period};
 use lock_record::RecordBackend;
 use tokio::time::sleep;
 
@@ -27,6 +27,20 @@ async fn a_job_runs_in_each_period() {
     let sim = Sim::new(USUAL, 1);
     let (runs, error) = run_daily(|| sim.backend(0)).await;
     assert_eq!(runs, PERIODS, "{error:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_runs_again_if_the_store_loses_its_note() {
+    let sim = Sim::new(USUAL, 1);
+    let today = Period::now_in(Per::Day, "UTC").unwrap();
+    let has_run = async || {
+        let job = sim.process().lock("k").once_in(today.clone());
+        let result = job.try_with(async |_| Ok::<_, LockError>(())).await;
+        result.unwrap().is_some()
+    };
+    assert!(has_run().await && !has_run().await);
+    sim.state().records.clear();
+    assert!(has_run().await);
 }
 
 #[tokio::test(start_paused = true)]
