@@ -1,6 +1,7 @@
 //! Many waits of a client cost it no held lock.
 
 use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use lock_core::Locks;
 use lock_mongodb::MongodbBackend;
 use lock_testkit::HeldLocks;
@@ -14,7 +15,9 @@ async fn three_hundred_locks_stay_held_beside_two_thousand_waits_which_are_all_s
     let set = start_set();
     let other = locks(set.url()).await;
     let take = async |number| other.lock(("busy", number)).acquire().await.unwrap();
-    let busy = join_all((0..2000).map(take)).await;
+    // A few at a time: on a busy machine, the servers need longer for all of them than one wait.
+    let busy = stream::iter(0..2000).map(take).buffer_unordered(32);
+    let busy: Vec<_> = busy.collect().await;
     let ours = Locks::new(MongodbBackend::connect(set.url()).await.unwrap());
     let held = HeldLocks::take(&ours, 300, 5 * SECOND).await;
 
