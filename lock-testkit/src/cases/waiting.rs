@@ -416,6 +416,7 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
     let frozen = fixture.client().await;
     assert_order(&fixture, &[0, 1], async |key, served| {
         let (me, mut dead, mut living) = (owner(), Vec::new(), JoinSet::new());
+        let asked = Moment::now();
         take(&fixture, &holder, &key, &me, HOLD).await;
         for place in 0..2 {
             let start = Moment::now();
@@ -435,7 +436,13 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
             dead.extend(with_all(all, die).await);
             living.spawn(start_waiter(&fixture, &key, 1, place, &served).await);
         }
-        assert_eq!(release(&holder, &key, &me).await, Ownership::Held);
+        // On an overloaded store, the waiters can take longer to enter than the holder's ttl.
+        let released = release(&holder, &key, &me).await;
+        let may_have_expired = asked.elapsed() >= HOLD;
+        assert!(
+            released == Ownership::Held || may_have_expired,
+            "{released:?}"
+        );
         let ended = timeout(6 * BOUND, living.join_all()).await;
         for waiter in ended.expect("dead waiters delay the live ones") {
             waiter.expect("the task did not panic");
