@@ -64,13 +64,19 @@ processes() {
 # The tests in virtual time, at full size. Without optimization they would take half an hour.
 simulations() { CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --tests --package=lock-{core,record}; }
 
+stores_at_full_size='lock-redis lock-fred lock-postgres lock-etcd lock-files'
+
 # The tests that saturate the cores for minutes. They have no bounds for latency, unlike the others.
 soak_tests=(give_no_overlap_and_leave_nothing_behind proxied::soak twelve_processes)
 
-soaks() { at_full_size 'lock-redis lock-fred lock-postgres lock-etcd lock-files' "${soak_tests[@]}"; }
+soaks() { at_full_size "$stores_at_full_size" "${soak_tests[@]}"; }
+
+# Ten thousand locks. Beside other tests, they would delay the renewal thread that all tests of a
+# process share, and saturate a shared server.
+many_locks() { at_full_size "$stores_at_full_size" many_locks_are_held_at_once; }
 
 # long PACKAGE..: their other tests.
-long() { at_full_size "$*" "${soak_tests[@]/#/--skip=}"; }
+long() { at_full_size "$*" "${soak_tests[@]/#/--skip=}" --skip=many_locks_are_held_at_once; }
 
 # at_full_size PACKAGES FILTER..: the packages run at the same time, as load for each other.
 at_full_size() {

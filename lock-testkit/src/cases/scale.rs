@@ -25,7 +25,8 @@ use crate::seed::seed;
 
 /// One client holds and renews 256 locks at once, without a task for each.
 ///
-/// With `FENCELOCK_LONG` there are ten thousand, for three ttls.
+/// With `FENCELOCK_LONG` there are ten thousand, for three ttls. Run the case alone then: all cases
+/// of a process share the thread that renews locks.
 pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);
     // In real time, each lock is renewed once, and a slow store may take long for so many.
