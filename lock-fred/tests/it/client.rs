@@ -5,7 +5,9 @@ use lock_fred::fred::rustls::pki_types::pem::PemObject;
 #[cfg(feature = "tls")]
 use lock_fred::fred::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 #[cfg(feature = "tls")]
-use lock_fred::fred::rustls::{ClientConfig, RootCertStore};
+use lock_fred::fred::rustls::{
+    ClientConfig, ConfigBuilder, RootCertStore, client::WantsClientCert, crypto::ring,
+};
 
 pub use lock_fred::{FredBackend as Backend, FredBackendBuilder as BackendBuilder};
 
@@ -42,8 +44,7 @@ pub const fn choose_provider() {}
 /// For `with_certificates`: trusts this CA.
 #[cfg(feature = "tls")]
 pub fn trusting(authority: &str) -> lock_fred::fred::types::config::TlsConnector {
-    let builder = ClientConfig::builder().with_root_certificates(authorities(authority));
-    builder.with_no_client_auth().into()
+    tls_builder(authority).with_no_client_auth().into()
 }
 
 /// The same, with a client certificate.
@@ -54,10 +55,18 @@ pub fn showing(
 ) -> lock_fred::fred::types::config::TlsConnector {
     let certificate = CertificateDer::from_pem_slice(identity.certificate().as_bytes()).unwrap();
     let key = PrivateKeyDer::from_pem_slice(identity.key().as_bytes()).unwrap();
-    let authorities = authorities(&authority.certificate());
-    let builder = ClientConfig::builder().with_root_certificates(authorities);
+    let builder = tls_builder(&authority.certificate());
     let config = builder.with_client_auth_cert(vec![certificate], key);
     config.unwrap().into()
+}
+
+/// Names its crypto provider, because another crate of the build may enable a second one.
+#[cfg(feature = "tls")]
+fn tls_builder(authority: &str) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    ClientConfig::builder_with_provider(ring::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(authorities(authority))
 }
 
 #[cfg(feature = "tls")]
