@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     ANSWER, BOUND, EARLY, HOLD, MILLISECOND, OP, SHORT, affordable, answered, assert_lasts,
-    case_timeout, distant_locks, eager, eventually, is_free, is_paused, key, labelled, locks,
-    owner, refused, release, scaled, take, unrenewed, watched_locks, with_all,
+    distant_locks, eager, eventually, is_free, is_paused, key, labelled, locks, owner, refused,
+    release, scaled, take, unrenewed, watched_locks, with_all,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -131,7 +131,7 @@ pub async fn a_hundred_waiters_are_all_served<F: Fixture>(fixture: F) {
     let mut waiters = JoinSet::new();
     for _ in 0..4 {
         let lock = locks(&fixture).await.lock(key.name());
-        let lock = lock.with_options(patient()).with_wait(case_timeout());
+        let lock = lock.with_options(patient()).with_wait(12 * BOUND);
         for _ in 0..of_each {
             let lock = lock.clone();
             waiters.spawn(async move {
@@ -416,7 +416,6 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
     let frozen = fixture.client().await;
     assert_order(&fixture, &[0, 1], async |key, served| {
         let (me, mut dead, mut living) = (owner(), Vec::new(), JoinSet::new());
-        let asked = Moment::now();
         take(&fixture, &holder, &key, &me, HOLD).await;
         for place in 0..2 {
             let start = Moment::now();
@@ -436,13 +435,7 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
             dead.extend(with_all(all, die).await);
             living.spawn(start_waiter(&fixture, &key, 1, place, &served).await);
         }
-        // On an overloaded store, the waiters can take longer to enter than the holder's ttl.
-        let released = release(&holder, &key, &me).await;
-        let may_have_expired = asked.elapsed() >= HOLD;
-        assert!(
-            released == Ownership::Held || may_have_expired,
-            "{released:?}"
-        );
+        assert_eq!(release(&holder, &key, &me).await, Ownership::Held);
         let ended = timeout(6 * BOUND, living.join_all()).await;
         for waiter in ended.expect("dead waiters delay the live ones") {
             waiter.expect("the task did not panic");

@@ -10,7 +10,6 @@ use crate::{Fixture, seed};
 
 /// Two clients send random requests for one lock: attempts with limits, hand-overs, renewals,
 /// releases, and steps in the queue. Each gets the answer of the model. No entry expires meanwhile.
-/// A sequence ends early if it takes so long that a waiter may have lost its place.
 ///
 /// A failure prints a short sequence that repeats it. [`seed()`] chooses the sequences.
 pub async fn random_requests_get_the_answers_of_the_model<F: Fixture>(fixture: F) {

@@ -4,8 +4,8 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use lock_core::{
-    AcquireRequest, Attempt, FencingRange, LockBackend, LockKey, Moment, Owner, Place, Renew,
-    RenewRequest, Wakeup,
+    AcquireRequest, Attempt, FencingRange, LockBackend, LockKey, Owner, Place, Renew, RenewRequest,
+    Wakeup,
 };
 
 use crate::Honest;
@@ -88,15 +88,8 @@ impl<'a> Comparison<'a> {
     }
 
     pub(super) async fn run(mut self, steps: &[Step]) -> Compared {
-        let start = Moment::now();
-        for (number, step) in (1_u32..).zip(steps) {
-            let had_waiters = !self.queue.is_empty();
-            let taken = self.take(*step).await;
-            // By now the store may have dropped a silent waiter, which the model never does.
-            if had_waiters && start.elapsed() >= HOLD {
-                break;
-            }
-            taken.map_err(|error| format!("{error} in step {number}"))?;
+        for step in steps {
+            self.take(*step).await?;
             let found = self.clients[0].inspect(&self.key).await?;
             let [is, should] = [found, self.model.inspect(self.key.as_str())].map(|holder| {
                 holder.map(|it| {

@@ -104,9 +104,7 @@ async fn two_thousand_tasks_wait_for_a_semaphore_with_four_requests_each() {
             guard.release().await.unwrap();
         });
     }
-    while let Some(task) = soon("the next one is served", tasks.join_next()).await {
-        task.unwrap();
-    }
+    soon("all are served", tasks.join_all()).await;
     let requests = calls(&server, "evalsha") + calls(&server, "eval");
     assert!(requests <= 4 * TASKS, "{requests}");
 }
