@@ -1,5 +1,7 @@
 //! A batch of renewals, on a store that renews one lock with each request.
 
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -13,12 +15,13 @@ pub(crate) const AT_ONCE: usize = 32;
 /// Implements [`LockBackend::renew`](lock_core::LockBackend::renew) with a function for one
 /// renewal, which it runs for 32 locks at a time.
 ///
-/// A slow key does not cost the others their answers: this returns before the caller's
-/// [patience](RenewRequest::patience) ends.
+/// A slow key does not cost the others their answers: if there are answers shortly before the
+/// caller's [patience](RenewRequest::patience) ends, this returns with them. If there is none by
+/// then, it goes on waiting until the caller drops it.
 ///
 /// # Errors
 ///
-/// Each renewal has its own result. One without an answer in time is unknown.
+/// Each renewal has its own result. One that is left without an answer is unknown.
 ///
 /// # Cancel safety
 ///
@@ -45,25 +48,33 @@ pub(crate) fn no_answer() -> BackendError {
     BackendError::unknown("no answer to a renewal in time")
 }
 
-/// Runs `at_once` requests at a time. If there are several, returns before `patience` ends.
+/// Runs `at_once` requests at a time, and returns before `patience` ends if that saves an answer.
+/// Otherwise all requests are slow, and their answers may still come in time.
 pub(crate) async fn run_in_time(
     requests: Vec<impl Future<Output = ()>>,
     at_once: usize,
     patience: Option<Duration>,
 ) {
     let patience = patience.filter(|_| requests.len() > 1);
-    let work = async {
+    let has_answer = AtomicBool::new(false);
+    let mut work = pin!(async {
         let mut running = FuturesUnordered::new();
         for request in requests {
             if running.len() == at_once {
                 running.next().await;
             }
-            running.push(request);
+            running.push(async {
+                request.await;
+                has_answer.store(true, Ordering::Relaxed);
+            });
         }
         while running.next().await.is_some() {}
-    };
-    match patience {
-        Some(patience) => drop(timeout(patience.mul_f64(0.9), work).await),
-        None => work.await,
+    });
+    if let Some(patience) = patience {
+        let is_done = timeout(patience.mul_f64(0.9), &mut work).await.is_ok();
+        if is_done || has_answer.load(Ordering::Relaxed) {
+            return;
+        }
     }
+    work.await;
 }

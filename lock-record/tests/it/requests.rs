@@ -1,5 +1,7 @@
 //! The number of requests, and writes that are refused although they were applied.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use lock_core::{
     AcquireRequest, ForceRelease as _, LockBackend as _, LockKey, Owner, Ownership, Renew,
@@ -80,6 +82,41 @@ async fn a_silent_key_does_not_cost_the_others_their_answers() {
     let answers = timeout(999 * MS, backend.renew(&renewals)).await.unwrap();
     assert!(answers[0].as_ref().unwrap_err().may_have_been_applied());
     assert!(matches!(answers[1], Ok(Ownership::Absent)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_that_are_all_answered_just_before_the_timeout_count() {
+    let (sim, owner) = (
+        Sim::new(
+            Config {
+                latency: Duration::ZERO,
+                ..USUAL
+            },
+            1,
+        ),
+        Owner::fresh(None).unwrap(),
+    );
+    let (backend, keys) = (
+        sim.backend(0),
+        ["a", "b"].map(|name| LockKey::new(name).unwrap()),
+    );
+    for key in &keys {
+        let request = AcquireRequest::new(key, &owner, 30 * SECOND);
+        backend.try_acquire(request).await.unwrap();
+    }
+    let renewals = keys.each_ref().map(|key| {
+        RenewRequest::new(key, &owner, 60 * SECOND, Renew::AtLeast).with_patience(Some(SECOND))
+    });
+    sim.state().is_stalled = true;
+    let (answers, ()) = tokio::join!(timeout(SECOND, backend.renew(&renewals)), async {
+        sleep(950 * MS).await;
+        sim.state().is_stalled = false;
+    });
+    let answers = answers.unwrap();
+    assert!(
+        matches!(answers[..], [Ok(Ownership::Held), Ok(Ownership::Held)]),
+        "{answers:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,8 @@
 //! that.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -38,13 +39,8 @@ impl<C: Client> Backend<C> {
         renewals: &[RenewRequest<'_>],
     ) -> Vec<Result<Ownership, BackendError>> {
         let batches = self.batches(renewals);
-        let patience = renewals.iter().filter_map(|renewal| renewal.patience).min();
-        // If one of several servers does not answer, the results of the others are still reported.
-        let end = patience.map(|patience| Moment::now().after(patience.mul_f64(0.9)));
-        let is_only = batches.len() == 1;
-        let requests = batches
-            .iter()
-            .map(|batch| self.renew_batch(batch, is_only, end));
+        let cutoff = Cutoff::new(renewals);
+        let requests = batches.iter().map(|batch| self.renew_batch(batch, &cutoff));
         let answers = join_all(requests).await;
         let mut sorted: Vec<_> = renewals.iter().map(|_| None).collect();
         for ((index, _), answer) in batches.iter().flatten().zip(answers.into_iter().flatten()) {
@@ -82,18 +78,14 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Renews locks with one request, and asks again for those that it leaves in doubt. Without an
-    /// answer, it gives up at `end`. If there is no other batch, the first request has no such
-    /// limit.
+    /// Renews locks with one request, and asks again for those that it leaves in doubt.
     async fn renew_batch(
         &self,
         batch: &[(usize, &RenewRequest<'_>)],
-        is_only: bool,
-        end: Option<Deadline>,
+        cutoff: &Cutoff,
     ) -> Vec<Result<Ownership, BackendError>> {
-        let first_end = end.filter(|_| !is_only);
         if let Some(native) = &self.native {
-            let renewed = before(first_end, native.renew(batch)).await;
+            let renewed = cutoff.run(native.renew(batch)).await;
             return renewed.unwrap_or_else(|late| {
                 let error = self.request_failed(&late);
                 batch.iter().map(|_| Err(error.clone())).collect()
@@ -104,7 +96,7 @@ impl<C: Client> Backend<C> {
             let elapsed = self.created.elapsed();
             keeps_counters(elapsed, lifetime, longest.unwrap_or_default())
         });
-        let first = self.renew_together(batch, with_counters, first_end);
+        let first = self.renew_together(batch, with_counters, cutoff);
         let (mut answers, refusal) = first.await;
         // There may be several servers behind the address, or the slot is moving and has the
         // counter elsewhere. So no lock is given up before the server was asked for it alone.
@@ -124,7 +116,7 @@ impl<C: Client> Backend<C> {
         let asked = batch.chunks(1).zip(&mut answers);
         let asked = asked.filter(|(_, answer)| is_in_doubt(answer));
         let asked = asked.map(|(one, answer)| async move {
-            let (alone, _) = self.renew_together(one, false, end).await;
+            let (alone, _) = self.renew_together(one, false, cutoff).await;
             let alone = alone.into_iter().next();
             *answer = alone.unwrap_or_else(|| Err(unexpected_reply()));
             if matches!(answer, Ok(Ownership::Held)) {
@@ -142,10 +134,10 @@ impl<C: Client> Backend<C> {
         &self,
         batch: &[(usize, &RenewRequest<'_>)],
         with_counters: bool,
-        end: Option<Deadline>,
+        cutoff: &Cutoff,
     ) -> (Vec<Result<Ownership, BackendError>>, Option<Failure>) {
         let all_failed = |error: BackendError| batch.iter().map(|_| Err(error.clone())).collect();
-        let renewed = before(end, self.try_renewing(batch, with_counters)).await;
+        let renewed = cutoff.run(self.try_renewing(batch, with_counters)).await;
         match renewed.unwrap_or_else(|late| Ok(Err(late))) {
             Ok(Ok(answers)) => (answers, None),
             Ok(Err(failure)) => {
@@ -192,13 +184,38 @@ impl<C: Client> Backend<C> {
     }
 }
 
-/// The output of `request`, or a failure if there is none before `end`.
-async fn before<T>(end: Option<Deadline>, request: impl Future<Output = T>) -> Result<T, Failure> {
-    let Some(end) = end else {
-        return Ok(request.await);
-    };
-    let output = tokio::time::timeout(end.left(&Moment::now()), request).await;
-    output.map_err(|_| Failure::new(FailureKind::Timeout, "no answer"))
+/// Gives up the requests of a call shortly before the caller's patience ends, if another one has an
+/// answer by then. So a silent server does not cost the others their results. If none has an
+/// answer, all are slow, and their answers may still come in time.
+struct Cutoff {
+    end: Option<Deadline>,
+    has_answer: AtomicBool,
+}
+
+impl Cutoff {
+    fn new(renewals: &[RenewRequest<'_>]) -> Self {
+        let patience = renewals.iter().filter_map(|renewal| renewal.patience).min();
+        let patience = patience.filter(|_| renewals.len() > 1);
+        Self {
+            end: patience.map(|patience| Moment::now().after(patience.mul_f64(0.9))),
+            has_answer: AtomicBool::new(false),
+        }
+    }
+
+    async fn run<T>(&self, request: impl Future<Output = T>) -> Result<T, Failure> {
+        let mut request = pin!(request);
+        if let Some(end) = self.end {
+            let left = end.left(&Moment::now());
+            if let Ok(output) = tokio::time::timeout(left, &mut request).await {
+                self.has_answer.store(true, Ordering::Relaxed);
+                return Ok(output);
+            }
+            if self.has_answer.load(Ordering::Relaxed) {
+                return Err(Failure::new(FailureKind::Timeout, "no answer"));
+            }
+        }
+        Ok(request.await)
+    }
 }
 
 /// Whether a renewal also keeps the fencing counter, `elapsed` after the backend was made. This is

@@ -189,30 +189,57 @@ async fn waiters_try_again_by_themselves_if_nothing_can_wake_them() {
     }
 }
 
-/// After the first renewal, each lock has a request of its own.
-#[tokio::test]
-async fn a_server_that_does_not_answer_does_not_delay_the_results_of_the_others() {
-    let server = RedisServer::start();
-    let proxy = Proxy::start(server.port()).await;
+/// A backend that holds the locks `a` and `b`, and has learned to renew each with its own request.
+async fn renewing_apart(proxy: &Proxy, renewals: &[RenewRequest<'_>]) -> Backend {
     let builder = patient(Backend::builder(proxy.url())).with_response_timeout(LASTING);
     let backend = builder.connect().await.unwrap();
-    let (keys, mine) = ([key("a"), key("b")], owner());
-    for key in &keys {
-        take(&backend, key, &mine).await;
+    for renewal in renewals {
+        take(&backend, renewal.key, renewal.owner).await;
     }
-    let renewals = keys
-        .each_ref()
-        .map(|key| RenewRequest::new(key, &mine, TTL, Renew::AtLeast).with_patience(Some(SECOND)));
     let together = proxy.on(Match::renew().key("a").key("b")).always();
     let split = Action::replace_reply("*2\r\n$7\r\nrenewed\r\n$2\r\nha\r\n");
     drop(together.action(split));
     eventually("both are renewed", async || {
-        let answers = soon("an answer", backend.renew(&renewals)).await;
+        let answers = soon("an answer", backend.renew(renewals)).await;
         answers
             .iter()
             .all(|answer| matches!(answer, Ok(Ownership::Held)))
     })
     .await;
+    backend
+}
+
+fn impatient_renewal<'a>(key: &'a LockKey, owner: &'a Owner) -> RenewRequest<'a> {
+    RenewRequest::new(key, owner, TTL, Renew::AtLeast).with_patience(Some(SECOND))
+}
+
+#[tokio::test]
+async fn renewals_are_not_given_up_while_none_of_them_has_an_answer() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.port()).await;
+    let (keys, mine, gate) = ([key("a"), key("b")], owner(), Gate::new());
+    let renewals = keys.each_ref().map(|key| impatient_renewal(key, &mine));
+    let backend = renewing_apart(&proxy, &renewals).await;
+    let slow = proxy.on(Match::renew()).always();
+    let slow = slow.action(Action::hold_replies(&gate));
+    let (answers, ()) = tokio::join!(soon("an answer", backend.renew(&renewals)), async {
+        slow.reach(2).await;
+        sleep(SECOND).await;
+        gate.open();
+    });
+    assert!(
+        matches!(answers[..], [Ok(Ownership::Held), Ok(Ownership::Held)]),
+        "{answers:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_server_that_does_not_answer_does_not_delay_the_results_of_the_others() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.port()).await;
+    let (keys, mine) = ([key("a"), key("b")], owner());
+    let renewals = keys.each_ref().map(|key| impatient_renewal(key, &mine));
+    let backend = renewing_apart(&proxy, &renewals).await;
     let silent = proxy.on(Match::renew().key("b")).always();
     let silent = silent.action(Action::stall_replies());
     eventually("one is renewed", async || {
