@@ -16,5 +16,5 @@ USER 10001:10001
 ENV ADDRESS=0.0.0.0:3000
 EXPOSE 3000
 # The exec form: a shell would not forward SIGTERM, and the locks would stay for a ttl.
-# `docker stop` kills after 10 s, so run the container with `--stop-timeout 40`.
+# `docker stop` kills after 10 s, so run the container with `--stop-timeout 45`.
 ENTRYPOINT ["/usr/local/bin/shop"]

@@ -1,5 +1,5 @@
 //! Two processes of the example `service`, on files. The tests follow the table "Try it" of its
-//! page in the guide.
+//! page in the guide. Two more run it on a failing store in memory, in virtual time.
 #![allow(clippy::disallowed_methods, reason = "real time")]
 
 #[allow(dead_code, unreachable_pub, reason = "the tests call its functions")]
@@ -13,12 +13,17 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use fencelock::Holder;
+use fencelock::{BackendError, Holder, Locks};
 use lock_testkit::eventually_blocking;
 use tempfile::{NamedTempFile, TempDir};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
 
 /// Tells a child process its ttl in seconds.
 const TTL: &str = "FENCELOCK_SERVICE_TTL";
+
+/// Is set in the process that a test has started to run itself.
+const CHILD: &str = "FENCELOCK_SERVICE_CHILD";
 
 /// Longer than any wait of a test. A lock with this ttl is free only after a release.
 const LONG_TTL: u64 = 600;
@@ -125,6 +130,64 @@ fn the_standby_leads_when_the_ttl_of_a_killed_leader_ends() {
     assert!(start.elapsed() >= remaining);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_service_outlasts_an_outage_and_exits_if_the_store_keeps_refusing_it() {
+    if has_run_in_a_child() {
+        return;
+    }
+    let (store, hour) = (crate::store(), Duration::from_secs(3600));
+    let mut service = Box::pin(example::run(Locks::new(store.clone())));
+    assert!(timeout(hour, &mut service).await.is_err());
+    store.partition();
+    assert!(timeout(hour, &mut service).await.is_err());
+    store.heal();
+    store.fail_until_healed(BackendError::permanent("the password is wrong"));
+    let error = timeout(hour, service).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("password is wrong"), "{error}");
+}
+
+/// The unit, the Deployment and the Dockerfile allow 10 s for this.
+#[tokio::test(start_paused = true)]
+async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_at_most_10_s() {
+    if has_run_in_a_child() {
+        return;
+    }
+    let (store, mut term) = (crate::store(), signal(SignalKind::terminate()).unwrap());
+    let service = Box::pin(example::run(Locks::new(store.clone())));
+    let (result, signalled) = tokio::join!(service, async {
+        // The report takes 100 ms.
+        sleep(Duration::from_millis(50)).await;
+        store.partition();
+        send_signal("TERM", std::process::id());
+        term.recv().await;
+        tokio::time::Instant::now()
+    });
+    result.unwrap();
+    let took = signalled.elapsed();
+    assert!(took <= Duration::from_millis(10_100), "{took:?}");
+}
+
+/// Runs the calling test in a process of its own, with a free port as its `ADDRESS`. Returns
+/// `false` in that process.
+fn has_run_in_a_child() -> bool {
+    if std::env::var_os(CHILD).is_some() {
+        return false;
+    }
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", std::thread::current().name().unwrap()])
+        .envs([(CHILD, "1"), ("ADDRESS", "127.0.0.1:0")])
+        .output();
+    let output = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(output.contains("test result: ok. 1 passed"), "{output}");
+    true
+}
+
+fn send_signal(signal: &str, process: u32) {
+    let kill = format!("kill -s {signal} {process}");
+    let kill = Command::new("sh").args(["-c", &kill]).status();
+    assert!(kill.unwrap().success());
+}
+
 /// The temporary directory and the ttl that the replicas of one test share.
 struct Shop {
     directory: TempDir,
@@ -224,9 +287,7 @@ impl Replica {
 
     /// Sends `signal`, and waits for a successful exit.
     fn stop(&mut self, signal: &str) {
-        let kill = format!("kill -s {signal} {}", self.child.id());
-        let kill = Command::new("sh").args(["-c", &kill]).status();
-        assert!(kill.unwrap().success());
+        send_signal(signal, self.child.id());
         eventually_blocking("the replica exits", || {
             self.child.try_wait().unwrap().is_some()
         });
