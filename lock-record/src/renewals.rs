@@ -1,13 +1,11 @@
 //! A batch of renewals, on a store that renews one lock with each request.
 
-use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use lock_core::backend::kit::await_renewals;
 use lock_core::{BackendError, Ownership, RenewRequest};
-use tokio::time::timeout;
 
 /// How many renewals are under way at the same time.
 pub(crate) const AT_ONCE: usize = 32;
@@ -15,13 +13,12 @@ pub(crate) const AT_ONCE: usize = 32;
 /// Implements [`LockBackend::renew`](lock_core::LockBackend::renew) with a function for one
 /// renewal, which it runs for 32 locks at a time.
 ///
-/// A slow key does not cost the others their answers: if there are answers shortly before the
-/// caller's [patience](RenewRequest::patience) ends, this returns with them. If there is none by
-/// then, it goes on waiting until the caller drops it.
+/// A slow key does not cost the others their answers: this returns with them before the caller's
+/// [patience](RenewRequest::patience) ends, as [`await_renewals`] describes.
 ///
 /// # Errors
 ///
-/// Each renewal has its own result. One that is left without an answer is unknown.
+/// Each renewal has its own result. One without an answer in time is unknown.
 ///
 /// # Cancel safety
 ///
@@ -39,8 +36,7 @@ where
         let renewal = renew(request);
         requests.push(async move { *answer = renewal.await });
     }
-    let patience = renewals.iter().filter_map(|it| it.patience).min();
-    run_in_time(requests, AT_ONCE, patience).await;
+    run_in_time(renewals, requests, AT_ONCE).await;
     answers
 }
 
@@ -48,16 +44,14 @@ pub(crate) fn no_answer() -> BackendError {
     BackendError::unknown("no answer to a renewal in time")
 }
 
-/// Runs `at_once` requests at a time, and returns before `patience` ends if that saves an answer.
-/// Otherwise all requests are slow, and their answers may still come in time.
+/// Runs the `requests` that send `renewals`, `at_once` at a time.
 pub(crate) async fn run_in_time(
+    renewals: &[RenewRequest<'_>],
     requests: Vec<impl Future<Output = ()>>,
     at_once: usize,
-    patience: Option<Duration>,
 ) {
-    let patience = patience.filter(|_| requests.len() > 1);
     let has_answer = AtomicBool::new(false);
-    let mut work = pin!(async {
+    let work = async {
         let mut running = FuturesUnordered::new();
         for request in requests {
             if running.len() == at_once {
@@ -69,12 +63,6 @@ pub(crate) async fn run_in_time(
             });
         }
         while running.next().await.is_some() {}
-    });
-    if let Some(patience) = patience {
-        let is_done = timeout(patience.mul_f64(0.9), &mut work).await.is_ok();
-        if is_done || has_answer.load(Ordering::Relaxed) {
-            return;
-        }
-    }
-    work.await;
+    };
+    await_renewals(renewals, work, || has_answer.load(Ordering::Relaxed)).await;
 }

@@ -146,9 +146,9 @@ async fn the_service_outlasts_an_outage_and_exits_if_the_store_keeps_refusing_it
     assert!(error.to_string().contains("password is wrong"), "{error}");
 }
 
-/// The unit, the Deployment and the Dockerfile allow 10 s for this.
+/// The job waits 5 s for the record of its success, and `shutdown` 5 s for the releases.
 #[tokio::test(start_paused = true)]
-async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_at_most_10_s() {
+async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_10_s() {
     if has_run_in_a_child() {
         return;
     }
@@ -158,13 +158,15 @@ async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_at_most_
         // The report takes 100 ms.
         sleep(Duration::from_millis(50)).await;
         store.partition();
+        // Virtual time stands still while a blocking task runs, and so until the signal arrives.
+        let (_until_signal, end) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || end.recv());
         send_signal("TERM", std::process::id());
         term.recv().await;
         tokio::time::Instant::now()
     });
     result.unwrap();
-    let took = signalled.elapsed();
-    assert!(took <= Duration::from_millis(10_100), "{took:?}");
+    assert_eq!(signalled.elapsed().as_secs(), 10);
 }
 
 /// Runs the calling test in a process of its own, with a free port as its `ADDRESS`. Returns

@@ -123,7 +123,7 @@ impl<S: RecordStore> RecordBackend<S> {
         }
         let is_merged = self.store.capabilities().merged_renewals;
         let at_once = if is_merged { usize::MAX } else { AT_ONCE };
-        run_in_time(requests, at_once, patience).await;
+        run_in_time(renewals, requests, at_once).await;
         answers
     }
 

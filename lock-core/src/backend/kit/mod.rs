@@ -8,6 +8,7 @@
 //! | [`Logins`] | runs a login with its credentials, its time limit and its pauses |
 //! | [`within`] | limits the time of an operator's call |
 //! | [`explain_timeout`] | says in the error of a timeout what the call was waiting for |
+//! | [`await_renewals`] | keeps a silent key or server from costing the other renewals of a call their answers |
 //! | [`UrlParts`], [`HostPort`] | split a URL, and keep its password out of errors |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
 //! | [`CredentialsSource`] | asks the application for user and password for each new connection |
@@ -34,6 +35,7 @@ mod logins;
 mod operators;
 mod per_runtime;
 mod reconnecting;
+mod renewals;
 mod resolver;
 mod silence;
 mod subscribers;
@@ -50,6 +52,7 @@ pub use self::logins::Logins;
 pub use self::operators::{OPERATOR_TIMEOUT, within};
 pub use self::per_runtime::PerRuntime;
 pub use self::reconnecting::{Connect, Open, PendingReply, Reconnecting};
+pub use self::renewals::await_renewals;
 pub use self::resolver::Resolver;
 pub use self::subscribers::{Subscribers, Subscription};
 pub use self::timeouts::explain_timeout;

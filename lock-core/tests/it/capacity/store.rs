@@ -2,19 +2,20 @@
 
 use std::collections::HashMap;
 use std::future::pending;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
+use lock_core::backend::kit::await_renewals;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Busy, Capabilities, Grant, Holder, LockBackend, LockKey,
     Owner, Ownership, RenewRequest, Wakeups,
 };
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use crate::common::{HOUR, spawn};
+use crate::common::spawn;
 
 /// How a backend sends the renewals of one call.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -142,16 +143,17 @@ impl LockBackend for Store {
         }
         let is_each = self.model.renews == Renews::Each;
         let turns = &Semaphore::new(if is_each { 32 } else { 1 });
-        let mut answers = vec![Err(BackendError::unknown("no answer")); all.len()];
-        let requests = all.iter().zip(&mut answers).map(|(it, answer)| async move {
+        let answers = vec![OnceLock::new(); all.len()];
+        let requests = all.iter().zip(&answers).map(|(it, answer)| async move {
             let _turn = turns.acquire().await;
             self.request(it.key).await;
-            *answer = apply(it);
+            answer.get_or_init(|| apply(it));
         });
-        let work = join_all(requests);
-        let patience = all[0].patience.filter(|_| is_each && all.len() > 1);
-        let _ = timeout(patience.unwrap_or(HOUR).mul_f64(0.9), work).await;
-        answers
+        let has_answer = || is_each && answers.iter().any(|it| it.get().is_some());
+        await_renewals(all, join_all(requests), has_answer).await;
+        let no_answer = || Err(BackendError::unknown("no answer"));
+        let answers = answers.into_iter().map(OnceLock::into_inner);
+        answers.map(|it| it.unwrap_or_else(no_answer)).collect()
     }
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {

@@ -2,14 +2,13 @@
 //! that.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::{
-    BackendError, BackendErrorKind, Deadline, LockKey, Moment, Ownership, Renew, RenewRequest,
-};
+use lock_core::backend::kit::await_renewals;
+use lock_core::{BackendError, BackendErrorKind, LockKey, Ownership, Renew, RenewRequest};
 
 use super::Backend;
 use crate::driver::Client;
@@ -32,6 +31,9 @@ const ALONE: u8 = 2;
 /// Renewals that go out as one request, each with its index among all.
 type Batch<'a> = Vec<(usize, &'a RenewRequest<'a>)>;
 
+/// The final answer to a renewal, once there is one.
+type Answer = OnceLock<Result<Ownership, BackendError>>;
+
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::renew`](lock_core::LockBackend::renew).
     pub async fn renew(
@@ -39,19 +41,13 @@ impl<C: Client> Backend<C> {
         renewals: &[RenewRequest<'_>],
     ) -> Vec<Result<Ownership, BackendError>> {
         let batches = self.batches(renewals);
-        let cutoff = Cutoff::new(renewals);
-        let requests = batches.iter().map(|batch| self.renew_batch(batch, &cutoff));
-        let answers = join_all(requests).await;
-        let mut sorted: Vec<_> = renewals.iter().map(|_| None).collect();
-        for ((index, _), answer) in batches.iter().flatten().zip(answers.into_iter().flatten()) {
-            if let Some(place) = sorted.get_mut(*index) {
-                *place = Some(answer);
-            }
-        }
-        let sorted = sorted.into_iter();
-        sorted
-            .map(|answer: Option<_>| answer.unwrap_or_else(|| Err(unexpected_reply())))
-            .collect()
+        let answers = vec![Answer::new(); renewals.len()];
+        let requests = batches.iter().map(|it| self.renew_batch(it, &answers));
+        let has_answer = || answers.iter().any(|answer| answer.get().is_some());
+        await_renewals(renewals, join_all(requests), has_answer).await;
+        let silence = || Err(self.request_failed(&Failure::new(FailureKind::Timeout, "no answer")));
+        let answers = answers.into_iter().map(Answer::into_inner);
+        answers.map(|it| it.unwrap_or_else(silence)).collect()
     }
 
     /// Groups renewals for one request each.
@@ -78,26 +74,23 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Renews locks with one request, and asks again for those that it leaves in doubt.
-    async fn renew_batch(
-        &self,
-        batch: &[(usize, &RenewRequest<'_>)],
-        cutoff: &Cutoff,
-    ) -> Vec<Result<Ownership, BackendError>> {
+    /// Renews locks with one request, and asks again for those that it leaves in doubt. `all` has
+    /// the answers of the whole call.
+    async fn renew_batch(&self, batch: &[(usize, &RenewRequest<'_>)], all: &[Answer]) {
+        let record =
+            |index: usize, answer| all.get(index).map(|place| place.get_or_init(|| answer));
         if let Some(native) = &self.native {
-            let renewed = cutoff.run(native.renew(batch)).await;
-            return renewed.unwrap_or_else(|late| {
-                let error = self.request_failed(&late);
-                batch.iter().map(|_| Err(error.clone())).collect()
-            });
+            for (&(index, _), answer) in batch.iter().zip(native.renew(batch).await) {
+                record(index, answer);
+            }
+            return;
         }
         let longest = batch.iter().map(|(_, renewal)| renewal.ttl).max();
         let with_counters = self.counter_lifetime.is_some_and(|lifetime| {
             let elapsed = self.created.elapsed();
             keeps_counters(elapsed, lifetime, longest.unwrap_or_default())
         });
-        let first = self.renew_together(batch, with_counters, cutoff);
-        let (mut answers, refusal) = first.await;
+        let (answers, refusal) = self.renew_together(batch, with_counters).await;
         // There may be several servers behind the address, or the slot is moving and has the
         // counter elsewhere. So no lock is given up before the server was asked for it alone.
         let is_split = refusal.as_ref().is_some_and(Failure::is_split);
@@ -113,19 +106,25 @@ impl<C: Client> Backend<C> {
             Some(failure) if failure.has_code("CROSSSLOT") => BY_SLOT,
             _ => ALONE,
         };
-        let asked = batch.chunks(1).zip(&mut answers);
-        let asked = asked.filter(|(_, answer)| is_in_doubt(answer));
-        let asked = asked.map(|(one, answer)| async move {
-            let (alone, _) = self.renew_together(one, false, cutoff).await;
+        let mut in_doubt = Vec::new();
+        for (&(index, renewal), answer) in batch.iter().zip(answers) {
+            if is_in_doubt(&answer) {
+                in_doubt.push((index, renewal));
+            } else {
+                record(index, answer);
+            }
+        }
+        let asked = in_doubt.into_iter().map(|one| async move {
+            let (alone, _) = self.renew_together(&[one], false).await;
             let alone = alone.into_iter().next();
-            *answer = alone.unwrap_or_else(|| Err(unexpected_reply()));
+            let answer = alone.unwrap_or_else(|| Err(unexpected_reply()));
             if matches!(answer, Ok(Ownership::Held)) {
                 // Not later: the caller may give up before the others have an answer.
                 self.grouping.fetch_max(grouping, Ordering::Relaxed);
             }
+            record(one.0, answer);
         });
         join_all(asked).await;
-        answers
     }
 
     /// Sends one request for all of `batch`, and keeps their fencing counters if `with_counters`.
@@ -134,11 +133,9 @@ impl<C: Client> Backend<C> {
         &self,
         batch: &[(usize, &RenewRequest<'_>)],
         with_counters: bool,
-        cutoff: &Cutoff,
     ) -> (Vec<Result<Ownership, BackendError>>, Option<Failure>) {
         let all_failed = |error: BackendError| batch.iter().map(|_| Err(error.clone())).collect();
-        let renewed = cutoff.run(self.try_renewing(batch, with_counters)).await;
-        match renewed.unwrap_or_else(|late| Ok(Err(late))) {
+        match self.try_renewing(batch, with_counters).await {
             Ok(Ok(answers)) => (answers, None),
             Ok(Err(failure)) => {
                 let error = self.request_failed(&failure);
@@ -181,40 +178,6 @@ impl<C: Client> Backend<C> {
         }
         let reply = self.try_run(&scripts::RENEW, &keys, &args).await?;
         Ok(reply.map(|reply| ScriptReply::parse_ownerships(&reply, batch.len())))
-    }
-}
-
-/// Gives up the requests of a call shortly before the caller's patience ends, if another one has an
-/// answer by then. So a silent server does not cost the others their results. If none has an
-/// answer, all are slow, and their answers may still come in time.
-struct Cutoff {
-    end: Option<Deadline>,
-    has_answer: AtomicBool,
-}
-
-impl Cutoff {
-    fn new(renewals: &[RenewRequest<'_>]) -> Self {
-        let patience = renewals.iter().filter_map(|renewal| renewal.patience).min();
-        let patience = patience.filter(|_| renewals.len() > 1);
-        Self {
-            end: patience.map(|patience| Moment::now().after(patience.mul_f64(0.9))),
-            has_answer: AtomicBool::new(false),
-        }
-    }
-
-    async fn run<T>(&self, request: impl Future<Output = T>) -> Result<T, Failure> {
-        let mut request = pin!(request);
-        if let Some(end) = self.end {
-            let left = end.left(&Moment::now());
-            if let Ok(output) = tokio::time::timeout(left, &mut request).await {
-                self.has_answer.store(true, Ordering::Relaxed);
-                return Ok(output);
-            }
-            if self.has_answer.load(Ordering::Relaxed) {
-                return Err(Failure::new(FailureKind::Timeout, "no answer"));
-            }
-        }
-        Ok(request.await)
     }
 }
 

@@ -12,7 +12,7 @@ use fencelock::backend::kit::{
     PendingReply, PendingRequest, PerRuntime, Quoted, Reconnecting, Resolver, Silence, Subscribers,
     Subscription, UrlParts,
 };
-use lock_core::backend::{BackendError, LockKey, Moment, SharedRuntime, Wakeup, kit};
+use lock_core::backend::{BackendError, LockKey, Moment, RenewRequest, SharedRuntime, Wakeup, kit};
 use tokio::task::{JoinError, JoinHandle};
 
 use crate::{is, returns, sends};
@@ -206,6 +206,10 @@ fn explain_timeout<T>(
     returns::<Result<T, BackendError>>(kit::explain_timeout(call, timed_out));
 }
 
+fn await_renewals(all: &[RenewRequest<'_>], requests: impl Future, has_answer: impl Fn() -> bool) {
+    returns::<()>(kit::await_renewals(all, requests, has_answer));
+}
+
 fn job_keys(jobs: &mut JobKeys, keys: impl IntoIterator<Item = impl AsRef<str>>) {
     jobs.extend(keys);
 }
@@ -226,6 +230,7 @@ fn helpers_are_send(combiner: &Combiner<u8, u8, u8>, key: &LockKey, time: Durati
     sends::<Result<u8, ()>>(kit::keep_hedging(time, 1, || async { Ok(1) }));
     let timed_out = || BackendError::transient("no answer");
     sends::<Result<u8, BackendError>>(kit::explain_timeout(async { Ok(1) }, timed_out));
+    sends::<()>(kit::await_renewals(&[], async {}, || true));
 }
 
 fn credentials_file(path: impl AsRef<std::path::Path>) -> std::io::Result<Vec<u8>> {

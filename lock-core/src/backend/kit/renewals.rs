@@ -1,0 +1,93 @@
+//! When a call that renews several locks stops waiting for the slowest of them.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+use crate::backend::RenewRequest;
+use crate::runtime::clock::Moment;
+use crate::runtime::duration::scale;
+use crate::runtime::timer;
+
+/// Runs `requests`, which send the `renewals` of one call and record each answer as it arrives.
+/// Returns early, so that a silent key or server does not cost the others their answers.
+///
+/// It returns at nine tenths of the caller's [patience](RenewRequest::patience) if `has_answer` is
+/// true by then. Otherwise all requests are slow, and their answers may still come in time. It then
+/// waits for all of them, or until lock-core's timeout ends the call.
+///
+/// # Cancel safety
+///
+/// `requests` is dropped, as it is after an early return. A renewal without an answer may or may
+/// not have been applied.
+pub async fn await_renewals(
+    renewals: &[RenewRequest<'_>],
+    requests: impl Future,
+    has_answer: impl Fn() -> bool,
+) {
+    let mut requests = pin!(requests);
+    let patience = renewals.iter().filter_map(|it| it.patience).min();
+    // The margin is for callers that drop the call without a last poll, such as a quorum.
+    if let Some(patience) = patience.filter(|_| renewals.len() > 1) {
+        let early = timer::timeout_from(Some(Moment::now()), scale(patience, 0.9), &mut requests);
+        if early.await.is_some() || has_answer() {
+            return;
+        }
+    }
+    poll_fn(move |context| match requests.as_mut().poll(context) {
+        Poll::Pending if timer::is_last_poll() && has_answer() => Poll::Ready(()),
+        polled => polled.map(drop),
+    })
+    .await;
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "virtual time")]
+mod tests {
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    use futures_util::future::join_all;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+    use crate::backend::Renew;
+    use crate::{LockKey, Owner};
+
+    const PATIENCE: Duration = Duration::from_secs(1);
+    const NEVER: u64 = 60_000;
+
+    /// When a call ends whose answers take these milliseconds, and how many of them it returns.
+    /// `None` if lock-core drops it.
+    async fn call(delays: [u64; 2]) -> Option<(u128, u32)> {
+        let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
+        let renewals = delays.map(|_| {
+            RenewRequest::new(&key, &owner, PATIENCE, Renew::AtLeast).with_patience(Some(PATIENCE))
+        });
+        let (start, answers) = (Instant::now(), Cell::new(0_u32));
+        let requests = join_all(delays.map(async |delay| {
+            sleep(Duration::from_millis(delay)).await;
+            answers.set(answers.get().saturating_add(1));
+        }));
+        let call = pin!(await_renewals(&renewals, requests, || answers.get() > 0));
+        timer::request_timeout(None, PATIENCE, call).await?;
+        Some((start.elapsed().as_millis(), answers.get()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_ends_with_its_last_answer() {
+        assert_eq!(call([10, 20]).await, Some((20, 2)));
+        assert_eq!(call([930, 970]).await, Some((970, 2)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_request_does_not_cost_the_other_one_its_answer() {
+        assert_eq!(call([NEVER, 10]).await, Some((900, 1)));
+        assert_eq!(call([NEVER, 950]).await, Some((1000, 1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_without_answers_times_out() {
+        assert_eq!(call([NEVER, NEVER]).await, None);
+    }
+}
