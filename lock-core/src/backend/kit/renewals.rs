@@ -1,8 +1,6 @@
 //! When a call that renews several locks stops waiting for the slowest of them.
 
-use std::future::poll_fn;
 use std::pin::pin;
-use std::task::Poll;
 
 use crate::backend::RenewRequest;
 use crate::runtime::clock::Moment;
@@ -12,9 +10,9 @@ use crate::runtime::timer;
 /// Runs `requests`, which send the `renewals` of one call and record each answer as it arrives.
 /// Returns early, so that a silent key or server does not cost the others their answers.
 ///
-/// It returns at nine tenths of the caller's [patience](RenewRequest::patience) if `has_answer` is
-/// true by then. Otherwise all requests are slow, and their answers may still come in time. It then
-/// waits for all of them, or until lock-core's timeout ends the call.
+/// It returns at 90 % of the caller's [patience](RenewRequest::patience) if `has_answer` is true by
+/// then. Otherwise all requests are slow, and their answers may still come in time. So it looks
+/// again at 99 %. If there is still no answer to save, it waits until the caller drops it.
 ///
 /// # Cancel safety
 ///
@@ -25,20 +23,17 @@ pub async fn await_renewals(
     requests: impl Future,
     has_answer: impl Fn() -> bool,
 ) {
-    let mut requests = pin!(requests);
+    let (start, mut requests) = (Moment::now(), pin!(requests));
     let patience = renewals.iter().filter_map(|it| it.patience).min();
-    // The margin is for callers that drop the call without a last poll, such as a quorum.
     if let Some(patience) = patience.filter(|_| renewals.len() > 1) {
-        let early = timer::timeout_from(Some(Moment::now()), scale(patience, 0.9), &mut requests);
-        if early.await.is_some() || has_answer() {
-            return;
+        for share in [0.9, 0.99] {
+            let wait = timer::timeout_from(Some(start), scale(patience, share), &mut requests);
+            if wait.await.is_some() || has_answer() {
+                return;
+            }
         }
     }
-    poll_fn(move |context| match requests.as_mut().poll(context) {
-        Poll::Pending if timer::is_last_poll() && has_answer() => Poll::Ready(()),
-        polled => polled.map(drop),
-    })
-    .await;
+    requests.await;
 }
 
 #[cfg(test)]
@@ -58,7 +53,7 @@ mod tests {
     const NEVER: u64 = 60_000;
 
     /// When a call ends whose answers take these milliseconds, and how many of them it returns.
-    /// `None` if lock-core drops it.
+    /// `None` if its caller drops it.
     async fn call(delays: [u64; 2]) -> Option<(u128, u32)> {
         let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
         let renewals = delays.map(|_| {
@@ -70,7 +65,7 @@ mod tests {
             answers.set(answers.get().saturating_add(1));
         }));
         let call = pin!(await_renewals(&renewals, requests, || answers.get() > 0));
-        timer::request_timeout(None, PATIENCE, call).await?;
+        timer::timeout(PATIENCE, call).await?;
         Some((start.elapsed().as_millis(), answers.get()))
     }
 
@@ -78,12 +73,13 @@ mod tests {
     async fn a_call_ends_with_its_last_answer() {
         assert_eq!(call([10, 20]).await, Some((20, 2)));
         assert_eq!(call([930, 970]).await, Some((970, 2)));
+        assert_eq!(call([995, 998]).await, Some((998, 2)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_request_does_not_cost_the_other_one_its_answer() {
         assert_eq!(call([NEVER, 10]).await, Some((900, 1)));
-        assert_eq!(call([NEVER, 950]).await, Some((1000, 1)));
+        assert_eq!(call([NEVER, 950]).await, Some((990, 1)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -109,12 +109,12 @@ impl<C: Client> Backend<C> {
         let mut in_doubt = Vec::new();
         for (&(index, renewal), answer) in batch.iter().zip(answers) {
             if is_in_doubt(&answer) {
-                in_doubt.push((index, renewal));
+                in_doubt.push(((index, renewal), answer));
             } else {
                 record(index, answer);
             }
         }
-        let asked = in_doubt.into_iter().map(|one| async move {
+        let asked = in_doubt.into_iter().map(|(one, first)| async move {
             let (alone, _) = self.renew_together(&[one], false).await;
             let alone = alone.into_iter().next();
             let answer = alone.unwrap_or_else(|| Err(unexpected_reply()));
@@ -122,7 +122,19 @@ impl<C: Client> Backend<C> {
                 // Not later: the caller may give up before the others have an answer.
                 self.grouping.fetch_max(grouping, Ordering::Relaxed);
             }
-            record(one.0, answer);
+            // An outage in between does not show that the first request was not applied.
+            let is_outage = matches!(&answer, Err(it) if it.kind() == BackendErrorKind::Transient);
+            let is_unknown = first
+                .as_ref()
+                .is_err_and(BackendError::may_have_been_applied);
+            record(
+                one.0,
+                if is_outage && is_unknown {
+                    first
+                } else {
+                    answer
+                },
+            );
         });
         join_all(asked).await;
     }

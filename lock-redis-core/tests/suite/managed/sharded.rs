@@ -189,16 +189,26 @@ async fn waiters_try_again_by_themselves_if_nothing_can_wake_them() {
     }
 }
 
-/// A backend that holds the locks `a` and `b`, and has learned to renew each with its own request.
-async fn renewing_apart(proxy: &Proxy, renewals: &[RenewRequest<'_>]) -> Backend {
+/// The reply to a renewal of two locks that says that the second one is absent.
+const HELD_AND_ABSENT: &str = "*2\r\n$7\r\nrenewed\r\n$2\r\nha\r\n";
+
+async fn holding(proxy: &Proxy, renewals: &[RenewRequest<'_>]) -> Backend {
     let builder = patient(Backend::builder(proxy.url())).with_response_timeout(LASTING);
     let backend = builder.connect().await.unwrap();
     for renewal in renewals {
         take(&backend, renewal.key, renewal.owner).await;
+        // This loads the script.
+        let answers = backend.renew(std::slice::from_ref(renewal)).await;
+        assert!(matches!(answers[..], [Ok(Ownership::Held)]), "{answers:?}");
     }
+    backend
+}
+
+/// A backend that holds the locks `a` and `b`, and has learned to renew each with its own request.
+async fn renewing_apart(proxy: &Proxy, renewals: &[RenewRequest<'_>]) -> Backend {
+    let backend = holding(proxy, renewals).await;
     let together = proxy.on(Match::renew().key("a").key("b")).always();
-    let split = Action::replace_reply("*2\r\n$7\r\nrenewed\r\n$2\r\nha\r\n");
-    drop(together.action(split));
+    drop(together.action(Action::replace_reply(HELD_AND_ABSENT)));
     eventually("both are renewed", async || {
         let answers = soon("an answer", backend.renew(renewals)).await;
         answers
@@ -211,6 +221,42 @@ async fn renewing_apart(proxy: &Proxy, renewals: &[RenewRequest<'_>]) -> Backend
 
 fn impatient_renewal<'a>(key: &'a LockKey, owner: &'a Owner) -> RenewRequest<'a> {
     RenewRequest::new(key, owner, TTL, Renew::AtLeast).with_patience(Some(SECOND))
+}
+
+#[tokio::test]
+async fn a_lock_that_is_asked_again_in_vain_does_not_cost_the_others_their_answers() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.port()).await;
+    let (keys, mine) = ([key("a"), key("b")], owner());
+    let renewals = keys.each_ref().map(|key| impatient_renewal(key, &mine));
+    let backend = holding(&proxy, &renewals).await;
+    let together = proxy.on(Match::renew().key("a").key("b")).always();
+    drop(together.action(Action::replace_reply(HELD_AND_ABSENT)));
+    let alone = proxy.on(Match::renew().key("b")).always();
+    let alone = alone.action(Action::stall_replies());
+    let renewed = soon("an answer", backend.renew(&renewals));
+    let (answers, _) = tokio::join!(renewed, alone.reach(1));
+    assert!(matches!(answers[0], Ok(Ownership::Held)), "{answers:?}");
+    assert!(answers[1].as_ref().unwrap_err().may_have_been_applied());
+}
+
+#[tokio::test]
+async fn a_renewal_that_failed_in_its_script_stays_unknown_if_the_next_request_is_refused() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.port()).await;
+    let (keys, mine) = ([key("a"), key("b")], owner());
+    let renewals = keys
+        .each_ref()
+        .map(|key| RenewRequest::new(key, &mine, TTL, Renew::AtLeast));
+    let backend = holding(&proxy, &renewals).await;
+    let together = proxy.on(Match::renew().key("a").key("b")).always();
+    drop(together.action(Action::replace_reply("-ERR the script has failed\r\n")));
+    let alone = proxy.on(Match::renew().key("b")).always();
+    let alone = alone.action(Action::replace_reply("-OOM no memory\r\n"));
+    let answers = soon("an answer", backend.renew(&renewals)).await;
+    assert!(alone.count() > 0);
+    assert!(matches!(answers[0], Ok(Ownership::Held)), "{answers:?}");
+    assert!(answers[1].as_ref().unwrap_err().may_have_been_applied());
 }
 
 #[tokio::test]
