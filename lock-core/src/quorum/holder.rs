@@ -14,10 +14,12 @@ use crate::types::key::LockKey;
 type Inspections = Requests<Result<Option<Holder>, BackendError>>;
 
 impl Group {
-    /// The holder that a majority names, and the first member that names it.
+    /// The holder that a majority names, and the first member that names it. `unknown` is the
+    /// number of members whose answer is missing.
     pub(super) fn holder<'a>(
         &self,
         named: impl Iterator<Item = (usize, &'a Holder)> + Clone,
+        unknown: usize,
     ) -> Option<(usize, Holder)> {
         named.clone().find_map(|(member, holder)| {
             let same = named.clone().map(|(_, other)| other);
@@ -26,7 +28,9 @@ impl Group {
             // the shortest entry in the longest-lasting majority. An entry without an expiry, which
             // another program wrote, sorts as the longest.
             same.sort_by_key(|holder| Reverse(holder.remaining.unwrap_or(Duration::MAX)));
-            let last = same.get(self.majority().checked_sub(1)?)?;
+            let majority = same.get(..self.majority())?;
+            // The time is an upper bound, and the unknown members may have the longest entries.
+            let last = majority.iter().nth_back(unknown)?;
             // Each member counts its own fencing tokens, so the quorum has none.
             Some((member, (*last).clone().with_fencing(None)))
         })
@@ -38,11 +42,10 @@ impl Quorum {
     pub(super) async fn status(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         let mut inspections = self.inspect_all(key).await?;
         loop {
-            if let Some((_, holder)) = self.members.holder(named(&inspections)) {
+            let unknown = inspections.unknown();
+            if let Some((_, holder)) = self.members.holder(named(&inspections), unknown) {
                 return Ok(Some(holder));
             }
-            let errors = inspections.errors();
-            let unknown = errors.len().saturating_add(inspections.pending());
             if most_entries(&inspections).saturating_add(unknown) < self.members.majority() {
                 // Members that were down keep older records of a job's history. Its next writer
                 // must see one of them to remove it.
@@ -58,7 +61,7 @@ impl Quorum {
                 }
                 let message = "the lock may be held: the stores that have not answered decide";
                 let kind = BackendErrorKind::Transient;
-                return Err(with_causes(kind, message.to_owned(), &errors));
+                return Err(with_causes(kind, message.to_owned(), &inspections.errors()));
             }
         }
     }
@@ -70,7 +73,8 @@ impl Quorum {
         key: &LockKey,
     ) -> Result<Option<(usize, Holder)>, BackendError> {
         let inspections = self.inspect_all(key).await?;
-        Ok(self.members.holder(named(&inspections)))
+        let unknown = inspections.unknown();
+        Ok(self.members.holder(named(&inspections), unknown))
     }
 
     /// For an owner that has lost its majority: `Taken` if another owner has one, and `Absent`

@@ -72,6 +72,15 @@ impl<T: Answer> Requests<T> {
         self.calls.len()
     }
 
+    /// The number of requests that have failed or are in flight.
+    pub(super) fn unknown(&self) -> usize {
+        self.failed().saturating_add(self.pending())
+    }
+
+    fn failed(&self) -> usize {
+        self.answers.iter().flatten().filter_map(T::error).count()
+    }
+
     pub(super) fn is_pending(&self, index: usize) -> bool {
         self.calls.members().any(|member| member == index)
     }
@@ -82,10 +91,7 @@ impl<T: Answer> Requests<T> {
         if self.calls.is_empty() {
             return None;
         }
-        let answers = self.answers.iter().flatten();
-        let failed = answers.filter(|answer| answer.error().is_some()).count();
-        let missing = failed.saturating_add(self.pending());
-        if self.members.are_too_many(missing) && !self.members.are_too_many(failed) {
+        if self.members.are_too_many(self.unknown()) && !self.members.are_too_many(self.failed()) {
             return self.next_of_any().await;
         }
         let patience = self.members.patience();

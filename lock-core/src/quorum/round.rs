@@ -106,8 +106,9 @@ impl<'a> Round<'a> {
             }
             if let Some((member, holder)) = self.holder() {
                 // The remaining members have most likely refused too. Waiting for their answers
-                // saves the releases to them.
+                // saves the releases to them, and can narrow the holder's remaining time.
                 self.votes.gather().await;
+                let holder = self.holder().map_or(holder, |(_, narrower)| narrower);
                 // Rare futures are boxed, so that the future of a lock that is free stays small.
                 Box::pin(self.give_back()).await;
                 return Ok(busy_at(member, holder, self.request));
@@ -146,7 +147,7 @@ impl<'a> Round<'a> {
             Some(Ok(Attempt::Busy(busy))) => Some((member, &busy.holder)),
             _ => None,
         });
-        self.quorum.members.holder(named)
+        self.quorum.members.holder(named, self.votes.unknown())
     }
 
     /// How long the attempt keeps its entries in a split vote, and asks the other members again.

@@ -19,7 +19,8 @@ pub struct Holder {
     /// dies leaves it locked until then.
     ///
     /// Stores report it for each entry that they granted. `None` for an entry without an end, which
-    /// another program wrote, and for a busy answer without an entry.
+    /// another program wrote, and for a busy answer without an entry. On a quorum, a waiter may
+    /// have asked only one store, and then has the time of that store's entry.
     pub remaining: Option<Duration>,
     /// An upper bound of the holder's fencing token, where the store has one and reports it.
     pub fencing: Option<FencingToken>,

@@ -86,6 +86,45 @@ async fn a_slow_store_decides_the_status() {
     }
 }
 
+/// Takes the lock `k` at each store, for the same owner and for the hours of that store.
+async fn hold_for(stores: &[Scripted], hours: &[u32]) {
+    let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
+    for (store, hours) in stores.iter().zip(hours) {
+        let request = AcquireRequest::new(&key, &owner, *hours * HOUR);
+        store.inner().try_acquire(request).await.unwrap();
+    }
+}
+
+/// The remaining times that the status and a busy answer report, rounded up to hours.
+async fn hours_left(lock: &DistributedLock) -> [u64; 2] {
+    let status = lock.status().await.unwrap().unwrap();
+    let error = lock.try_acquire().await.unwrap_err();
+    let times = [&status, error.holder().unwrap()].map(|holder| holder.remaining.unwrap());
+    times.map(|time| time.as_secs().div_ceil(HOUR.as_secs()))
+}
+
+/// The first stores have missed renewals, and the last one does not answer.
+#[tokio::test(start_paused = true)]
+async fn a_store_without_an_answer_may_have_the_longest_entry() {
+    for effect in [Effect::FailBefore(refused()), Effect::HangBefore] {
+        for hours in [&[1, 3, 3][..], &[1, 2, 3, 4, 5]] {
+            let stores = stores(hours.len());
+            hold_for(&stores, hours).await;
+            all_ops(stores.last().unwrap(), &effect);
+            let left = hours_left(&lock_over(&stores)).await;
+            assert_eq!(left, [3, 3], "{hours:?}, {effect:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lock_ends_with_the_majority_of_its_entries() {
+    let stores = stores(3);
+    hold_for(&stores, &[1, 3, 2]).await;
+    all_ops(&stores[2], &Effect::DelayBoth(MS));
+    assert_eq!(hours_left(&lock_over(&stores)).await, [2, 2]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_the_release_at_a_far_store() {
     for held in [0, 100, 1000] {
