@@ -1,6 +1,7 @@
 //! `fencelock release --force`: takes a lock from its holder, on one server or on a quorum.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use fencelock::backend::{BackendErrorCause, ForceCondition, ForceOutcome, ForcedHolders};
 use fencelock::{BackendError, BackendErrorKind, FencingToken, ForceRelease, Holder, LockKey};
@@ -98,7 +99,8 @@ async fn release_at_quorum(
     conflict.map_or(Ok(0), Err)
 }
 
-/// Names the holder that had most entries, unless others have kept a majority.
+/// Names the holder that had most entries, unless others have kept a majority. Its remaining time
+/// is that of its longest entry.
 fn outcome_at_quorum(answers: &[ForceOutcome], majority: usize) -> ForceOutcome {
     let (mut ended, mut kept) = (Vec::new(), Vec::new());
     for answer in answers {
@@ -109,8 +111,11 @@ fn outcome_at_quorum(answers: &[ForceOutcome], majority: usize) -> ForceOutcome 
         }
     }
     let most_frequent = |all: &[&Holder]| {
-        let entries = |one: &&&Holder| all.iter().filter(|it| it.id == one.id).count();
-        all.iter().max_by_key(entries).map(|it| Holder::clone(it))
+        let rank = |one: &&&Holder| {
+            let entries = all.iter().filter(|it| it.id == one.id).count();
+            (entries, one.remaining.unwrap_or(Duration::MAX))
+        };
+        all.iter().max_by_key(rank).map(|it| Holder::clone(it))
     };
     // The servers' tokens have nothing to do with each other.
     match most_frequent(&ended).filter(|_| kept.len() < majority) {
@@ -215,4 +220,20 @@ fn print_result(outcome: &ForceOutcome) -> Result<(), Failure> {
     };
     let mut lines = forced.holders.iter().map(|holder| describe(Some(holder)));
     lines.try_for_each(|holder| print_line(&format!("released; it was {holder}; {fenced}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_has_missed_renewals_does_not_shorten_the_remaining_time() {
+        let kept = |seconds| {
+            let remaining = Some(Duration::from_secs(seconds));
+            ForceOutcome::NoMatch(Holder::default().with_remaining(remaining))
+        };
+        for seconds in [[5, 30, 30], [30, 5, 30], [30, 30, 5]] {
+            assert_eq!(outcome_at_quorum(&seconds.map(kept), 2), kept(30));
+        }
+    }
 }
