@@ -177,10 +177,12 @@ async fn a_connection_is_replaced_after_an_unexpected_reply() {
         assert_eq!(proxy.connections(), before + 1, "{reply:?}");
         proxy.clear();
     }
-    // An error is an answer like any other.
+    // A known error is an answer like any other. After an unknown one, it depends on the age of the
+    // connection whether it stays.
     let before = proxy.connections();
-    says("-ERR next year's error\r\n");
-    assert!(is_unknown(&lock.status().await.unwrap_err()));
+    says("-BUSY Redis is busy running a script.\r\n");
+    let error = lock.status().await.unwrap_err();
+    assert!(error.is_retryable() && !is_unknown(&error), "{error}");
     assert_eq!(lock.status().await.unwrap(), None);
     assert_eq!(proxy.connections(), before);
 }
