@@ -15,7 +15,7 @@ type Inspections = Requests<Result<Option<Holder>, BackendError>>;
 
 impl Group {
     /// The holder that a majority names, and the first member that names it. `unknown` is the
-    /// number of members whose answer is missing.
+    /// number of members that have failed or have not answered yet.
     pub(super) fn holder<'a>(
         &self,
         named: impl Iterator<Item = (usize, &'a Holder)> + Clone,
