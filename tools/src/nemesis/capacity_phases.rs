@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use fencelock::Moment;
+use futures_util::future::try_join_all;
 
 use super::links::{Links, has_address};
 use super::options::Options;
@@ -17,6 +18,9 @@ use crate::{Result, connect};
 
 /// The name of the fault.
 pub(super) const CAPACITY_PHASE: &str = "capacity phase";
+
+/// The locks are taken in groups of this size.
+const GROUP: u32 = 10;
 
 /// Holds many locks with the default ttl, for half of the run's seconds. A phase lasts until each
 /// lock was renewed in it. Returns the number of phases.
@@ -29,15 +33,14 @@ pub(super) async fn run(urls: &[String], prefix: &str, options: &Options) -> Res
     let locks = locks_of(&store, prefix, options);
     // The number of locks, and the writes that renew all of them once.
     let (count, writes) = if store.backend().capabilities().merged_renewals {
-        (300_u32, round_trips(urls))
+        (300, round_trips(urls))
     } else {
         (30, 30.0 * round_trips(urls))
     };
-    // Concurrent attempts would open further connections, which close together when they are idle.
-    // The proxy charges the last message of each as a write, although it costs a server nothing.
     let mut guards = Vec::new();
-    for number in 0..count {
-        guards.push(locks.lock(("capacity", number)).acquire().await?);
+    for group in 0..count / GROUP {
+        let take = async |number| locks.lock(("capacity", group, number)).acquire().await;
+        guards.extend(try_join_all((0..GROUP).map(&take)).await?);
     }
 
     let limit = |time| links.proxies(None).for_each(|it| it.set_service_time(time));
