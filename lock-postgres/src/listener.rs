@@ -233,7 +233,8 @@ impl Receiver {
 
     /// Wakes waiters over one connection, until it is closed, silent, demoted or idle.
     async fn listen(&self) -> Result<(), BackendError> {
-        let session = self.server.open_for_messages(|| self.on_message()).await?;
+        // The login is not hedged: waiters poll until the connection is open.
+        let session = self.server.open(self.on_message()).await?;
         // Other clients of a pooler would inherit the `LISTEN`, and this one would hear nothing.
         let is_direct = session.connection.as_direct().is_some();
         if !is_direct && !self.server.in_time(self.is_kept(&session)).await? {

@@ -70,10 +70,9 @@ struct Load<'a>(&'a Slot);
 
 impl Connections {
     pub(crate) fn new(server: Server, runtime: SharedRuntime) -> Arc<Self> {
-        let slot = || Slot::new(&runtime, server.clone());
         Arc::new(Self {
-            first: slot(),
-            further: std::array::from_fn(|_| slot()),
+            first: Slot::new(&runtime, server.clone()),
+            further: std::array::from_fn(|_| Slot::new(&runtime, server.for_further())),
             spare: Mutex::default(),
             is_growing: AtomicBool::new(false),
             server,

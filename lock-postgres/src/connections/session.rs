@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lock_core::BackendError;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::{Connect, keep_hedging, lock};
+use lock_core::backend::kit::{Connect, lock};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -31,6 +31,9 @@ pub(crate) struct Server {
     shared: Arc<Shared>,
     /// With this many stuck sessions, it opens no connection.
     max_stuck: u64,
+    /// Whether requests work without the connection. Its login is not hedged then, because the
+    /// server may be slow for lack of capacity.
+    is_optional: bool,
 }
 
 struct Shared {
@@ -73,15 +76,26 @@ impl Server {
             accepts_prepare: OnceLock::new(),
             abandoned: AbandonedSessions::default(),
         });
-        let max_stuck = MAX_STUCK;
-        Self { shared, max_stuck }
+        Self {
+            shared,
+            max_stuck: MAX_STUCK,
+            is_optional: false,
+        }
+    }
+
+    /// The same database, for a further connection.
+    pub(super) fn for_further(&self) -> Self {
+        Self {
+            is_optional: true,
+            ..self.clone()
+        }
     }
 
     /// The same database, for the spare connection.
     pub(super) fn for_spare(&self) -> Self {
         Self {
-            shared: Arc::clone(&self.shared),
             max_stuck: MAX_STUCK_FOR_SPARE,
+            ..self.for_further()
         }
     }
 
@@ -103,7 +117,7 @@ impl Server {
     }
 
     /// Opens a connection on the current runtime. If this fails, nothing was sent.
-    async fn open(&self, on_message: OnMessage) -> Result<Session, BackendError> {
+    pub(crate) async fn open(&self, on_message: OnMessage) -> Result<Session, BackendError> {
         let epoch = *self.shared.epoch.borrow();
         Ok(Session {
             epoch,
@@ -113,16 +127,6 @@ impl Server {
             connection: self.shared.driver.open(on_message).await?,
             server: self.clone(),
         })
-    }
-
-    /// Opens a connection for wake-ups. Each login gets its own function for the messages.
-    pub(crate) async fn open_for_messages(
-        &self,
-        on_message: impl Fn() -> OnMessage,
-    ) -> Result<Session, BackendError> {
-        // Beside the first login, only one runs: waiters poll until the connection is open.
-        let pause = self.shared.driver.connect_timeout();
-        keep_hedging(pause, 2, || self.open(on_message())).await
     }
 
     pub(crate) async fn open_for_requests(&self) -> Result<Session, BackendError> {
@@ -171,7 +175,7 @@ impl Connect for Server {
     }
 
     fn hedge_after(&self) -> Option<Duration> {
-        Some(self.shared.driver.connect_timeout())
+        (!self.is_optional).then(|| self.shared.driver.connect_timeout())
     }
 
     fn is_usable(&self, session: &Session) -> bool {

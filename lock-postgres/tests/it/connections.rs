@@ -3,9 +3,11 @@
 use futures_util::future::join_all;
 use lock_core::{ForceRelease as _, LockBackend as _, Locks};
 use lock_postgres::PostgresBackend;
+use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
 
 use crate::support::*;
 
@@ -57,6 +59,28 @@ async fn further_connections_open_under_load_and_close_when_idle() {
     until(&server, OPEN, "1").await;
     drop(backend);
     until(&server, OPEN, "0").await;
+}
+
+/// The server may be overloaded, and locks work without a further connection, the spare one and
+/// the listener.
+#[tokio::test]
+async fn slow_logins_of_optional_connections_are_not_hedged() {
+    let (server, _) = server_and_client().await;
+    let proxy = TcpProxy::start(server.port());
+    let url = format!("postgres://postgres@{}/postgres", proxy.address());
+    // The table is known after the first request.
+    let (backend, k, me) = (client_of(&url).await, key("k"), owner());
+    take(&backend, &k, &me).await;
+    proxy.set_handshake_time(TTL);
+    let (before, keys) = (proxy.connections(), [&k]);
+    let burst = join_all((0..20).map(|_| backend.inspect(&k)));
+    let (_, renewals) = tokio::join!(biased; burst, renew(&backend, &keys, &me));
+    assert!(renewals[0].is_ok());
+    let wakeups = backend.wakeups().unwrap();
+    let subscription = timeout(7 * SECOND, wakeups.subscribe(&k, None));
+    let _ = tokio::join!(subscription, sleep(7 * SECOND));
+    let logins = proxy.connections() - before;
+    assert!((1..=3).contains(&logins), "{logins} logins");
 }
 
 #[tokio::test]

@@ -21,15 +21,17 @@ pub(crate) async fn connect<C: Client>(
     endpoint: &Endpoint<C::Settings>,
 ) -> Result<Connected<C>, Failure> {
     let open = |server: Endpoint<_>| async move { C::connect(&server).await };
-    open_any(endpoint, open).await
+    let is_hedged = endpoint.connection_wait < endpoint.connect_timeout;
+    open_any(endpoint, if is_hedged { MAX_LOGINS } else { 1 }, open).await
 }
 
+/// Its login is not hedged: the server may be overloaded, and waiters poll until it has ended.
 pub(crate) async fn subscriber<C: Client>(
     endpoint: &Endpoint<C::Settings>,
     channels: ChannelKind,
 ) -> Result<Subscription<C>, Failure> {
     let open = |server: Endpoint<_>| async move { C::subscriber(&server, channels).await };
-    let (subscription, _) = open_any(endpoint, open).await?;
+    let (subscription, _) = open_any(endpoint, 1, open).await?;
     Ok(subscription)
 }
 
@@ -37,6 +39,7 @@ pub(crate) async fn subscriber<C: Client>(
 /// closes the connection as some proxies do. Also returns the address and the protocol.
 async fn open_any<S: Clone, T, F>(
     endpoint: &Endpoint<S>,
+    logins: usize,
     open: impl Fn(Endpoint<S>) -> F,
 ) -> Result<(T, Endpoint<S>), Failure>
 where
@@ -55,11 +58,6 @@ where
         }
     };
     let pause = endpoint.connection_wait;
-    let logins = if pause < endpoint.connect_timeout {
-        MAX_LOGINS
-    } else {
-        1
-    };
     // Each login looks the name up again.
     let opened = keep_hedging(pause, logins, || connect_to_any(endpoint, open_one)).await;
     if endpoint.credentials.is_some() {
