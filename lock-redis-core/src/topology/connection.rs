@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use lock_core::backend::kit::{self, Connect, Open, Reconnecting};
+use lock_core::backend::kit::{self, Congestion, Connect, Open, Reconnecting};
 use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
 
@@ -104,6 +104,10 @@ impl<C: Client> Connect for Server<C> {
 
     fn is_usable(&self, session: &Session<C>) -> bool {
         !session.has_switched()
+    }
+
+    fn congestion(&self) -> Congestion {
+        self.endpoint().congestion.clone()
     }
 }
 

@@ -1,14 +1,31 @@
 //! Hedged logins. A login that takes long may be distant, or may hang. So it goes on, and another
-//! one starts beside it.
+//! one starts beside it, unless the server is known to be congested.
 
 use std::future::{pending, poll_fn};
 use std::task::Poll;
 use std::time::Duration;
 
+use super::congestion::Congestion;
 use crate::runtime::timer;
 
+tokio::task_local! {
+    /// It belongs to the task, because a store can hedge anywhere below its `connect`, for example
+    /// only after it has found the primary.
+    static CONGESTION: Congestion;
+}
+
+/// Runs `opening`, in which only first attempts run while there is `congestion`.
+pub(super) fn minding<F: Future>(
+    congestion: Congestion,
+    opening: F,
+) -> impl Future<Output = F::Output> {
+    CONGESTION.scope(congestion, opening)
+}
+
 /// Calls `attempt`, and again after each `pause`, up to `max_attempts` times. Returns the first
-/// success. Each attempt needs a time limit of its own.
+/// success. Each attempt needs a time limit of its own. Inside
+/// [`Connect::connect`](super::Connect::connect), only the first attempt runs while the server's
+/// replies are slow.
 ///
 /// # Errors
 ///
@@ -67,14 +84,19 @@ async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
 ) -> Result<T, E> {
     let mut attempts = Vec::new();
     loop {
-        let (is_first, next) = (attempts.is_empty(), attempt());
-        attempts.push(Box::pin(async move {
-            match next.await {
-                Err(_) if !is_first => {}
-                result => return result,
-            }
-            pending().await
-        }));
+        let is_first = attempts.is_empty();
+        if !is_first && CONGESTION.try_with(Congestion::is_present) == Ok(true) {
+            attempts.truncate(1);
+        } else {
+            let next = attempt();
+            attempts.push(Box::pin(async move {
+                match next.await {
+                    Err(_) if !is_first => {}
+                    result => return result,
+                }
+                pending().await
+            }));
+        }
         let is_full = attempts.len() >= at_once;
         let first = poll_fn(|context| {
             let mut polled = attempts.iter_mut().map(|it| it.as_mut().poll(context));
@@ -116,6 +138,22 @@ mod tests {
             };
             let result = hedged(Duration::from_secs(2), 4, login).await;
             assert_eq!((result, start.elapsed().as_secs()), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reply_ends_all_logins_but_the_first() {
+        let (congestion, running) = (Congestion::default(), &Arc::new(()));
+        let login = || async move {
+            let _running = Arc::clone(running);
+            pending::<Result<(), ()>>().await
+        };
+        let logins = keep_hedging(Duration::from_secs(2), 5, login);
+        let mut logins = std::pin::pin!(minding(congestion.clone(), logins));
+        for (is_slow, expected) in [(false, 3), (true, 1), (false, 3)] {
+            congestion.note_reply(is_slow);
+            timer::timeout(Duration::from_millis(4500), &mut logins).await;
+            assert_eq!(Arc::strong_count(running), 1 + expected);
         }
     }
 

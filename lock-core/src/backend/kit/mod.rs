@@ -25,6 +25,7 @@ mod addresses;
 mod backoff;
 mod batches;
 mod combiner;
+mod congestion;
 mod credentials;
 mod files;
 mod hedging;
@@ -66,6 +67,7 @@ pub use crate::types::quoted::Quoted;
 pub use {
     self::batches::{Batches, PendingRequest},
     self::combiner::Combiner,
+    self::congestion::Congestion,
     self::hedging::{hedged, keep_hedging},
     self::login_pauses::LoginPauses,
     self::login_timeout::LoginTimeout,

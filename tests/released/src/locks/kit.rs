@@ -88,7 +88,10 @@ functions! {
         finish: fn(PendingReply<'static, Server>),
         fail: fn(PendingReply<'static, Server>),
     }
-    Server { hedge_after: fn(&Server) -> Option<Duration>, }
+    Server {
+        hedge_after: fn(&Server) -> Option<Duration>,
+        congestion: fn(&Server) -> kit::Congestion,
+    }
     Silence {
         end: fn(&Silence),
         continues: fn(&Silence, &Moment) -> bool,

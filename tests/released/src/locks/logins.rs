@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use fencelock::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Logins};
+use fencelock::backend::kit::{Congestion, CredentialsSource, LoginPauses, LoginTimeout, Logins};
 use lock_core::BackendError;
 
 use crate::{returns, sends};
@@ -11,6 +11,7 @@ use crate::{returns, sends};
 type Answer<T> = Result<T, BackendError>;
 
 types! {
+    Congestion: Clone, Default;
     LoginPauses: Clone, Default;
     LoginTimeout: Clone;
     Logins: ;

@@ -20,7 +20,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::backoff::Backoff;
-use super::hedging::keep_hedging;
+use super::congestion::{Congestion, SLOW_REPLY};
+use super::hedging::{keep_hedging, minding};
 use super::lock;
 use super::per_runtime::current_runtime;
 use super::silence::Silence;
@@ -56,8 +57,17 @@ pub trait Connect: Display + Send + Sync + 'static {
     /// The time after which another attempt to connect starts beside one that may hang, up to five
     /// at once. The first success counts, or the error of the first attempt. Default: `None`, for a
     /// single attempt.
+    ///
+    /// After a reply that took a second or more, only the first attempt runs, because the server
+    /// may be overloaded. That ends with a quicker reply, or after 30 s.
     fn hedge_after(&self) -> Option<Duration> {
         None
+    }
+
+    /// Where slow replies are noted. A store with several connections to a server shares it.
+    #[doc(hidden)]
+    fn congestion(&self) -> Congestion {
+        Congestion::default()
     }
 }
 
@@ -95,6 +105,7 @@ struct Slot<C: Connect> {
     connector: C,
     /// `None` for the runtime of the caller.
     runtime: Option<SharedRuntime>,
+    congestion: Congestion,
     state: Mutex<State<C::Connection>>,
 }
 
@@ -174,6 +185,7 @@ impl<C: Connect> Reconnecting<C> {
 
     fn with_runtime(connector: C, runtime: Option<SharedRuntime>) -> Self {
         Self(Arc::new(Slot {
+            congestion: connector.congestion(),
             connector,
             runtime,
             state: Mutex::new(State {
@@ -312,7 +324,8 @@ impl<C: Connect> Reconnecting<C> {
         drop(state);
         drop(old);
         let slot = Arc::clone(&self.0);
-        runtime.spawn(async move { sender.send_replace(Some(slot.open().await)) });
+        let task = async move { sender.send_replace(Some(slot.open().await)) };
+        runtime.spawn(minding(self.0.congestion.clone(), task));
         Ok(opening)
     }
 
@@ -393,6 +406,9 @@ impl<C: Connect> PendingReply<'_, C> {
             self.open.is_suspect.store(false, Ordering::Relaxed);
             *lock(&self.open.first_overdue) = None;
         }
+        // A connection that has ended after a wait shows an outage, and no congestion.
+        let is_slow = self.sent.elapsed() >= SLOW_REPLY && self.reconnecting.current().is_some();
+        self.reconnecting.0.congestion.note_reply(is_slow);
         self.ignore();
     }
 

@@ -1,3 +1,5 @@
+mod capacity;
+
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -218,6 +220,53 @@ async fn a_login_that_hangs_does_not_delay_the_next_one() {
     timeout(7 * SECOND, connection.get()).await.unwrap_err();
     connection.connector().hangs.store(false, Ordering::SeqCst);
     assert_eq!(timeout(3 * SECOND, number(&connection)).await, Ok(4));
+}
+
+/// Sends a request, for which `end` is called after `time`.
+async fn reply_after(connection: &Reconnecting<Server>, time: Duration, end: impl FnOnce()) {
+    let open = connection.get().await.unwrap();
+    let pending = connection.pending_reply(&open, Moment::now());
+    sleep(time).await;
+    end();
+    pending.finish();
+}
+
+/// The logins that begin within `time`, while a request asks for a connection.
+async fn logins_within(connection: &Reconnecting<Server>, time: Duration) -> u32 {
+    let attempts = || connection.connector().attempts.load(Ordering::SeqCst);
+    let before = attempts();
+    let _ = tokio::join!(timeout(time, connection.get()), sleep(time));
+    attempts().saturating_sub(before)
+}
+
+#[tokio::test(start_paused = true)]
+async fn logins_are_hedged_unless_the_last_reply_was_slow() {
+    let (quick, slow) = (9 * OPENING, SECOND);
+    for (replies, logins) in [([quick, quick], 4), ([quick, slow], 1), ([slow, quick], 4)] {
+        let connection = only_connection().await;
+        for time in replies {
+            reply_after(&connection, time, || ()).await;
+        }
+        give_up(&connection, 9 * SECOND).await;
+        assert_eq!(logins_within(&connection, 10 * SECOND).await, logins);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_reply_counts_for_30_s() {
+    let connection = only_connection().await;
+    reply_after(&connection, SECOND, || ()).await;
+    give_up(&connection, SECOND).await;
+    assert_eq!(logins_within(&connection, 28 * SECOND).await, 1);
+    assert_eq!(logins_within(&connection, 3 * SECOND).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_ends_after_a_wait_is_no_slow_reply() {
+    let connection = only_connection().await;
+    let close = || connection.connector().closed.store(1, Ordering::SeqCst);
+    reply_after(&connection, 5 * SECOND, close).await;
+    assert_eq!(logins_within(&connection, 10 * SECOND).await, 4);
 }
 
 #[tokio::test(start_paused = true)]
