@@ -254,7 +254,7 @@ fn cannot_connect(member: &Member, error: &(dyn Error + 'static)) -> BackendErro
     let (kind, advice) = match error.downcast_ref::<io::Error>().map(io::Error::kind) {
         Some(io::ErrorKind::InvalidData) => (BackendErrorKind::Permanent, ""),
         // A balancer without a member behind it does the same, so this may pass.
-        Some(io::ErrorKind::UnexpectedEof) => (
+        Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => (
             BackendErrorKind::Transient,
             "if this port has no TLS, write etcd:// in place of etcds://",
         ),

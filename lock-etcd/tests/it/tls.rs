@@ -3,6 +3,7 @@
 use lock_core::BackendErrorKind;
 use lock_etcd::EtcdBackend;
 use lock_testkit::server::{Authority, Directory, EtcdServer};
+use tokio::net::TcpListener;
 
 use crate::support::*;
 
@@ -60,5 +61,27 @@ async fn tls_to_a_port_without_it_names_the_scheme() {
         cacert.display()
     );
     let error = EtcdBackend::connect(url).await.unwrap_err().to_string();
+    assert!(error.contains("write etcd://"), "{error}");
+}
+
+/// etcd does that if it closes the connection before it has read the whole greeting.
+#[tokio::test]
+async fn a_reset_in_the_tls_handshake_names_the_scheme() {
+    let directory = Directory::new();
+    let cacert = directory.path().join("authority");
+    std::fs::write(&cacert, Authority::new().certificate()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let url = format!("etcds://{address}?cacert={}", cacert.display());
+    let reset_all = async {
+        loop {
+            let (stream, _) = listener.accept().await.unwrap();
+            stream.peek(&mut [0]).await.unwrap();
+        }
+    };
+    let error = tokio::select! {
+        connected = EtcdBackend::connect(url) => connected.unwrap_err().to_string(),
+        () = reset_all => unreachable!(),
+    };
     assert!(error.contains("write etcd://"), "{error}");
 }
