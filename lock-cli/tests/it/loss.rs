@@ -61,6 +61,18 @@ fn a_store_that_hangs_ends_the_command_before_the_deadline() {
     });
 }
 
+#[test]
+fn a_renewal_after_sigterm_does_not_save_the_command() {
+    let stage = Stage::new();
+    let script = "trap 'echo asked > asked' TERM; echo $$ > pid; while :; do sleep 0.02; done";
+    let tool = Tool::start(stage.run("--ttl 15s", script));
+    stage.read("pid");
+    stage.server.pause();
+    stage.read("asked");
+    stage.server.resume();
+    assert_eq!(tool.code(), 79);
+}
+
 /// Runs a command with this ttl, in seconds, until its lock would have ended without renewals. Its
 /// connections are lost meanwhile, as if a firewall had forgotten them.
 fn lose_connections(stage: &Stage, ttl: u32) -> Output {
