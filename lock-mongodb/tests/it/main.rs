@@ -9,7 +9,6 @@
 
 mod collection;
 mod conformance;
-mod crowd;
 mod deployment;
 mod failover;
 mod requests;

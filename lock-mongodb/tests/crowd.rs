@@ -1,4 +1,13 @@
 //! Many waits of a client cost it no held lock.
+//!
+//! This is a program of its own, because the waits saturate the library's threads. All tests of a
+//! process share them, so the tests of slow stores would lose their locks.
+#![cfg(unix)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+#[allow(dead_code, reason = "each test target needs a part")]
+#[path = "it/support.rs"]
+mod support;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
