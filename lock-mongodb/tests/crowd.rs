@@ -3,7 +3,12 @@
 //! This is a program of its own, because the waits saturate the library's threads. All tests of a
 //! process share them, so the tests of slow stores would lose their locks.
 #![cfg(unix)]
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing,
+    reason = "tests"
+)]
 
 #[allow(dead_code, reason = "each test target needs a part")]
 #[path = "it/support.rs"]
