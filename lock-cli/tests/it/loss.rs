@@ -70,6 +70,9 @@ fn a_renewal_after_sigterm_does_not_save_the_command() {
     stage.server.pause();
     stage.read("asked");
     stage.server.resume();
+    // Without a renewal, the entry has little more than the 5 s of the grace left.
+    let time_left = || stage.server.cli(&["PTTL", "k"]).integer();
+    eventually("the lock is renewed", || time_left() > 10_000);
     assert_eq!(tool.code(), 79);
 }
 
