@@ -138,15 +138,15 @@ impl<N: Default> LockState<N> {
     }
 
     /// Renews the entry of the request's owner.
+    ///
+    /// The state changes even if the entry already lasts long enough. Without a new version, an
+    /// earlier write that shortens the entry could still be applied, and undo this renewal.
     pub fn renew(&mut self, request: &RenewRequest<'_>) -> Step<Ownership> {
         let mut entries = self.entries.iter_mut();
         let Some(entry) = entries.find(|entry| entry.owner == *request.owner) else {
             return Step::unchanged(self.missing());
         };
         let ttl = match request.how {
-            Renew::AtLeast if entry.remaining.least >= request.ttl => {
-                return Step::unchanged(Ownership::Held);
-            }
             Renew::AtLeast => request.ttl.max(entry.remaining.most),
             Renew::Exactly => request.ttl,
         };

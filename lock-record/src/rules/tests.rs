@@ -40,17 +40,17 @@ fn the_leading_waiters_that_fit_are_woken_together() {
 }
 
 #[test]
-fn a_renewal_with_at_least_is_safe_for_both_bounds() {
+fn a_renewal_with_at_least_always_writes_and_never_shortens() {
     let (key, owner) = (LockKey::new("k").unwrap(), Owner::from_exposed("me"));
     let (least, most) = (10 * SECOND, 20 * SECOND);
-    for (ttl, expected) in [(10, None), (11, Some(20)), (21, Some(21))] {
+    for (ttl, expected) in [(10, 20), (11, 20), (21, 21)] {
         let entry = Entry::new(owner.clone(), 1, Remaining { least, most }, SECOND, 7);
         let mut state = State::new(None, vec![entry], Vec::new());
         let request = RenewRequest::new(&key, &owner, ttl * SECOND, Renew::AtLeast);
-        let is_changed = state.renew(&request).is_changed;
+        assert!(state.renew(&request).is_changed);
         let entry = &state.entries[0];
-        let written = is_changed.then_some(entry.remaining.least.as_secs());
-        assert_eq!((written, entry.is_set), (expected, is_changed));
+        assert!(entry.is_set);
+        assert_eq!(entry.remaining, Remaining::exactly(expected * SECOND));
         assert_eq!((entry.granted, entry.notes), (SECOND, 7));
     }
 }

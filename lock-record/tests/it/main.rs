@@ -16,6 +16,7 @@ mod feed;
 mod format;
 mod jobs;
 mod planted;
+mod renewals;
 mod requests;
 mod sim;
 mod takeover;

@@ -65,6 +65,8 @@ struct Write {
     key: String,
     expected: Option<String>,
     text: String,
+    /// A timestamp from before the arrival.
+    stamp: Option<Stamp>,
 }
 
 #[derive(Default)]
@@ -78,6 +80,9 @@ pub(crate) struct State {
     pub(crate) slow_refusal: Option<Duration>,
     /// How long the next write takes to arrive.
     pub(crate) slow_write: Option<Duration>,
+    /// The next write fails with this error, and still arrives after this time. It has the
+    /// timestamp of its start, as on MySQL.
+    pub(crate) late_write: Option<(BackendError, Duration)>,
     /// Reads of this key are never answered.
     pub(crate) silent_key: Option<String>,
     /// Reads, writes and samples of the clock.
@@ -207,7 +212,7 @@ impl Sim {
             text = record.to_string();
         }
         self.subscribers.wake(&write.key);
-        let stored = Stored::new(Some(text), write.text.clone(), stamp);
+        let stored = Stored::new(Some(text), write.text.clone(), write.stamp.or(stamp));
         state.records.insert(write.key, stored);
         Some(write.text)
     }
@@ -242,8 +247,15 @@ impl RecordStore for Sim {
             key: key.as_str().to_owned(),
             expected: expected.cloned(),
             text: draft.text.to_owned(),
+            stamp: None,
         };
         self.state().counts[1] += 1;
+        let late_write = self.state().late_write.take();
+        if let Some((error, delay)) = late_write {
+            let (stamp, due) = (self.stamp(&self.state()), self.true_time() + delay);
+            self.state().late.push((due, Write { stamp, ..write }));
+            return Err(error);
+        }
         if self.random() < self.config.late {
             let due = self.true_time() + SECOND.mul_f64(20.0 * self.random());
             self.state().late.push((due, write));
