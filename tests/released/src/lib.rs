@@ -1,5 +1,5 @@
-//! The public API of the released commits 2dd6463, c76189f, df5f7b8 and fe7698c, and of version
-//! 0.1.3. The package uses every type, function, method, trait, constant, macro and enum variant
+//! The public API of the released commits 2dd6463, c76189f, df5f7b8, fe7698c and 6c28837.
+//! The package uses every type, function, method, trait, constant, macro and enum variant
 //! with its types, so it fails to compile if a change breaks programs.
 //!
 //! Additions to the API need no change here. After a release, add what is new.

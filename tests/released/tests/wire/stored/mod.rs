@@ -1,4 +1,4 @@
-//! The formats that df5f7b8, fe7698c and version 0.1.3 added, as frozen literals. Today's version
+//! The formats that df5f7b8, fe7698c and 6c28837 added, as frozen literals. Today's version
 //! must understand them, and must write each field that those versions read.
 
 mod claims;
