@@ -88,6 +88,7 @@ mod network;
 mod operator;
 mod queue;
 mod shard;
+mod signal;
 mod store;
 mod wakeups;
 

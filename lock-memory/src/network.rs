@@ -2,13 +2,15 @@
 
 use std::collections::VecDeque;
 use std::future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use lock_core::BackendError;
 use lock_core::backend::kit::lock;
-use tokio::sync::watch;
 use tokio::time::sleep;
+
+use crate::signal::Signal;
 
 /// The connection of one client, shared by its clones.
 #[derive(Default)]
@@ -23,7 +25,8 @@ struct Faults {
     queue: Mutex<VecDeque<Fault>>,
     /// The error of every request, if set.
     refusal: Mutex<Option<BackendError>>,
-    is_cut: watch::Sender<bool>,
+    is_cut: AtomicBool,
+    cut_changes: Signal,
     /// The time of a round trip.
     latency: Mutex<Duration>,
 }
@@ -42,7 +45,7 @@ impl Network {
         let Some(faults) = self.faults.get() else {
             return Ok(apply());
         };
-        if *faults.is_cut.borrow() {
+        if faults.is_cut() {
             return future::pending().await;
         }
         let each_way = self.latency().checked_div(2).unwrap_or_default();
@@ -71,8 +74,7 @@ impl Network {
     /// Returns when the store's messages can reach the client.
     pub(crate) async fn connected(&self) {
         if let Some(faults) = self.faults.get() {
-            // This cannot fail, because `self` owns the sender.
-            let _ = faults.is_cut.subscribe().wait_for(|is_cut| !is_cut).await;
+            faults.cut_changes.wait_until(|| !faults.is_cut()).await;
         }
     }
 
@@ -85,7 +87,8 @@ impl Network {
     }
 
     pub(crate) fn cut(&self, is_cut: bool) {
-        self.faults().is_cut.send_replace(is_cut);
+        self.faults().is_cut.store(is_cut, Ordering::SeqCst);
+        self.faults().cut_changes.send();
     }
 
     fn faults(&self) -> &Faults {
@@ -94,6 +97,10 @@ impl Network {
 }
 
 impl Faults {
+    fn is_cut(&self) -> bool {
+        self.is_cut.load(Ordering::SeqCst)
+    }
+
     fn answer<T>(&self, apply: impl FnOnce() -> T) -> Result<T, BackendError> {
         if let Some(error) = self.refusal().clone() {
             return Err(error);

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use lock_core::backend::force::WaiterDetails;
 use lock_core::{AcquireRequest, Deadline, Moment, Place};
-use tokio::sync::watch;
 
 use crate::entry::Room;
+use crate::signal::Signal;
 
 /// How often a waiter with a place tries again.
 pub(crate) const RECHECK: Duration = Duration::from_secs(1);
@@ -32,9 +32,7 @@ pub(crate) struct Waiters {
 
 #[derive(Default)]
 struct Subscribers {
-    /// Changes with each wake-up. A receiver also notices changes from before it begins to wait.
-    changes: watch::Sender<()>,
-    /// Counted under the shard's mutex. The count of receivers in `changes` is not.
+    changes: Signal,
     count: usize,
 }
 
@@ -53,10 +51,10 @@ pub(crate) fn number(place: &Place) -> Option<u64> {
 }
 
 impl Waiters {
-    pub(crate) fn subscribe(&mut self, place: Option<u64>) -> watch::Receiver<()> {
+    pub(crate) fn subscribe(&mut self, place: Option<u64>) -> Signal {
         let subscribers = self.subscribers.entry(place).or_default();
         subscribers.count = subscribers.count.saturating_add(1);
-        subscribers.changes.subscribe()
+        subscribers.changes.clone()
     }
 
     /// Removes a subscription, and with the last one for `place` also the waiter.
@@ -120,7 +118,7 @@ impl Waiters {
 
     /// The wake-ups for the leading waiters that fit into `room`, and were not woken yet. Removes
     /// the dead waiters among them.
-    pub(crate) fn wake_leading(&mut self, mut room: Room, now: &Moment) -> Vec<watch::Sender<()>> {
+    pub(crate) fn wake_leading(&mut self, mut room: Room, now: &Moment) -> Vec<Signal> {
         let (mut woken, mut dead) = (Vec::new(), Vec::new());
         for (place, waiter) in &mut self.queue {
             if !waiter.is_alive(now) {
@@ -152,7 +150,7 @@ impl Waiters {
     }
 
     /// The wake-up for the subscribers of `place`.
-    pub(crate) fn changes(&self, place: Option<u64>) -> Option<watch::Sender<()>> {
+    pub(crate) fn changes(&self, place: Option<u64>) -> Option<Signal> {
         let subscribers = self.subscribers.get(&place)?;
         Some(subscribers.changes.clone())
     }

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 
 use lock_core::{KeyHasher, LockKey, Moment};
-use tokio::sync::watch;
 
 use crate::entry::{Entry, Room};
 use crate::queue::Waiters;
+use crate::signal::Signal;
 
 /// The smallest number of entries at which a shard is swept.
 pub(crate) const MIN_SWEEP: usize = 16;
@@ -74,16 +74,16 @@ impl Shard {
 #[must_use = "`send` wakes the waiters"]
 pub(crate) struct PendingWakeups {
     /// For the leading waiters of the queue.
-    pub(crate) leading: Vec<watch::Sender<()>>,
+    pub(crate) leading: Vec<Signal>,
     /// For all subscribers without a place.
-    pub(crate) others: Option<watch::Sender<()>>,
+    pub(crate) others: Option<Signal>,
 }
 
 impl PendingWakeups {
     /// Wakes the waiters. No mutex may be held, because this runs the wakers of other code.
     pub(crate) fn send(self) {
         for changes in self.leading.iter().chain(&self.others) {
-            changes.send_replace(());
+            changes.send();
         }
     }
 }

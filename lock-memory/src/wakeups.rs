@@ -5,10 +5,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use async_trait::async_trait;
 use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
-use tokio::sync::watch;
 
 use crate::backend::MemoryBackend;
 use crate::queue::{Waiters, number};
+use crate::signal::Signal;
 use crate::store::Store;
 
 impl Store {
@@ -63,12 +63,14 @@ impl MemoryBackend {
         let mut shard = self.store.shard(key);
         let waiters = shard.waiters.entry(key.clone()).or_default();
         let changes = waiters.subscribe(place);
+        let seen = changes.count();
         drop(shard);
         Box::new(Subscription {
             backend: self.clone(),
             key: key.clone(),
             place,
             changes,
+            seen,
         })
     }
 }
@@ -77,7 +79,9 @@ struct Subscription {
     backend: MemoryBackend,
     key: LockKey,
     place: Option<u64>,
-    changes: watch::Receiver<()>,
+    changes: Signal,
+    /// The count of `changes` at the last wake-up that was delivered.
+    seen: usize,
 }
 
 impl fmt::Debug for Subscription {
@@ -91,13 +95,11 @@ impl fmt::Debug for Subscription {
 #[async_trait]
 impl Wakeup for Subscription {
     async fn notified(&mut self) {
-        // A clone waits, so that this future does not lose a delayed wake-up if it is dropped.
-        if self.changes.clone().changed().await.is_err() {
-            // Unreachable: the sender lives as long as its last subscription.
-            std::future::pending().await
-        }
+        let has_changed = || self.changes.count() != self.seen;
+        self.changes.wait_until(has_changed).await;
         self.backend.network.connected().await;
-        self.changes.mark_unchanged();
+        // Only now, so that this future does not lose a delayed wake-up if it is dropped.
+        self.seen = self.changes.count();
     }
 }
 

@@ -21,6 +21,8 @@ pub use store::HonestStore;
 pub struct Honest {
     /// The entries of each key, one for each holder.
     kept: BTreeMap<String, Vec<StoredEntry>>,
+    /// The number of keys at which those without a living entry are removed.
+    sweep_at: usize,
     newest: u64,
     without_fencing: bool,
     /// The unit of time. Zero means exact.
@@ -75,6 +77,7 @@ impl Honest {
     pub const fn new() -> Self {
         Self {
             kept: BTreeMap::new(),
+            sweep_at: 0,
             newest: 0,
             without_fencing: false,
             resolution: Duration::ZERO,
@@ -296,10 +299,13 @@ impl Honest {
     /// Adds an entry. Holders at the same time have the same tokens.
     fn put(&mut self, key: &str, owner: &Owner, ttl: Duration, tokens: u16, at_most: u32) -> Grant {
         let now = Moment::now();
-        self.kept.retain(|_, holders| {
-            holders.retain(|kept| !kept.ends.left(&now).is_zero());
-            !holders.is_empty()
-        });
+        self.remove_ended(key);
+        // A sweep after each doubling keeps the cost of a grant constant.
+        if self.kept.len() >= self.sweep_at {
+            let is_alive = |kept: &StoredEntry| !kept.ends.left(&now).is_zero();
+            self.kept.retain(|_, holders| holders.iter().any(is_alive));
+            self.sweep_at = 2 * self.kept.len();
+        }
         let other = self.kept.get(key).and_then(|holders| holders.first());
         let grant = match other.map(|other| other.grant) {
             Some(grant) => grant,

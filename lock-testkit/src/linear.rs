@@ -251,7 +251,10 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #![proptest_config(ProptestConfig {
+            rng_seed: prop::test_runner::RngSeed::Fixed(crate::seed()),
+            ..ProptestConfig::with_cases(2000)
+        })]
 
         #[test]
         fn a_holder_may_be_unnamed_but_not_invented(clients in 2..4_usize, steps in steps(30)) {

@@ -3,7 +3,8 @@
 /// Returns the seed for a test's random choices, and prints it to stderr.
 ///
 /// The environment variable `FENCELOCK_SEED` sets the seed, so that a failed run can be repeated.
-/// Otherwise the seed is random.
+/// Otherwise the seed is random. In virtual time, the variable also fixes the jitter of retries and
+/// renewals, the hashes of keys, and the date.
 ///
 /// # Panics
 ///

@@ -246,17 +246,27 @@ pub fn suspend(time: Duration) {
 /// Whether the clock of the current runtime is not the real one, because a test has paused it.
 #[allow(clippy::disallowed_methods, reason = "this is the clock module")]
 pub(crate) fn is_virtual() -> bool {
-    let before = std::time::Instant::now();
-    let now = tokio_now().into_std();
-    !(before..=std::time::Instant::now()).contains(&now)
+    let differs = || {
+        let before = std::time::Instant::now();
+        let now = tokio_now().into_std();
+        !(before..=std::time::Instant::now()).contains(&now)
+    };
+    // Real time can pass a paused clock during one comparison, but not during two.
+    differs() || cfg!(feature = "test-util") && differs()
 }
 
 /// Moves `time` by as much as the paused clock of a test is ahead of the real one, or behind it,
-/// and by the time of `suspend`.
+/// and by the time of `suspend`. A seeded test begins on a fixed date instead.
 #[cfg(feature = "calendar")]
 #[allow(clippy::disallowed_methods, reason = "this is the clock module")]
 pub(crate) fn in_virtual_time(time: std::time::SystemTime) -> std::time::SystemTime {
     let (real, paused) = (std::time::Instant::now(), tokio_now().into_std());
+    #[cfg(feature = "test-util")]
+    let (time, real) = super::seed::begin_test(paused.into()).map_or((time, real), |start| {
+        // 2027-01-15T08:20:34Z
+        let date = std::time::UNIX_EPOCH.checked_add(Duration::from_secs(1_800_001_234));
+        (date.unwrap_or(time), start.into_std())
+    });
     #[cfg(feature = "test-util")]
     let time = time
         .checked_add(Duration::from_nanos(SUSPENDED.get()))
@@ -282,14 +292,15 @@ fn in_a_test() -> (Instant, u64) {
         let running = tokio_now();
         let real = running.into_std();
         if !(before..=std::time::Instant::now()).contains(&real) {
+            super::seed::begin_test(running);
             let boot = boot_then
                 .saturating_add(nanos(real.saturating_duration_since(start)))
                 .saturating_sub(nanos(start.saturating_duration_since(real)));
             return (running, boot.saturating_add(suspended));
         }
         let boot = since_boot();
-        // Otherwise real time may have passed a paused clock between the two readings.
-        if before.elapsed() < Duration::from_micros(2) {
+        // If tokio's clock has not moved, real time may just have passed a paused clock.
+        if tokio_now() != running {
             return (running, boot.saturating_add(suspended));
         }
     }

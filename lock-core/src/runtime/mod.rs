@@ -3,6 +3,8 @@
 pub(crate) mod clock;
 pub(crate) mod duration;
 pub(crate) mod mutex;
+#[cfg(feature = "test-util")]
+pub(crate) mod seed;
 pub(crate) mod shield;
 pub(crate) mod spawner;
 pub(crate) mod task;

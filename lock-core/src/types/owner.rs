@@ -1,13 +1,12 @@
 //! Owners: the random identity of one acquisition.
 
 use std::fmt;
-use std::hash::BuildHasher;
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 
 use crate::runtime::mutex::lock;
 use crate::types::error::LockError;
-use crate::types::key::SEED;
+use crate::types::key::keyed_hash;
 use crate::types::quoted::Quoted;
 
 /// The longest label, in bytes.
@@ -146,7 +145,7 @@ impl Owner {
     /// the value, and differs in each process.
     #[must_use]
     pub fn id_of(value: &str) -> NonZeroU32 {
-        let half = u32::try_from(SEED.hash_one(value) >> 32).ok();
+        let half = u32::try_from(keyed_hash(value) >> 32).ok();
         half.and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN)
     }
 }

@@ -300,3 +300,13 @@ struct Restless;
 impl Wakeup for Restless {
     async fn notified(&mut self) {}
 }
+
+/// A runtime in virtual time, for one run of a simulation. The jitter of retries and renewals
+/// follows from `seed`.
+pub(crate) fn seeded(seed: u64) -> tokio::runtime::Runtime {
+    let runtime = paused();
+    // A thread's first reading of a paused clock applies `FENCELOCK_SEED`, so it must come first.
+    let _ = runtime.block_on(async { lock_core::Moment::now() });
+    fastrand::seed(seed);
+    runtime
+}

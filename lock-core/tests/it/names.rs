@@ -49,7 +49,11 @@ fn parts() -> impl Strategy<Value = Vec<String>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None,
+        rng_seed: prop::test_runner::RngSeed::Fixed(lock_testkit::seed()),
+        ..ProptestConfig::with_cases(2000)
+    })]
 
     #[test]
     fn a_name_of_parts_can_be_read_back(parts in parts()) {

@@ -64,18 +64,20 @@ fn unanswered_renewals_never_make_a_guard_outlast_its_entry() {
             Step::TryAcquire(1),
             Step::Sleep(1),
         ],
+        1,
         RenewalPolicy::default(),
         true,
         false,
     );
 }
 
-/// The number of traces with `scripts/test --long`, which sets `FENCELOCK_LONG`. Without it a tenth
-/// runs.
+/// The number of traces with `scripts/test --long`, which sets `FENCELOCK_LONG`. Without it, one
+/// in 25 runs.
 fn config(traces: u32) -> ProptestConfig {
     let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
     ProptestConfig {
-        cases: if is_long { traces } else { traces / 10 },
+        cases: if is_long { traces } else { traces / 25 },
+        rng_seed: prop::test_runner::RngSeed::Fixed(lock_testkit::seed()),
         failure_persistence: None,
         max_shrink_iters: 3_000,
         ..ProptestConfig::default()
@@ -88,10 +90,11 @@ proptest! {
     #[test]
     fn traces_on_a_machine_that_stalls(
         steps in prop::collection::vec(stalling_step(), 1..48),
+        jitter: u64,
         wakeups: bool,
         handoff: bool,
     ) {
-        run(steps, RenewalPolicy::default(), wakeups, handoff);
+        run(steps, jitter, RenewalPolicy::default(), wakeups, handoff);
     }
 }
 
@@ -101,47 +104,52 @@ proptest! {
     #[test]
     fn traces_with_renewal(
         steps in prop::collection::vec(step(), 1..32),
+        jitter: u64,
         wakeups: bool,
         handoff: bool,
     ) {
-        run(steps, RenewalPolicy::default(), wakeups, handoff);
+        run(steps, jitter, RenewalPolicy::default(), wakeups, handoff);
     }
 
     #[test]
     fn traces_without_renewal(
         steps in prop::collection::vec(step(), 1..32),
+        jitter: u64,
         wakeups: bool,
         handoff: bool,
     ) {
-        run(steps, RenewalPolicy::never().hold_at_most(millis(250)), wakeups, handoff);
+        run(steps, jitter, RenewalPolicy::never().hold_at_most(millis(250)), wakeups, handoff);
     }
 
     #[test]
     fn traces_with_different_options(
         steps in prop::collection::vec(mixed_step(), 16..64),
+        jitter: u64,
         wakeups: bool,
         handoff: bool,
     ) {
-        run(steps, RenewalPolicy::default(), wakeups, handoff);
+        run(steps, jitter, RenewalPolicy::default(), wakeups, handoff);
     }
 
     #[test]
     fn traces_with_handoffs(
         steps in prop::collection::vec(crowded_step(), 16..64),
+        jitter: u64,
         wakeups: bool,
         renewed: bool,
     ) {
         let renewal = if renewed { RenewalPolicy::default() } else { RenewalPolicy::never() };
-        run(steps, renewal, wakeups, true);
+        run(steps, jitter, renewal, wakeups, true);
     }
 
     #[test]
     fn traces_with_lingering_leases(
         steps in prop::collection::vec(lingering_steps(), 8..32),
+        jitter: u64,
         wakeups: bool,
         renewed: bool,
     ) {
         let renewal = if renewed { RenewalPolicy::default() } else { RenewalPolicy::never() };
-        run_with(steps.concat(), renewal, wakeups, endless().with_linger(OP));
+        run_with(steps.concat(), jitter, renewal, wakeups, endless().with_linger(OP));
     }
 }

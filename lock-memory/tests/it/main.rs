@@ -16,4 +16,5 @@ mod locks;
 mod model;
 mod queue;
 mod quorum;
+mod seeds;
 mod shared;

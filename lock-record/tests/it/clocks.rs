@@ -61,8 +61,6 @@ impl World {
         let log = Arc::new(Mutex::new(Log::default()));
         let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
         for seed in 0..if is_long { 40 } else { 2 } {
-            // The pauses of the backend and of lock-core.
-            fastrand::seed(seed);
             let mut runtime = Builder::new_current_thread();
             let runtime = runtime.enable_all().start_paused(true).build().unwrap();
             runtime.block_on(async {
@@ -73,6 +71,8 @@ impl World {
                 };
                 (config.skew, config.flaw) = (self.skew, self.flaw);
                 let (sim, mut clients) = (Sim::new(config, seed), JoinSet::new());
+                // The pauses of the backend and of lock-core.
+                fastrand::seed(seed);
                 for client in 0..CLIENTS {
                     clients.spawn(self.client(sim.clone(), seed, client, Arc::clone(&log)));
                 }

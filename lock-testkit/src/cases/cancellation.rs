@@ -289,6 +289,7 @@ pub async fn a_storm_of_timeouts_leaves_nothing_behind<F: Fixture>(fixture: F) {
     // seconds.
     let waiter = unrenewed(&locks, &key);
     tokio::select! {
+        biased;
         other = waiter.acquire() => panic!("the lock is held, and a waiter got {other:?}"),
         () = eventually("a waiter subscribes", subscribed) => {}
     }

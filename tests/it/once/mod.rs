@@ -21,6 +21,11 @@ use tokio::time::{sleep, timeout};
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
 
+/// Whether the simulations have their full size, as with `scripts/test --long`.
+fn is_long() -> bool {
+    std::env::var_os("FENCELOCK_LONG").is_some()
+}
+
 /// A wall clock that follows virtual time.
 #[derive(Clone, Copy)]
 struct Clock(SystemTime, Moment);

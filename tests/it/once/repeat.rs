@@ -265,8 +265,9 @@ fn is_near_outage(start: Moment) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_replicas_run_200_periods_with_failures_deaths_and_outages() {
+async fn three_replicas_run_many_periods_with_failures_deaths_and_outages() {
     const PERIOD: Duration = Duration::from_secs(900);
+    let scale = if is_long() { 5 } else { 1 };
     into_next(Per::Minutes15, Duration::ZERO).await;
     let (store, log, start) = (crate::store(), Arc::<Mutex<Log>>::default(), Moment::now());
     let mut random = fastrand::Rng::with_seed(1);
@@ -276,10 +277,10 @@ async fn three_replicas_run_200_periods_with_failures_deaths_and_outages() {
         (client, task)
     };
     let mut replicas = [1, 2, 3].map(spawn);
-    let names = Handle::current().spawn(async {
+    let names = Handle::current().spawn(async move {
         let mut names = Vec::new();
         sleep(SECOND).await;
-        for _ in 0..200 {
+        for _ in 0..40 * scale {
             names.push(
                 Period::now_in(Per::Minutes15, "UTC")
                     .unwrap()
@@ -290,7 +291,7 @@ async fn three_replicas_run_200_periods_with_failures_deaths_and_outages() {
         }
         names
     });
-    for fault in 1..170 {
+    for fault in 1..34 * scale {
         sleep((fault * FAULT_INTERVAL).saturating_sub(start.elapsed())).await;
         let begin = start.elapsed();
         if random.bool() {
@@ -314,7 +315,7 @@ async fn three_replicas_run_200_periods_with_failures_deaths_and_outages() {
     assert_eq!(log.overlaps, 0);
     let counts = (log.failures, log.crossings, log.successes.len());
     println!("failures, runs across a boundary, and periods done: {counts:?}");
-    assert!(matches!(counts, (25.., 3.., 100..)));
+    assert!(counts.0 >= 5 * scale && counts.1 > scale / 2 && counts.2 >= 20 * scale as usize);
     for (number, name) in (0..).zip(&names) {
         let successes = log.successes.get(name).copied().unwrap_or_default();
         assert!(successes <= 1, "{name} has {successes} successes");

@@ -188,6 +188,7 @@ async fn no_body_succeeds_unrecorded_between_two_steps_of_a_shutdown() {
         first.run(body).await
     });
     tokio::select! {
+        biased;
         _ = has_started => stop.send(()).unwrap(),
         _ = &mut call => panic!("the body waits"),
     }

@@ -1,4 +1,5 @@
 //! Five machines start a daily job for 400 days, through both changes of daylight saving time.
+//! Without `FENCELOCK_LONG`, only March and October run, which have these changes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use jiff::ToSpan as _;
 use jiff::civil::{Date, date};
 use tokio::time::sleep;
 
-use super::{Clock, HOUR, SECOND};
+use super::{Clock, HOUR, SECOND, is_long};
 
 const ZONE: &str = "Europe/Berlin";
 const DAYS: usize = 400;
@@ -101,7 +102,8 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn each_day_has_one_success_unless_all_of_its_starts_fail() {
-    let days: Vec<_> = date(2027, 1, 1).series(1.day()).take(DAYS).collect();
+    let mut days: Vec<_> = date(2027, 1, 1).series(1.day()).take(DAYS).collect();
+    days.retain(|day| is_long() || matches!(day.month(), 3 | 10));
     // At midnight the clocks disagree on the day. 02:30 is missing once a year, and repeats once.
     for time in [(0, 0), (2, 30)] {
         let world = World {
@@ -119,7 +121,7 @@ async fn each_day_has_one_success_unless_all_of_its_starts_fail() {
         join_all(machines).await;
 
         let ends = world.ends.take();
-        assert_eq!(ends.len(), DAYS);
+        assert_eq!(ends.len(), days.len());
         for (day, ends) in &ends {
             let count = |end| ends.iter().filter(|it| **it == end).count();
             assert!(ends.len() >= 5, "{day}: {ends:?}");
@@ -129,7 +131,10 @@ async fn each_day_has_one_success_unless_all_of_its_starts_fail() {
             }
         }
         let done = ends.values().filter(|ends| ends.contains(&End::Recorded));
-        assert!((DAYS * 3 / 4..DAYS).contains(&done.count()), "seed {seed}");
+        let done = done.count();
+        assert!(done >= days.len() * 3 / 4, "seed {seed}");
+        // Only the whole year is certain to have a day on which all starts fail.
+        assert!(done < DAYS, "seed {seed}");
         sleep(Duration::from_secs(31 * 24 * 3600)).await;
         assert!(world.store.is_empty());
     }

@@ -234,12 +234,12 @@ fn bounds(
     reason = "it names a period, and no deadline"
 )]
 pub(super) fn wall_clock() -> SystemTime {
-    let now = SystemTime::now();
+    let mut now = SystemTime::now();
+    if cfg!(feature = "test-util") && clock::is_virtual() {
+        now = clock::in_virtual_time(now);
+    }
     #[cfg(all(test, feature = "mock", feature = "test-util"))]
     let now = now - super::repeat::tests::CLOCK_BEHIND.get();
-    if cfg!(feature = "test-util") && clock::is_virtual() {
-        return clock::in_virtual_time(now);
-    }
     now
 }
 

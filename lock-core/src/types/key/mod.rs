@@ -162,14 +162,21 @@ thread_local! {
 }
 
 /// Differs in each process, so that an attacker cannot choose keys with equal hashes.
-pub(crate) static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+pub(crate) fn keyed_hash(text: &str) -> u64 {
+    static STATE: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    #[cfg(feature = "test-util")]
+    if crate::runtime::seed::SEED.is_some() {
+        return BuildHasherDefault::<std::hash::DefaultHasher>::new().hash_one(text);
+    }
+    STATE.hash_one(text)
+}
 
 #[allow(
     clippy::cast_possible_truncation,
     reason = "half of the bits are a hash too"
 )]
 fn hash_of(text: &str) -> u32 {
-    SEED.hash_one(text) as u32
+    keyed_hash(text) as u32
 }
 
 /// Hashes a [`LockKey`] by the hash that it stores, which is computed once per key and differs in

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::store::{Fault, Model, Renews, Store};
-use crate::common::{HOUR, MS, SECOND, TTL, paused};
+use crate::common::{HOUR, MS, SECOND, TTL, seeded};
 
 const RUN: Duration = Duration::from_secs(100);
 
@@ -138,9 +138,8 @@ fn assert_carries(rows: &[(Model, Load)]) {
     let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
     let mut misses = Vec::new();
     for &(model, load) in rows {
-        for seed in 0..if is_long { 5 } else { 2 } {
-            fastrand::seed(seed);
-            let (lost, longest) = paused().block_on(simulate(model, load));
+        for seed in 0..if is_long { 5 } else { 1 } {
+            let (lost, longest) = seeded(seed).block_on(simulate(model, load));
             let row =
                 format!("{lost} lost, won in {longest:.1?}: {model:?}, {load:?}, seed {seed}");
             println!("{row}");

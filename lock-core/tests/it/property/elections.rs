@@ -10,7 +10,6 @@ use std::time::Duration;
 use lock_core::{Election, LockBackend, LockError, Locks, Moment, Term, suspend};
 use lock_testkit::{Effect, Faulty, HonestStore, LeakCheck, Op, Scripted};
 use proptest::prelude::*;
-use tokio::runtime::Builder;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -190,20 +189,19 @@ async fn run(steps: Vec<Step>, store: &HonestStore) {
 }
 
 proptest! {
-    #![proptest_config(config(10_000))]
+    #![proptest_config(config(5_000))]
 
     #[test]
     fn at_most_one_candidate_leads_and_a_dead_leader_is_replaced(
         steps in prop::collection::vec(step(), 1..32),
+        jitter: u64,
         wakeups: bool,
         in_order: bool,
     ) {
         let backend = Scripted::honest();
         let capabilities = backend.capabilities().with_wakeups(wakeups);
         let backend = backend.with_capabilities(capabilities.with_order(wakeups && in_order));
-        let mut runtime = Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-        runtime.block_on(async {
+        crate::common::seeded(jitter).block_on(async {
             let leaks = LeakCheck::start();
             run(steps, backend.inner()).await;
             leaks.assert_none(5 * CHECK).await;

@@ -12,8 +12,11 @@ use lock_core::{
     Locks, LossHandle, Moment, RenewalPolicy, suspend,
 };
 use lock_testkit::{LeakCheck, Op, Scripted};
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
+
+/// The ttl of the helper key with which an overtaken waiter claims the next grant.
+const CLAIM_TTL: Duration = Duration::from_secs(3);
 
 type Begun = Pin<Box<dyn Future<Output = Result<LockGuard, LockError>>>>;
 
@@ -481,12 +484,18 @@ impl World {
     }
 }
 
-pub(super) fn run(steps: Vec<Step>, renewal: RenewalPolicy, wakeups: bool, handoff: bool) {
+pub(super) fn run(
+    steps: Vec<Step>,
+    jitter: u64,
+    renewal: RenewalPolicy,
+    wakeups: bool,
+    handoff: bool,
+) {
     let handoff = match handoff {
         true => endless(),
         false => LocalHandoff::never(),
     };
-    run_with(steps, renewal, wakeups, handoff);
+    run_with(steps, jitter, renewal, wakeups, handoff);
 }
 
 /// Limits that no trace reaches.
@@ -496,15 +505,12 @@ pub(super) fn endless() -> LocalHandoff {
 
 pub(super) fn run_with(
     steps: Vec<Step>,
+    jitter: u64,
     renewal: RenewalPolicy,
     wakeups: bool,
     handoff: LocalHandoff,
 ) {
-    let runtime = Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
-        .unwrap();
+    let runtime = crate::common::seeded(jitter);
     let local = tokio::task::LocalSet::new();
     local.block_on(&runtime, async {
         let leaks = LeakCheck::start();
@@ -522,6 +528,9 @@ pub(super) fn run_with(
             .for_each(|slot| drop(slot.lock().unwrap().take()));
         sleep(LONGEST).await;
         // Even with waits that are not polled any more.
+        assert_eq!(world.backend.entries().get("k"), None, "the entry remains");
+        // A claim whose release has failed ends with its ttl.
+        sleep(CLAIM_TTL).await;
         assert_eq!(
             world.backend.entries(),
             Default::default(),

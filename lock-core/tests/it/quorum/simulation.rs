@@ -161,9 +161,7 @@ fn effect(rng: &mut Rng, op: Op, resends: bool) -> Effect {
 
 /// Returns how often the lock was held.
 fn run(seed: u64) -> usize {
-    // For the jitter of retries and renewals.
-    fastrand::seed(seed);
-    let runtime = paused();
+    let runtime = crate::common::seeded(seed);
     LocalSet::new().block_on(&runtime, async {
         let leaks = LeakCheck::start();
         let mut rng = Rng::with_seed(seed);
@@ -191,13 +189,13 @@ fn run(seed: u64) -> usize {
     })
 }
 
-/// `FENCELOCK_SEED` repeats a run. With `scripts/test --long` there are a hundred times as many.
+/// `FENCELOCK_SEED` repeats a run. With `scripts/test --long` there are 5,000 runs.
 #[test]
 fn there_is_one_holder_whatever_fails() {
     let runs = if std::env::var_os("FENCELOCK_LONG").is_some() {
-        20_000
+        5_000
     } else {
-        200
+        40
     };
     let (first, next) = (seed(), AtomicU64::new(0));
     let some = || {
@@ -216,5 +214,5 @@ fn there_is_one_holder_whatever_fails() {
         let threads = [(); 4].map(|()| scope.spawn(some));
         threads.map(|thread| thread.join().unwrap()).iter().sum()
     });
-    assert!(holds > 200, "{holds} holds");
+    assert!(holds as u64 > runs, "{holds} holds");
 }

@@ -23,6 +23,7 @@ async fn todays_overtaken_waiter_holds_the_released_claim() {
         table.get(CLAIM).expect(CLAIM)
     };
     tokio::select! {
+        biased;
         result = lock.acquire() => panic!("the wait has ended: {result:?}"),
         claim = overtake => assert!(claim["holders"][0]["owner"].is_string()),
     }
