@@ -256,17 +256,16 @@ pub(crate) fn is_virtual() -> bool {
 }
 
 /// Moves `time` by as much as the paused clock of a test is ahead of the real one, or behind it,
-/// and by the time of `suspend`. A seeded test begins on a fixed date instead.
+/// and by the time of `suspend`. A test with a fixed date counts from that date instead.
 #[cfg(feature = "calendar")]
 #[allow(clippy::disallowed_methods, reason = "this is the clock module")]
 pub(crate) fn in_virtual_time(time: std::time::SystemTime) -> std::time::SystemTime {
     let (real, paused) = (std::time::Instant::now(), tokio_now().into_std());
     #[cfg(feature = "test-util")]
-    let (time, real) = super::seed::begin_test(paused.into()).map_or((time, real), |start| {
-        // 2027-01-15T08:20:34Z
-        let date = std::time::UNIX_EPOCH.checked_add(Duration::from_secs(1_800_001_234));
-        (date.unwrap_or(time), start.into_std())
-    });
+    let (time, real) = match super::seed::start_date() {
+        Some(date) => (date, super::seed::begin_test(paused.into()).into_std()),
+        None => (time, real),
+    };
     #[cfg(feature = "test-util")]
     let time = time
         .checked_add(Duration::from_nanos(SUSPENDED.get()))

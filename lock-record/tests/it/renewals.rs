@@ -20,7 +20,8 @@ async fn hold_for_ten_minutes(locks: Locks) -> LockGuard {
 async fn assert_excludes(guard: &LockGuard, rival: Locks) {
     let attempt = rival.lock("k").try_acquire().await;
     guard.check().unwrap();
-    assert!(attempt.expect_err("a second holder").is_busy());
+    assert!(attempt.is_err(), "a second holder");
+    assert!(attempt.unwrap_err().is_busy());
 }
 
 /// A gateway delivers the first copy of a write late, and the store refuses the client's retry.
