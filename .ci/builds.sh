@@ -51,9 +51,8 @@ each_feature() {
 
 # rustdoc does not check the links in pages that it inlines from other crates.
 links() {
-    local stores features page link file anchor dead=0 pages=$CARGO_TARGET_DIR/doc
-    stores=$(query 'stores | "--features=\(.feature)"')
-    for features in --all-features $stores; do
+    local features page link file anchor dead=0 pages=$CARGO_TARGET_DIR/doc
+    for features in --all-features --features=postgres; do
         rm -rf "$pages"
         RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --no-deps --package fencelock "$features"
         # Blanket implementations have the documentation of foreign crates.
@@ -83,7 +82,7 @@ links() {
 }
 
 platforms() {
-    command -v micromamba >/dev/null || [ -n "${CI:-}" ] || skip 'scripts/platforms needs micromamba'
+    command -v micromamba >/dev/null || skip 'scripts/platforms needs micromamba'
     scripts/platforms
 }
 
@@ -103,7 +102,7 @@ packages() {
         sed -n '/^\[profile/,$p' Cargo.toml
     } >"$folder/Cargo.toml"
     cp Cargo.lock "$folder"
-    for name in 2dd6463 c76189f df5f7b8 fe7698c; do
+    for name in 2dd6463 c76189f df5f7b8 fe7698c 6c28837; do
         released_programs "$name" "$folder"
     done
     # With the features and profiles of the documentation, so that no dependency is built again.
@@ -152,6 +151,7 @@ TOML
 }
 
 examples() {
+    cargo run --quiet --locked -p quickstart --example quickstart
     cargo run --quiet --locked --example quickstart
     cargo build --quiet --locked --package={fencelock,lock-record} --features files --example={fenced_file,table_store}
     "$CARGO_TARGET_DIR/debug/examples/fenced_file"

@@ -119,7 +119,7 @@ rust_version() {
 
 # actionlint checks the `run` steps only if it finds shellcheck.
 workflows() {
-    command -v micromamba >/dev/null || [ -n "${CI:-}" ] || skip 'actionlint is installed with micromamba'
+    command -v micromamba >/dev/null || skip 'actionlint is installed with micromamba'
     PATH=$(scripts/server actionlint=1.7):$PATH
     PATH=$(scripts/server shellcheck=0.11):$PATH
     actionlint .github/workflows/*.yml

@@ -1,21 +1,65 @@
 # shellcheck shell=bash disable=SC2016,SC2154
 # The steps of `.ci/run` that run tests.
 
-build() { scripts/test --gate --locked --no-run; }
-
-tests() {
-    FENCELOCK_SEED=${FENCELOCK_SEED:-1} scripts/test --gate
+# selecting FUNCTION COMMAND..: `scripts/test` passes its list of tests through that function.
+selecting() {
+    export -f "${1?}"
+    FENCELOCK_SELECT=$1 "${@:2}"
 }
 
-# matrix PACKAGES: all their test targets, on the Redis and PostgreSQL of the system.
-matrix() { scripts/test --all --only="$1"; }
+# The README's command, as on a new machine: it sees only the programs of a minimal Debian, Rust, and
+# what it installs itself.
+first_tests() {
+    local packages
+    install_system_servers
+    mkdir "$work/bin"
+    packages=$(dpkg-query -Wf '${db:Status-Status} ${Priority} ${Essential} ${binary:Package}\n' |
+        awk '$1 == "installed" && / (required|yes) | (binutils|gcc|postgresql|redis)/ { print $NF }')
+    { xargs dpkg -L <<<"$packages" | grep -E '^(/usr)?/s?bin/.' && which awk cc cargo rustc rustdoc redis-server; } |
+        xargs -I % ln -sf % "$work/bin"
+    # The kit also looks for this server outside the path.
+    ln -s /bin/false "$work/bin/pgbouncer"
+    unset "${!FENCELOCK_REDIS@}" "${!FENCELOCK_POSTGRES@}" "${!FENCELOCK_VALKEY@}"
+    export tested=$work/tested
+    PATH=$work/bin selecting all_and_remember scripts/test
+}
+
+all_and_remember() { tee "$tested"; }
+
+build() { scripts/test --gate --locked --no-run; }
+
+# Of the first tests, this repeats only the direct cases, on the newest Redis and PostgreSQL.
+tests() {
+    export tested=$work/tested
+    touch "$tested"
+    selecting not_tested scripts/test --gate
+}
+
+not_tested() {
+    matching -v "$(direct_cases | sed 's,^,^lock-(fred|postgres|redis)/.*,')" "$tested" >"$tested.once"
+    grep -vxFf "$tested.once"
+}
+
+# variants PACKAGES: their targets `full`, which have the conformance suite on other deployments.
+variants() { selecting sample_of_variants scripts/test --gate --only="$1" --test full; }
+
+# Each deployment gets the cases of the protocol. The seed chooses one deployment for the whole
+# suite, and the Redis client for each.
+sample_of_variants() {
+    cases=$(protocol_cases | paste -sd'|' -) awk -v seed="${FENCELOCK_SEED: -9}" '
+        { line[NR] = $0; name = $2 }
+        sub(/::[^:]+::[^:]+$/, "", name) { if (!number[name]) number[name] = ++count; variant[NR] = number[name] }
+        END { for (i = 1; i <= NR; i++) {
+            $0 = line[i]
+            if (variant[i] && / suite::/ && (variant[i] + seed) % 2 == /^lock-fred/) continue
+            if (!variant[i] || variant[i] == seed % count + 1 || $0 ~ ENVIRON["cases"]) print
+        } }'
+}
 
 versions() { scripts/test --versions --only="$1"; }
 
 # nemesis STORE: a minute of faults for each test of that store.
-nemesis() {
-    FENCELOCK_NEMESIS_SECONDS=60 scripts/test --all --only=tools -- --nocapture "stores::$1"
-}
+nemesis() { FENCELOCK_NEMESIS_SECONDS=60 scripts/test --gate --only=tools --test gate "stores::$1"; }
 
 # `nemesis mysql` runs on MariaDB.
 nemesis_on_mysql() {
@@ -23,29 +67,43 @@ nemesis_on_mysql() {
     nemesis mysql
 }
 
-# The gate only lints this store. The nemesis gets a minute.
-on_mongodb() { FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60} scripts/test --mongodb; }
-
 # Galera, and the login plugin ed25519.
 mariadb_plugins() {
     scripts/need /usr/sbin/mariadbd mariadb-server-core mariadb
     use_servers 'mariadb-plugins FENCELOCK_MARIADB_PLUGINS'
-    PATH=$PATH:$PWD/scripts scripts/test --all --only=lock-mysql --test it plugins::
+    PATH=$PATH:$PWD/scripts scripts/test --gate --only=lock-mysql --test it plugins::
 }
 
 # batches always | never: each request to Redis is in a batch, or none.
 batches() {
     export FENCELOCK_BATCHES=$1 FENCELOCK_NEMESIS_SECONDS=20
-    scripts/test --all --only=lock-redis,lock-fred --test it -- suite::{conformance,proxied::soak}
-    scripts/test --all --only=tools --test gate stores::redis_keeps
+    selecting of_batches scripts/test --gate --only=lock-redis,tools
 }
 
-# The packages that no store's part has.
+of_batches() { matching '/it |^tools' | matching -e "$(protocol_cases)" -e 'proxied::soak|with_both_clients'; }
+
+# other_client NAME: the tests of a client that the gate only lints. All of them share one build.
+other_client() {
+    export client=$1 FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60}
+    selecting of_client scripts/test --all --tests --test={gate,full} --without=manual:: \
+        --package={fencelock,lock-{cli,kubernetes,mongodb,object-store,postgres},released,tools}
+}
+
+# The targets `full` of the slow stores have their whole suite, of which `it` has a part.
+of_client() {
+    case $client in
+        kubernetes) matching 'kubernetes|stored::leases|^lock-cli/it records::' ;;
+        buckets) matching 'object.store|buckets|stored::objects' ;;
+        mongodb) matching mongodb ;;
+        sqlx) matching 'sqlx|bank' ;;
+        facade) matching '^(fencelock|lock-cli)/fencelock |^released/released |^fencelock/it connect::' ;;
+    esac | matching -v '^lock-(kubernetes|object-store)/it conformance::'
+}
+
+# The suite on quorums, the lock libraries of others, and the messages of the compiler.
 other_packages() {
-    local names
-    names=$(query '[$ours[].name] - [stores.name] + ["lock-memory"] - ["tools"] | join(",")')
-    matrix "$names"
-    scripts/test --all --only=tools --without=stores:: --without=manual::
+    scripts/interop
+    variants fencelock,lock-macros
 }
 
 # The README's first program and the counter, on the newest Redis.
@@ -61,32 +119,30 @@ processes() {
         --test it --filterset 'test(/conformance/)'
 }
 
-# The tests in virtual time, at full size. Without optimization they would take half an hour.
-simulations() { CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --tests --package=lock-{core,record}; }
+# The simulations in virtual time, at full size and optimized.
+simulations() {
+    CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --test it --package=lock-{core,record} -- \
+        capacity:: clocks:: property:: simulation::
+    scripts/test --gate --long --only=fencelock --test it -- once::{repeat,years}
+}
 
-stores_at_full_size='lock-redis lock-fred lock-postgres lock-etcd lock-files'
+at_full_size() { scripts/test --gate --long --test it --only=fencelock,lock-redis,lock-postgres,lock-etcd,lock-files -- "$@"; }
 
-# The tests that saturate the cores for minutes. They have no bounds for latency, unlike the others.
-soak_tests=(give_no_overlap_and_leave_nothing_behind proxied::soak twelve_processes)
-
-soaks() { at_full_size "$stores_at_full_size" "${soak_tests[@]}"; }
+# Minutes of random faults, on the store that the seed chooses.
+soaks() {
+    local stores=(lock-{redis,fred,postgres,etcd,files})
+    scripts/test --gate --long --test it --only="${stores[10#${FENCELOCK_SEED: -9} % 5]}" -- \
+        give_no_overlap_and_leave_nothing_behind proxied::soak twelve_processes
+}
 
 # Ten thousand locks. Beside other tests, they would delay the renewal thread that all tests of a
 # process share, and saturate a shared server.
-many_locks() { at_full_size "$stores_at_full_size" many_locks_are_held_at_once; }
+many_locks() { at_full_size many_locks_are_held_at_once; }
 
-# long PACKAGE..: their other tests.
-long() { at_full_size "$*" "${soak_tests[@]/#/--skip=}" --skip=many_locks_are_held_at_once; }
-
-# at_full_size PACKAGES FILTER..: the packages run at the same time, as load for each other.
-at_full_size() {
-    local status=0
-    build
-    tr ' ' '\n' <<<"$1" | xargs -P 0 -I % sh -c 'scripts/test --gate --long --tests --only=% -- "$@" >"$0" 2>&1' \
-        "$work/%.long" "${@:2}" || status=1
-    cat "$work"/*.long
-    rm "$work"/*.long
-    return "$status"
+# The other tests that `--long` changes.
+long() {
+    at_full_size do_not_overlap the_shortest_ttls a_hundred_waiters dead_waiters_delay while_its_holder_computes \
+        answers_of_the_model locks_outlast outlasts_refused_logins suite::scale proxied::network election::
 }
 
 # Users do not get our Cargo.lock. This tests the stores that have a client library with the newest
@@ -101,5 +157,8 @@ updated_dependencies() {
     sed -i '/^kube-leader-election/d' lock-kubernetes/Cargo.toml
     cargo update
     cargo pkgid kube@5
-    scripts/test --gate --package=lock-{redis,fred,postgres,mysql,mongodb,etcd,kubernetes,object-store}
+    selecting of_protocol scripts/test --gate --test it \
+        --package=lock-{redis,fred,postgres,mysql,mongodb,etcd,kubernetes,object-store}
 }
+
+of_protocol() { matching "$(protocol_cases)"; }

@@ -1,5 +1,5 @@
 //! Three processes share a lock on files, and its holder is killed.
-//! `cargo run --example quickstart` needs no server.
+//! `cargo run -p quickstart --example quickstart` needs no server.
 
 use std::error::Error;
 use std::io::{self, BufRead as _, BufReader};

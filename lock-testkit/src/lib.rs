@@ -36,7 +36,7 @@
 //!
 //! | Command | Effect |
 //! |---|---|
-//! | `cargo test conformance -- --test-threads 16` | runs every case as a test of its own. Most cases wait for time and not for a core, so more threads save minutes |
+//! | `FENCELOCK_STRICT=1 cargo test conformance -- --test-threads 16` | runs every case as a test of its own. Most cases wait for time and not for a core, so more threads save minutes |
 //! | `cargo test conformance::renewal` | runs the cases of one promise |
 //! | `cargo test conformance::report -- --nocapture` | lists which cases run, which are skipped, and why |
 //!
@@ -44,13 +44,26 @@
 //! says more. If the panic is in `steps.rs`, set `RUST_BACKTRACE=1` to see the line of the case. A
 //! new version of this crate brings its new cases along.
 //!
+//! # Strict mode
+//!
+//! Set the environment variable `FENCELOCK_STRICT=1`, so that a slow machine cannot hide a failure.
+//!
+//! | Situation | Strict mode | Otherwise |
+//! |---|---|---|
+//! | A case misses a time limit while the machine stalls. | It fails with a message that begins with `INCONCLUSIVE`. | It is skipped. |
+//! | The store is slow. | A case runs all its rounds. Its time limit of two minutes counts from its last progress. | A case may leave out rounds. Its time limit counts from its start. |
+//! | A case needs a declared gap, or an undeclared ability. | It prints `NOT APPLICABLE`. | It prints `SKIPPED`. |
+//!
+//! Run an inconclusive test once more, alone, with `cargo test -- --exact NAME`, and take that
+//! result as final. A second holder is a plain failure in both modes.
+//!
 //! # Parts
 //!
 //! - [`Fixture`] starts the store and creates its clients. Its optional hooks do what a client
 //!   cannot do: delete an entry, restart the store, cut connections.
 //! - [`Gap`] names something that the store or the fixture lacks. Cases that need a declared gap
-//!   are skipped, with a line on stderr that begins with `SKIPPED`. An undeclared gap fails, and so
-//!   does a declared gap that does not exist.
+//!   do not run, and say so on stderr. An undeclared gap fails, and so does a declared gap that
+//!   does not exist.
 //! - [`Ability`] names something that only some stores offer: shared locks, semaphores, and the
 //!   optional methods for operators. Their cases run only if the fixture declares it, and are
 //!   skipped otherwise.
@@ -74,7 +87,7 @@
 //! | [`History`] | records holds of many tasks and processes, and checks that they do not overlap |
 //! | [`cancel_sweep`] | drops a future at each of its await points in turn |
 //! | [`LeakCheck`] | checks that no task was left behind |
-//! | [`skip()`] | marks a test that does not run, so that it is not counted as passed |
+//! | [`skip()`], [`not_applicable`] | mark a test that does not run, so that it is not counted as passed |
 //! | [`eventually()`], [`eventually_blocking`] | poll a condition until it holds |
 //! | [`stall`] | measures stalls of the machine, for tests with a time limit |
 //! | [`seed()`] | makes random tests repeatable |
@@ -201,6 +214,7 @@ mod load;
 mod mutations;
 #[cfg(target_os = "linux")]
 pub mod nemesis;
+mod progress;
 pub mod proxy;
 mod relay;
 mod report;
@@ -211,6 +225,7 @@ mod seed;
 pub mod server;
 mod skip;
 pub mod stall;
+mod strict;
 mod sweep;
 pub mod tcp_proxy;
 pub mod wrong_clocks;
@@ -231,5 +246,5 @@ pub use report::Report;
 pub use run::{__run_test, run_case};
 pub use scripted::Scripted;
 pub use seed::seed;
-pub use skip::skip;
+pub use skip::{not_applicable, skip};
 pub use sweep::cancel_sweep;

@@ -33,6 +33,7 @@ pub use rule::{Action, Gate, Match, Matched, On};
 /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// use tokio::net::TcpStream;
 ///
+/// # if !lock_testkit::server::Program::Redis.is_here() { return Ok(()); }
 /// let server = RedisServer::start();
 /// let proxy = Proxy::start(server.port()).await;
 /// let counters = Match::command(["INCR", "DECR"]).key("n");

@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use lock_core::LockBackend as _;
 use tokio::runtime::Builder;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use crate::case::Case;
 use crate::cases::{CASES, case_timeout, function_of};
@@ -14,7 +14,9 @@ use crate::erased::Erased;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 use crate::load;
-use crate::skip::skip_as;
+use crate::progress::Progress;
+use crate::skip::{not_applicable_as, skip_as};
+use crate::strict::is_strict;
 
 impl Case {
     /// Runs this case with a fixture of type `F`, like [`run_case`] with the function of this case.
@@ -40,7 +42,8 @@ impl Case {
 /// # Panics
 ///
 /// - if the backend breaks the case's promise
-/// - if the case takes longer than two minutes (half an hour with `FENCELOCK_LONG`)
+/// - if the case takes longer than two minutes (half an hour with `FENCELOCK_LONG`). In
+///   [strict mode](crate#strict-mode), that time counts from its last progress
 /// - if the backend does not declare a capability that the case needs, and the fixture does not
 ///   declare it as a gap, or declares it as an ability
 pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnOnce(F) -> Fut) {
@@ -54,9 +57,11 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
     if !case.is_meant_for::<F>() {
         return;
     }
-    if let Some(why) = skipped::<F>(&case) {
-        skip_as(case.path(), why);
-        return;
+    if !F::is_here() {
+        return skip_as(case.path(), "the store is not available");
+    }
+    if let Some(why) = why_not_applicable::<F>(&case) {
+        return not_applicable_as(case.path(), why);
     }
     let _turn = F::SLOW.then(|| load::wait_for_turn(&case));
     let run = async {
@@ -87,13 +92,21 @@ pub(crate) fn block_on(
     };
     // A runtime with one thread ignores this number.
     builder.worker_threads(2).enable_all().start_paused(paused);
+    let progress = Progress::default();
+    progress.attach_thread();
+    let of_workers = progress.clone();
+    builder.on_thread_start(move || of_workers.attach_thread());
     let runtime = builder.build().expect("a runtime can be started");
     runtime.block_on(async {
         let limit = case_timeout();
-        assert!(
-            timeout(limit, run).await.is_ok(),
-            "{case} did not finish within {limit:?}"
-        );
+        tokio::select! {
+            biased;
+            () = run => {}
+            () = sleep(limit), if !is_strict() => panic!("{case} did not finish within {limit:?}"),
+            () = progress.stops_for(limit), if is_strict() => {
+                panic!("{case} did not finish within {limit:?} of its last progress");
+            }
+        }
     });
 }
 
@@ -106,7 +119,7 @@ pub fn __run_test<F: Fixture>(test: &'static str) {
     let case = CASES.iter().find(is_tested);
     let case = case.unwrap_or_else(|| panic!("there is no case for {test}"));
     match case.ability().filter(|_| !case.is_meant_for::<F>()) {
-        Some(ability) => skip_as(
+        Some(ability) => not_applicable_as(
             case.path(),
             format!("`Fixture::ALSO` lacks `Ability::{ability:?}`"),
         ),
@@ -114,11 +127,8 @@ pub fn __run_test<F: Fixture>(test: &'static str) {
     }
 }
 
-/// Why `case` is skipped, if it is.
-fn skipped<F: Fixture>(case: &Case) -> Option<String> {
-    if !F::is_here() {
-        return Some("the store is not available".to_owned());
-    }
+/// What the fixture has declared that rules `case` out, if anything.
+fn why_not_applicable<F: Fixture>(case: &Case) -> Option<String> {
     if load::is_skipped::<F>(case) {
         return Some("this run has no heavy cases".to_owned());
     }

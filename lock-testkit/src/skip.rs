@@ -5,6 +5,8 @@ use std::fmt::Display;
 use std::io::Write as _;
 use std::thread;
 
+use crate::strict::is_strict;
+
 thread_local! {
     /// Whether the test of this thread has printed its line. Each test has a thread of its own.
     static IS_MARKED: Cell<bool> = const { Cell::new(false) };
@@ -30,9 +32,29 @@ pub fn skip(why: impl Display) {
 
 /// Like [`skip`], with another name than that of the test. The name has no spaces.
 pub(crate) fn skip_as(name: impl Display, why: impl Display) {
+    mark("SKIPPED", name, why);
+}
+
+/// Like [`skip`], for a test that has nothing to check on any machine, for example because the
+/// store declares a gap. In [strict mode](crate#strict-mode), its line begins with
+/// `NOT APPLICABLE`.
+pub fn not_applicable(why: impl Display) {
+    not_applicable_as(thread::current().name().unwrap_or("unnamed"), why);
+}
+
+pub(crate) fn not_applicable_as(name: impl Display, why: impl Display) {
+    let verdict = if is_strict() {
+        "NOT APPLICABLE"
+    } else {
+        "SKIPPED"
+    };
+    mark(verdict, name, why);
+}
+
+fn mark(verdict: &str, name: impl Display, why: impl Display) {
     if !IS_MARKED.replace(true) {
         // One write, because other tests print at the same time.
-        let line = format!("SKIPPED: {name}, because {why}\n");
+        let line = format!("{verdict}: {name}, because {why}\n");
         let _ = std::io::stderr().write_all(line.as_bytes());
     }
 }

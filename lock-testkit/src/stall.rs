@@ -1,7 +1,7 @@
 //! Measures stalls of the machine, for tests that assert a time limit in real time.
 //!
 //! A test adds the measured stall to its own bound. If the limit belongs to the tested code, such
-//! as a ttl, the test calls [`fail_unless_stalled`] after a failure. No test needs to run twice.
+//! as a ttl, the test calls [`fail_unless_stalled`] after a failure.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::skip::skip;
+use crate::strict::is_strict;
 
 /// The pause between two measurements.
 const TICK: Duration = Duration::from_millis(20);
@@ -126,14 +127,22 @@ pub fn measure_blocking<T: Send>(
 }
 
 /// Reports a failure that a stall of `tolerated` or more can cause. After such a stall the run
-/// proves nothing, and the test is marked as [skipped](skip()).
+/// proves nothing: the test fails as inconclusive in [strict mode](crate#strict-mode), and is
+/// marked as [skipped](skip()) otherwise.
+///
+/// **Warning:** use it only for missed time limits. No stall excuses a second holder.
 ///
 /// # Panics
 ///
-/// With the message `failure`, if `stall` is less than `tolerated`.
+/// With the message `failure`, if `stall` is less than `tolerated`. In strict mode also after a
+/// longer stall, with a message that begins with `INCONCLUSIVE`.
 #[track_caller]
 pub fn fail_unless_stalled(stall: Duration, tolerated: Duration, failure: impl Display) {
     assert!(stall >= tolerated, "{failure}");
+    assert!(
+        !is_strict(),
+        "INCONCLUSIVE after a stall of {stall:?}: {failure}"
+    );
     println!("after a stall of {stall:?}: {failure}");
     skip("the machine has stalled");
 }

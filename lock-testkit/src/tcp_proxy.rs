@@ -37,6 +37,7 @@ pub use late_copy::LateCopy;
 /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// use tokio::net::TcpStream;
 ///
+/// # if !lock_testkit::server::Program::Redis.is_here() { return Ok(()); }
 /// let server = RedisServer::start();
 /// let proxy = TcpProxy::start(server.port());
 /// let mut late = proxy.keep_next("INCR");

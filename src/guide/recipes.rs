@@ -205,7 +205,7 @@
 //! It needs the feature `postgres-sqlx-0_9`, and `memory` for its test.
 //!
 #![cfg_attr(feature = "postgres-sqlx-0_9", doc = "```no_run")]
-#![cfg_attr(not(feature = "postgres-sqlx-0_9"), doc = "```ignore")]
+#![cfg_attr(not(feature = "postgres-sqlx-0_9"), doc = "```text")]
 #![doc = include_str!("../../examples/bank.rs")]
 #![doc = "```"]
 //!
@@ -214,7 +214,7 @@
 //! [One whole service](crate::guide::service) explains this program and the four files after it.
 //!
 #![cfg_attr(feature = "files", doc = "```no_run")]
-#![cfg_attr(not(feature = "files"), doc = "```ignore")]
+#![cfg_attr(not(feature = "files"), doc = "```text")]
 #![doc = include_str!("../../examples/service.rs")]
 #![doc = "```"]
 //!

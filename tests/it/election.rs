@@ -31,7 +31,7 @@ const VARIABLE: &str = "FENCELOCK_TEST_CANDIDATE";
 #[tokio::test]
 async fn a_candidate() {
     let Ok(settings) = std::env::var(VARIABLE) else {
-        return lock_testkit::skip("it is only the child process of another test");
+        return lock_testkit::not_applicable("it is only the child process of another test");
     };
     end_with_parent().unwrap();
     let parts: Vec<_> = settings.split(' ').collect();

@@ -35,7 +35,7 @@ const CHARGE: Duration = Duration::from_secs(2);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica() {
     let Ok(ttl) = std::env::var(TTL) else {
-        return lock_testkit::skip("it is only the child process of another test");
+        return lock_testkit::not_applicable("it is only the child process of another test");
     };
     // Ends with the process that started it.
     std::thread::spawn(|| {

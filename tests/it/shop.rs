@@ -40,7 +40,7 @@ async fn a_server() {
         });
         example::serve(locks == WITHOUT_LOCK).await.unwrap();
     } else {
-        lock_testkit::skip("it is only the child process of another test");
+        lock_testkit::not_applicable("it is only the child process of another test");
     }
 }
 
@@ -215,13 +215,12 @@ async fn rate_limit(one: &Server, other: &Server) {
     // On a busy machine, the lock of a request without an answer may have to be released first.
     wait_until_allowed(one).await;
     let limited = other.post("api/rate-limit/5").await;
-    // A busy machine may need the whole period.
-    if start.elapsed() < Duration::from_secs(5) {
-        assert_eq!(limited.status, 429, "{limited:?}");
-        assert!((1..=5).contains(&limited.retry_after()), "{limited:?}");
-    } else {
-        lock_testkit::skip("the machine has stalled");
+    if limited.status != 429 {
+        // A busy machine may need the whole period.
+        let (took, period) = (start.elapsed(), Duration::from_secs(5));
+        return lock_testkit::stall::fail_unless_stalled(took, period, format!("{limited:?}"));
     }
+    assert!((1..=5).contains(&limited.retry_after()), "{limited:?}");
     assert_eq!(other.post("api/rate-limit/6").await.status, 200);
     wait_until_allowed(other).await;
     assert!(
@@ -417,8 +416,8 @@ async fn stopped_by(signal: &str) {
     let mut server = shop.start(Some(redis.url()), LONG, WITH_LOCK);
     let (reply, ()) = tokio::join!(server.post("process-payment/7"), async {
         server.wait_until_held("payment:7").await;
-        let pid = server.pid.to_string();
-        let told = Command::new("kill").args([signal, &pid]).status().unwrap();
+        let kill = format!("kill {signal} {}", server.pid);
+        let told = Command::new("sh").args(["-c", &kill]).status().unwrap();
         assert!(told.success());
     });
     assert_eq!(

@@ -81,7 +81,7 @@ mod payment {
     #[tokio::test]
     async fn a_server() {
         if std::env::var_os(IS_SERVER).is_none() {
-            return lock_testkit::skip("it is only the child process of another test");
+            return lock_testkit::not_applicable("it is only the child process of another test");
         }
         // Ends with the process that started it.
         std::thread::spawn(|| {

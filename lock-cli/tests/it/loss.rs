@@ -430,7 +430,7 @@ fn first_process() {
         let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fencelock"));
         panic!("{}", tool.args(arguments.split('|')).exec());
     }
-    lock_testkit::skip("it is only the child process of another test");
+    lock_testkit::not_applicable("it is only the child process of another test");
 }
 
 #[test]

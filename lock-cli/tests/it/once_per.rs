@@ -243,10 +243,9 @@ fn a_start_just_before_the_next_period_is_reported_even_to_cron() {
     let (stage, start) = (Stage::new(), fencelock::Moment::now());
     let options = format!("--once-per day --busy-code 0 {}", zone_with_midnight_in(5));
     let [_, (code, said)] = [(); 2].map(|()| told(stage.run(&options, "true")));
-    if start.elapsed().as_secs() >= 4 {
-        return lock_testkit::skip("the machine was too slow");
+    if code != 0 || !said.contains("may be skipped") {
+        lock_testkit::stall::fail_unless_stalled(start.elapsed(), 4 * crate::common::SECOND, said);
     }
-    assert!(code == 0 && said.contains("may be skipped"), "{said}");
 }
 
 #[test]

@@ -299,7 +299,7 @@ fn command_in_another_group() {
         fs::write("pid", format!("{}\n", std::process::id())).unwrap();
         std::thread::sleep(100 * SECOND);
     } else {
-        lock_testkit::skip("it is only the child process of another test");
+        lock_testkit::not_applicable("it is only the child process of another test");
     }
 }
 

@@ -101,7 +101,7 @@ async fn a_token_that_has_ended_is_replaced_without_an_error() {
         server.metric(name).unwrap()
     };
     let before = logins();
-    sleep(6 * SECOND).await;
+    let ((), stall) = lock_testkit::stall::measure(sleep(6 * SECOND)).await;
     renew(&holder, &key, &owner, LASTING).await;
     waiter
         .wakeups()
@@ -110,7 +110,7 @@ async fn a_token_that_has_ended_is_replaced_without_an_error() {
         .await
         .unwrap();
     if logins() < before + 2.0 {
-        lock_testkit::skip("the machine has stalled");
+        lock_testkit::stall::fail_unless_stalled(stall, SECOND, "a token has not ended");
     }
 }
 

@@ -93,7 +93,9 @@ async fn a_client_leaves_a_node_that_answers_with_an_unknown_error() {
 #[tokio::test]
 async fn a_server_with_a_read_only_engine_is_refused() {
     if !is_mariadb(&SHARED) {
-        return lock_testkit::skip("MySQL cannot create its users with a read-only engine");
+        return lock_testkit::not_applicable(
+            "MySQL cannot create its users with a read-only engine",
+        );
     }
     let server = MysqlServer::start_with(&["--innodb-read-only=1"]);
     let backend = MysqlBackend::builder(server.url()).connect_lazy().unwrap();

@@ -57,7 +57,7 @@ async fn a_refused_login_names_its_cause() {
 #[tokio::test]
 async fn a_user_with_sha256_password_logs_in_over_a_socket() {
     if is_mariadb(&SHARED) {
-        return lock_testkit::skip("only MySQL has the plugin sha256_password");
+        return lock_testkit::not_applicable("only MySQL has the plugin sha256_password");
     }
     SHARED
         .sql("CREATE USER sha IDENTIFIED WITH sha256_password BY 'pw'; GRANT ALL ON shop.* TO sha");

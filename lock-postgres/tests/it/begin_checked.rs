@@ -142,7 +142,7 @@ async fn a_holder_that_stops_reading_an_answer_does_not_block_the_lock_for_ever(
     let check = LockCheck::from(&guard).with_idle_limit(Some(5 * SECOND));
     let transaction = backend.begin_checked(&mut client, check).await.unwrap();
     if server.sql("SET tcp_user_timeout = 1000; SHOW tcp_user_timeout") != "1000" {
-        return lock_testkit::skip("the server was built without tcp_user_timeout");
+        return lock_testkit::not_applicable("the server was built without tcp_user_timeout");
     }
     let large = "SELECT repeat('x', 1000) FROM generate_series(1, 100000)";
     let _unread = transaction.query_raw(large, [0; 0]).await.unwrap();

@@ -10,7 +10,7 @@ use crate::support::*;
 async fn a_session_does_not_plan_its_statements_again() {
     let (server, backend) = server_and_client().await;
     if server.sql("SHOW server_version_num").as_str() < "140000" {
-        return lock_testkit::skip("servers before PostgreSQL 14 do not count plans");
+        return lock_testkit::not_applicable("servers before PostgreSQL 14 do not count plans");
     }
     // The trigger reads the counters of the session that writes the row.
     server.sql(

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use lock_core::Place;
 use lock_core::backend::UNLIMITED;
 
-use crate::suite::support::stalls::unless_stalled;
+use crate::suite::support::stalls::{in_time, unless_stalled};
 use crate::suite::support::*;
 
 /// A waiter that tries to take the lock only when it is woken.
@@ -91,16 +91,6 @@ async fn hold(holder: &Backend) -> (LockKey, Owner) {
     let (key, mine) = (key("k"), owner());
     take(holder, &key, &mine).await;
     (key, mine)
-}
-
-/// Runs a case that depends on real time, with a lock that `holder` has taken. After a stall of the
-/// machine a failure counts as skipped.
-async fn in_real_time(holder: &Backend, mut case: impl AsyncFnMut(LockKey, Owner)) {
-    unless_stalled(async || {
-        let (key, mine) = hold(holder).await;
-        case(key, mine).await;
-    })
-    .await;
 }
 
 /// A server, and the clients of two processes.

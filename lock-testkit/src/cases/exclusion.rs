@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::{
     ANSWER, BOUND, HOLD, MILLISECOND, affordable, assert_lasts, attempt, beside, eager, hold,
     inspect, is_enough, is_paused, key, labelled, locks, owner, refused, release, renew,
-    resolution, scaled, skip_if_incomplete, take, unrenewed, watched_locks,
+    report_progress, resolution, scaled, skip_if_incomplete, take, unrenewed, watched_locks,
 };
 use crate::fixture::Fixture;
 use crate::history::History;
@@ -165,7 +165,8 @@ pub async fn a_lock_is_not_reentrant<F: Fixture>(fixture: F) {
 /// Sixteen tasks at four clients take three locks in turn. No two holds overlap, and a counter that
 /// each holder reads and writes loses no update.
 ///
-/// After forty seconds, the case checks the holds so far and is reported as skipped.
+/// Outside strict mode, the case ends after forty seconds, checks the holds so far and is reported
+/// as skipped.
 pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
     let rounds = affordable(&fixture, scaled(24, 500));
     let history = if is_paused(&fixture) {
@@ -188,6 +189,7 @@ pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
             tasks.spawn(async move {
                 let mut releases = Vec::new();
                 for round in (0..rounds).take_while(|_| !is_enough(start)) {
+                    report_progress();
                     let (key, counter) = &counters[(task + round) % counters.len()];
                     let worker = format!("client {client}, task {task}, round {round}");
                     let attempt = history.attempt(key.as_str(), worker);

@@ -13,8 +13,9 @@ use tokio::time::sleep;
 
 use super::{
     BOUND, BRIEF, EARLY, HOLD, MILLISECOND, SHORT, assert_lasts, assert_outlives, attempt, brief,
-    eventually, hold, inspect, is_free, is_paused, key, locks, loss, owner, refused, release,
-    renew, resolution, scaled, sweep, take, unrenewed, watched_locks,
+    eventually, hold, inspect, is_free, is_out_of_time, is_paused, key, locks, loss, owner,
+    refused, release, renew, report_progress, resolution, scaled, sweep, take, unrenewed,
+    watched_locks,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -285,7 +286,8 @@ pub async fn the_shortest_ttls_end_and_leave_nothing<F: Fixture>(fixture: F) {
             let key = key(&fixture, "k");
             let lock = locks.lock(key.name()).with_ttl(ttl).with_renewal(renewal);
             let start = Moment::now();
-            for _ in (0..scaled(5, 170)).take_while(|_| start.elapsed() < BOUND) {
+            for _ in (0..scaled(5, 170)).take_while(|_| !is_out_of_time(start, BOUND)) {
+                report_progress();
                 match lock.try_acquire().await {
                     Ok(guard) if renewal == RenewalPolicy::never() => {
                         let found = inspect(&oracle, &key).await;

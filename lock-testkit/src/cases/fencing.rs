@@ -12,15 +12,15 @@ use tokio::time::sleep;
 
 use super::{
     ANSWER, HOLD, MILLISECOND, affordable, eager, evict, hold, is_enough, is_paused, key, locks,
-    owner, release, renew, skip_if_incomplete, take, take_and_let_end, unrenewed,
+    owner, release, renew, report_progress, skip_if_incomplete, take, take_and_let_end, unrenewed,
 };
 use crate::fixture::Fixture;
 
 /// A thousand grants to ten clients, with renewals in between, get blocks of tokens that grow and
 /// never overlap.
 ///
-/// A [slow](Fixture::SLOW) store makes a sixth of them. After forty seconds, the case checks the
-/// grants so far and is reported as skipped.
+/// A [slow](Fixture::SLOW) store makes a sixth of them. Outside strict mode, the case ends after
+/// forty seconds, checks the grants so far and is reported as skipped.
 pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
     // Each task writes while it holds the lock, so this is the order of the grants.
     let (key, blocks) = (key(&fixture, "k"), Arc::new(Mutex::new(Vec::new())));
@@ -54,6 +54,7 @@ pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
                         }
                         assert_eq!(release(&client, &key, &owner).await, Ownership::Held);
                         grants += 1;
+                        report_progress();
                     }
                 }
             }
@@ -167,6 +168,7 @@ pub async fn each_guard_carries_a_greater_token<F: Fixture>(fixture: F) {
         let newest = Arc::clone(&newest);
         tasks.spawn(async move {
             for round in (0..grants).take_while(|_| !is_enough(start)) {
+                report_progress();
                 let guard = lock
                     .acquire()
                     .await

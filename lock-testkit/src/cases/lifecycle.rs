@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use super::{
     ANSWER, BOUND, HOLD, MILLISECOND, SECOND, SHORT, Stopwatch, TERM, affordable, assert_lasts,
     attempt, comes_free, eventually, evict, hold, hook, is_enough, is_free, is_paused, key,
-    labelled, locks, loss, owner, refused, release, remaining, renew, renewed, resolution,
-    skip_if_incomplete, sweep, take, take_and_let_end, unrenewed, with_all,
+    labelled, locks, loss, owner, refused, release, remaining, renew, renewed, report_progress,
+    resolution, skip_if_incomplete, sweep, take, take_and_let_end, unrenewed, with_all,
 };
 use crate::fixture::Fixture;
 use crate::gap::Gap;
@@ -303,6 +303,7 @@ pub async fn two_hundred_holds_leave_no_task_behind<F: Fixture>(fixture: F) {
     let repeat_holds = async |times: usize| {
         let (start, mut done) = (Moment::now(), 0);
         for life in (0..times).take_while(|_| !is_enough(start)) {
+            report_progress();
             let key = key(&fixture, "k");
             let guard = hold(&renewed(&fixture, &locks, &key)).await;
             match life % 3 {

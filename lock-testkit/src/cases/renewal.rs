@@ -445,16 +445,23 @@ pub async fn extending_a_lost_lock_reports_the_loss<F: Fixture>(fixture: F) {
 /// [`Capabilities::any_runtime`]: lock_core::Capabilities::any_runtime
 pub async fn a_lock_stays_held_while_its_holder_computes<F: Fixture>(fixture: F) {
     if !fixture.client().await.capabilities().any_runtime {
-        return crate::skip("the store does not declare `any_runtime`");
+        return crate::not_applicable("the store does not declare `any_runtime`");
     }
     let fixture = Arc::new(fixture);
     let workers = scaled(&[0, 2][..], &[0, 1, 2, 4]).iter();
     let holders = workers.map(|workers| {
         let fixture = Arc::clone(&fixture);
-        Handle::current().spawn_blocking(move || assert_kept_while_computing(&*fixture, *workers))
+        let key = key(&*fixture, "k");
+        Handle::current().spawn_blocking(move || is_kept_while_computing(&*fixture, &key, *workers))
     });
+    let mut stalls_of_losses = Vec::new();
     for holder in holders.collect::<Vec<_>>() {
-        holder.await.expect("the lock stays held");
+        let (is_kept, stall) = holder.await.expect("the lock stays held");
+        stalls_of_losses.extend((!is_kept).then_some(stall));
+    }
+    // If the machine stops for as long as the ttl, the lock is rightly lost.
+    if let Some(stall) = stalls_of_losses.into_iter().min() {
+        stall::fail_unless_stalled(stall, SECOND, "a lock was lost while its holder computed");
     }
 }
 
@@ -467,17 +474,6 @@ fn runtime(workers: usize) -> Runtime {
     };
     let builder = builder.worker_threads(workers.max(1)).enable_all();
     builder.build().expect("a runtime can be started")
-}
-
-/// If the machine stops for as long as the ttl, the lock is lost. So a loss counts only if the
-/// store and this process reacted quickly meanwhile. Otherwise the case is skipped.
-fn assert_kept_while_computing<F: Fixture>(fixture: &F, workers: usize) {
-    let key = key(fixture, "k");
-    let (is_kept, stall) = is_kept_while_computing(fixture, &key, workers);
-    if !is_kept {
-        let failure = format!("{key} was lost while its holder computed");
-        stall::fail_unless_stalled(stall, SECOND, failure);
-    }
 }
 
 /// Returns whether `key` stays held, and the longest time in which another client had no answer.

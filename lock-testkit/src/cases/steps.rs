@@ -1,7 +1,8 @@
 //! The steps that cases consist of.
 
+use std::cell::Cell;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -16,7 +17,9 @@ pub(crate) use crate::eventually::eventually_within;
 use crate::faulty::Faulty;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
+pub(crate) use crate::progress::{is_out_of_time, report_progress};
 use crate::skip::skip;
+use crate::strict::is_strict;
 use crate::sweep::cancel_sweep;
 
 /// A ttl that does not end during a case.
@@ -57,12 +60,19 @@ pub(crate) const AT_ONCE: usize = 16;
 
 /// A key that no other case uses, ending in `name`.
 pub(crate) fn key<F: Fixture>(fixture: &F, name: &str) -> LockKey {
-    static NEXT: AtomicU64 = AtomicU64::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let process = std::process::id();
-    let owner = owner();
-    let random = &owner.expose()[..8];
-    let name = format!("case-{process}-{random}-{number}:{name}");
+    thread_local! {
+        static NEXT: Cell<u64> = const { Cell::new(0) };
+    }
+    let number = NEXT.replace(NEXT.get() + 1);
+    let unique = match std::thread::current().name() {
+        // The hash of a key affects the order of events, so a repeated run needs the same keys.
+        Some(test) if is_paused(fixture) && is_strict() => {
+            let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(test);
+            format!("{hash:016x}")
+        }
+        _ => owner().expose()[..16].to_owned(),
+    };
+    let name = format!("case-{unique}-{number}:{name}");
     LockKey::with_prefix(fixture.prefix(), name).expect("a valid key")
 }
 
@@ -89,10 +99,10 @@ pub(crate) fn case_timeout() -> Duration {
     Duration::from_secs(scaled(120, 1800))
 }
 
-/// Whether a case that began at `start` has had enough time. The remaining rounds are skipped with
-/// a slow store, because they only repeat the earlier ones.
+/// Whether a case that began at `start` has had enough time. Outside strict mode, a slow store
+/// skips the remaining rounds, because they only repeat the earlier ones.
 pub(crate) fn is_enough(start: Moment) -> bool {
-    start.elapsed() > case_timeout() / 3
+    is_out_of_time(start, case_timeout() / 3)
 }
 
 /// Marks the case as skipped if [`is_enough`] has ended it early. Call it after all assertions.
@@ -119,6 +129,7 @@ pub(crate) async fn with_all<T, Fut: Future>(
         poll_fn(|context| {
             some.retain_mut(|one| match one.as_mut().poll(context) {
                 Poll::Ready(output) => {
+                    report_progress();
                     done.push(output);
                     false
                 }

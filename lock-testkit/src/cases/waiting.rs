@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     ANSWER, BOUND, EARLY, HOLD, MILLISECOND, OP, SHORT, affordable, answered, assert_lasts,
-    distant_locks, eager, eventually, is_free, is_paused, key, labelled, locks, owner, refused,
-    release, scaled, take, unrenewed, watched_locks, with_all,
+    distant_locks, eager, eventually, is_free, is_out_of_time, is_paused, key, labelled, locks,
+    owner, refused, release, scaled, take, unrenewed, watched_locks, with_all,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -416,7 +416,7 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
     let frozen = fixture.client().await;
     assert_order(&fixture, &[0, 1], async |key, served| {
         let (me, mut dead, mut living) = (owner(), Vec::new(), JoinSet::new());
-        take(&fixture, &holder, &key, &me, HOLD).await;
+        take(&fixture, &holder, &key, &me, 10 * HOLD).await;
         for place in 0..2 {
             let start = Moment::now();
             let die = async |_| {
@@ -431,7 +431,7 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
                 Some(subscribed.expect("a subscription is confirmed"))
             };
             // All of them must be queued while the lock is still held.
-            let all = (0..scaled(50, 500)).take_while(|_| start.elapsed() < HOLD / 4);
+            let all = (0..scaled(50, 500)).take_while(|_| !is_out_of_time(start, HOLD / 4));
             dead.extend(with_all(all, die).await);
             living.spawn(start_waiter(&fixture, &key, 1, place, &served).await);
         }
@@ -448,9 +448,8 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
 /// `expected`.
 ///
 /// A store may skip a waiter that does not come when it is woken, and a busy machine can cause
-/// that. So another order counts only if the store and this process reacted quickly during the
-/// round, or if four more rounds are out of order too. These cannot make the case pass: without
-/// such proof it is skipped.
+/// that. So another order is inconclusive after a stall. Outside strict mode, the case is then
+/// skipped, unless four more rounds are out of order too.
 pub(super) async fn assert_order<F: Fixture>(
     fixture: &F,
     expected: &[usize],

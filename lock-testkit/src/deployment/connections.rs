@@ -9,7 +9,7 @@ use super::Servers;
 use super::steps::*;
 use crate::cases::steps::{SECOND, eventually_within, hold, owner};
 use crate::erased::Client;
-use crate::skip::skip;
+use crate::skip::not_applicable;
 use crate::tcp_proxy::TcpProxy;
 
 /// A firewall forgets all connections: they stay open, and nothing passes. New ones work. A lock
@@ -41,7 +41,7 @@ pub async fn a_held_lock_outlives_a_silent_connection(servers: Servers) {
 pub async fn wakeups_arrive_again_after_a_silent_connection(servers: Servers) {
     let (client, network) = servers.proxied().await;
     if !client.capabilities().wakeups {
-        return skip("the store has no wake-ups");
+        return not_applicable("the store has no wake-ups");
     }
     let mut subscriber = Subscriber::new(&client).await;
     network.each(TcpProxy::silence);

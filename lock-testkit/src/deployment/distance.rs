@@ -12,7 +12,7 @@ use super::Servers;
 use super::steps::*;
 use crate::cases::steps::{BOUND, MILLISECOND, eventually_within, hold};
 use crate::faulty::{Faulty, Op};
-use crate::skip::skip;
+use crate::skip::not_applicable;
 
 /// The time that data takes in each direction.
 const NEAR: Duration = Duration::from_millis(5);
@@ -28,7 +28,7 @@ pub async fn near_and_distant_waiters_are_all_served(servers: Servers) {
 /// server gets the lock before a later one that is 5 ms from it.
 pub async fn a_distant_waiter_is_served_in_its_turn(servers: Servers) {
     if !servers.direct().await.capabilities().order {
-        return skip("the store has no order among waiters");
+        return not_applicable("the store has no order among waiters");
     }
     let served = serve(&servers, &[NEAR, FAR, NEAR]).await;
     assert_eq!(served, [0, 1, 2], "the waiters are not served in order");

@@ -55,7 +55,7 @@
 //!
 //! A store can have several deployments, such as one server for most topics, and a primary with a
 //! standby for `addresses` and `failover`. A case that needs a capability which the backend does
-//! not declare is [skipped](crate::skip()).
+//! not declare is [not applicable](crate::not_applicable).
 //!
 //! The cases put a [`TcpProxy`](crate::tcp_proxy::TcpProxy) between the client and each port. They
 //! run in real time, and mostly wait: up to a minute each.

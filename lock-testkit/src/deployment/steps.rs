@@ -102,7 +102,7 @@ pub(super) async fn assert_entry_outlives(other: &Client, guard: &LockGuard) {
 }
 
 /// Checks that `call` succeeds at the first try. Meanwhile a new client connects and asks. If that
-/// is slow, the machine has stalled: a failure then shows nothing, and the test is skipped.
+/// is slow, the machine has stalled: a failure is then inconclusive.
 pub(super) async fn assert_works_at_once<T>(
     servers: &Servers,
     what: &str,
@@ -124,7 +124,7 @@ pub(super) struct Trial {
     pub(super) ttl: Duration,
     /// How long the locks are held after the fault has begun.
     pub(super) lasts: Duration,
-    /// After such a stall of the machine, a loss shows nothing, and the test is skipped.
+    /// After such a stall of the machine, a loss is inconclusive.
     pub(super) tolerated_stall: Duration,
 }
 

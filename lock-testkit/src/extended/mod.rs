@@ -117,7 +117,7 @@ pub async fn a_list_of_jobs_has_each_job_of_its_prefix_once<F: Fixture>(fixture:
     );
     let answer = operator.list_jobs(&prefix, 9).await;
     if answer.is_err_and(|error| error.kind() == BackendErrorKind::Unsupported) {
-        return skip("the store does not list jobs");
+        return crate::not_applicable("the store does not list jobs");
     }
     for (job, kind) in [
         (&jobs[0], "start"),

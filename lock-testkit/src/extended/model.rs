@@ -6,6 +6,7 @@ use lock_core::{Capabilities, LockBackend as _, Moment, Renew};
 
 use super::steps::{Comparison, OWNERS, Step};
 use crate::cases::steps::{affordable, case_timeout, is_paused, key, scaled};
+use crate::progress::{is_out_of_time, report_progress};
 use crate::{Fixture, seed};
 
 /// Two clients send random requests for one lock: attempts with limits, hand-overs, renewals,
@@ -16,13 +17,14 @@ pub async fn random_requests_get_the_answers_of_the_model<F: Fixture>(fixture: F
     let (one, other) = (fixture.client().await, fixture.client().await);
     let (mut random, can) = (Rng::with_seed(seed()), one.capabilities());
     let difference = async |steps: &[Step]| {
+        report_progress();
         let comparison = Comparison::new([&one, &other], key(&fixture, "model"));
         Box::pin(comparison.run(steps)).await.err()
     };
     let (start, usual) = (Moment::now(), if is_paused(&fixture) { 300 } else { 24 });
-    // A distant store gets fewer sequences, so that there is time to shorten one.
+    // Outside strict mode, a distant store gets fewer sequences, to leave time to shorten one.
     let sequences = 0..affordable(&fixture, scaled(usual, 10 * usual));
-    for _ in sequences.take_while(|_| start.elapsed() < case_timeout() / 4) {
+    for _ in sequences.take_while(|_| !is_out_of_time(start, case_timeout() / 4)) {
         let mut steps: Vec<_> = (0..30).map(|_| random_step(&mut random, can)).collect();
         let Some(mut found) = difference(&steps).await else {
             continue;

@@ -56,13 +56,9 @@ impl PgBouncer {
             &format!("\"postgres\" \"{password}\"\n\"app\" \"{password}\"\n"),
         );
         // Debian has it in a folder that only root searches.
-        let installed = Path::new("/usr/sbin/pgbouncer");
-        let program = if installed.exists() {
-            installed
-        } else {
-            Path::new("pgbouncer")
-        };
-        let mut command = as_server_user(program);
+        let folders = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin";
+        let mut command = as_server_user(Path::new("pgbouncer"));
+        command.env("PATH", folders);
         let mut process = Process::start(command.arg("settings"), directory.path(), "KILL")
             .unwrap_or_else(|error| panic!("cannot start sh: {error}"));
         eventually("PgBouncer accepts connections", || {

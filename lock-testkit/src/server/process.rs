@@ -47,6 +47,7 @@ const LAUNCH: &str = r#"echo $$ && exec "$@" >output 2>&1"#;
 ///
 /// use lock_testkit::server::{Directory, Port, Process};
 ///
+/// # if !lock_testkit::server::Program::Redis.is_here() { return Ok(()); }
 /// let (directory, port) = (Directory::new(), Port::free());
 /// let mut command = Command::new("redis-server");
 /// command.args(["--bind", "127.0.0.1", "--port", &port.number().to_string()]);

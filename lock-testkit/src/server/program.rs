@@ -1,6 +1,7 @@
 //! The server programs.
 
 use std::ffi::OsString;
+use std::process::Command;
 
 use crate::skip::skip;
 
@@ -34,7 +35,8 @@ impl Program {
     /// If the program is not available and `CI` is set: CI must not skip tests.
     #[must_use]
     pub fn is_here(self) -> bool {
-        let found = self.find().is_some();
+        let starts = |program| Command::new(program).arg("--version").output().is_ok();
+        let found = self.find().is_some_and(starts);
         if !found {
             assert!(std::env::var_os("CI").is_none(), "{}", self.advice());
             skip(format_args!("there is {}", self.advice()));
@@ -45,7 +47,7 @@ impl Program {
     pub(super) fn advice(self) -> &'static str {
         match self {
             Self::Redis => {
-                "install redis-server (apt-get install redis-server), or set FENCELOCK_REDIS_SERVER to its path"
+                "no redis-server: install it (apt-get install redis-server), or set FENCELOCK_REDIS_SERVER to its path"
             }
             Self::Valkey => {
                 "no valkey-server: run scripts/test --all, or set FENCELOCK_VALKEY_SERVER to its path"

@@ -82,8 +82,14 @@ impl Fixture for Away {
     }
 }
 
-mod away {
-    lock_testkit::conformance!(super::Away);
+#[test]
+fn no_case_starts_a_store_that_is_not_available() {
+    let run = || CASES.iter().for_each(|case| case.run::<Away>());
+    let printed = crate::verdicts::in_child(true, run);
+    let line = "because the store is not available";
+    assert!(printed.is_none_or(|it| it.starts_with("SKIPPED")
+        && it.contains(line)
+        && it.contains("1 passed")));
 }
 
 /// A store that is slow to start. Cases share one, except for those that need it for themselves.
@@ -240,13 +246,11 @@ fn without_ability() -> usize {
 /// The line must be visible although the test harness captures the output of successful tests.
 #[test]
 fn a_skipped_case_says_so_on_stderr() {
-    for (module, why) in [
-        ("least", "because of the declared gaps [Fencing]"),
-        ("away", "because the store is not available"),
-    ] {
+    for (strict, verdict) in [("", "SKIPPED"), ("1", "NOT APPLICABLE")] {
         let case = "fencing::tokens_fit_into_53_bits";
         let output = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", &format!("gaps::{module}::{case}")])
+            .args(["--exact", &format!("gaps::least::{case}")])
+            .env("FENCELOCK_STRICT", strict)
             .env_remove("RUST_TEST_NOCAPTURE")
             .output()
             .unwrap();
@@ -254,7 +258,7 @@ fn a_skipped_case_says_so_on_stderr() {
         assert!(output.status.success(), "{printed}");
         assert!(printed.contains("1 passed"), "{printed}");
         let message = String::from_utf8(output.stderr).unwrap();
-        let line = format!("SKIPPED: {case}, {why}");
+        let line = format!("{verdict}: {case}, because of the declared gaps [Fencing]");
         assert!(message.lines().any(|message| message == line), "{message}");
     }
 }

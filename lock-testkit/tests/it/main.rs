@@ -29,3 +29,4 @@ mod server;
 mod summary;
 mod tcp_proxy;
 mod threaded;
+mod verdicts;

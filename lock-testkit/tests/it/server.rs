@@ -20,11 +20,8 @@ fn lives(pid: u32) -> bool {
     if stat.is_ok_and(|stat| stat.contains(") Z ")) {
         return false;
     }
-    Command::new("kill")
-        .args(["-0", &pid.to_string()])
-        .status()
-        .unwrap()
-        .success()
+    let pid = rustix::process::Pid::from_raw(pid.try_into().unwrap());
+    rustix::process::test_kill_process(pid.unwrap()).is_ok()
 }
 
 #[test]

@@ -5,10 +5,16 @@ use std::process::{Command, Stdio};
 
 use lock_testkit::server::Program;
 
-/// The lines that the script prints for `log`, and whether it succeeds.
 fn summary(log: &str, is_ci: bool) -> (Vec<String>, bool) {
+    summary_with(&[], log, is_ci)
+}
+
+/// The lines that the script prints for `log`, and whether it succeeds.
+fn summary_with(options: &[&str], log: &str, is_ci: bool) -> (Vec<String>, bool) {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/summary"));
-    script.env("CI", if is_ci { "true" } else { "" });
+    script
+        .args(options)
+        .env("CI", if is_ci { "true" } else { "" });
     let script = script.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut script = script.spawn().unwrap();
     let input = script.stdin.as_mut().unwrap();
@@ -25,6 +31,7 @@ fn log_of(tests: &[&str]) -> String {
     for variable in ["CI", "FENCELOCK_VALKEY_SERVER", "RUST_TEST_NOCAPTURE"] {
         program.env_remove(variable);
     }
+    program.env("FENCELOCK_STRICT", "1");
     let output = program.arg("--exact").args(tests).output().unwrap();
     String::from_utf8([output.stderr, output.stdout].concat()).unwrap()
 }
@@ -41,29 +48,28 @@ fn valkey_is_available_exactly_if_its_variable_is_set() {
 }
 
 #[test]
-fn tests_that_lack_a_capability_an_ability_or_a_server_count_as_skipped() {
+fn a_declared_gap_is_not_applicable_and_a_missing_server_is_a_skip() {
     let log = log_of(&[
         "gaps::least::exclusion::a_lock_is_not_reentrant",
         "gaps::least::fencing::tokens_fit_into_53_bits",
         "gaps::least::fencing::tokens_rise_across_eviction",
         "gaps::least::counted::the_smallest_limit_counts",
-        "gaps::away::exclusion::a_lock_is_not_reentrant",
         "summary::valkey_is_available_exactly_if_its_variable_is_set",
     ]);
     let (lines, is_ok) = summary(&log, false);
-    assert_eq!(lines.last().unwrap(), "1 passed, 0 failed, 5 skipped");
+    assert_eq!(lines.last().unwrap(), "1 passed, 0 failed, 1 skipped");
     assert!(is_ok);
-    // One line for each reason, and one for the filters.
-    assert_eq!(lines.len(), 6, "{lines:#?}");
-    let gaps = "2 skipped, because of the declared gaps".to_owned();
+    // One line for each reason, and one for the counts.
+    assert_eq!(lines.len(), 4, "{lines:#?}");
+    let gaps = "2 not applicable, because of the declared gaps".to_owned();
     assert!(lines.contains(&gaps), "{lines:#?}");
 }
 
 #[test]
 fn a_run_in_which_all_tests_are_skipped_fails() {
-    let log = log_of(&["gaps::away::exclusion::a_lock_is_not_reentrant"]);
+    let log = log_of(&["summary::valkey_is_available_exactly_if_its_variable_is_set"]);
     let (lines, is_ok) = summary(&log, false);
-    assert_eq!(lines[2..], ["no test ran", "0 passed, 0 failed, 1 skipped"]);
+    assert_eq!(lines[1..], ["no test ran", "0 passed, 0 failed, 1 skipped"]);
     assert!(!is_ok);
 }
 
@@ -83,7 +89,6 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; 
 ";
     let expected = [
         "1 skipped, because it rains",
-        "7 did not match the filters",
         "FAILED: three, in lock-redis it on Redis 8.8",
         "thread 'three' panicked at a.rs:1:1:",
         "two holders",
@@ -106,7 +111,7 @@ fn an_ignored_test_counts_as_skipped_and_fails_in_ci() {
 
 #[test]
 fn a_program_that_is_killed_or_does_not_compile_counts_as_failed() {
-    let killed = "  process didn't exit successfully: `it` (signal: 6, SIGABRT)";
+    let killed = "EXITED: lock-redis/it, with status 134";
     for line in [killed, "error: could not compile `lock-redis`"] {
         let (lines, is_ok) = summary(line, false);
         assert_eq!(
@@ -115,4 +120,43 @@ fn a_program_that_is_killed_or_does_not_compile_counts_as_failed() {
         );
         assert!(!is_ok);
     }
+}
+
+#[test]
+fn ci_allows_only_the_listed_skips() {
+    for (skip, is_allowed) in [
+        ("SKIPPED: one, because it needs systemd-analyze", true),
+        ("SKIPPED: one, because it rains", false),
+        ("LEFT OUT: 1 tests of a/it, because redis is missing", false),
+    ] {
+        let log = format!("{skip}\ntest result: ok. 2 passed; 0 failed; 0 ignored\n");
+        let (lines, is_ok) = summary(&log, false);
+        assert!(is_ok && lines[1].ends_with(" 1 skipped"), "{lines:?}");
+        assert_eq!(summary(&log, true).1, is_allowed, "{skip}");
+    }
+}
+
+#[test]
+fn the_second_run_of_an_inconclusive_test_is_final() {
+    const STALL: &str = "thread 'one' panicked at a.rs:1:1:\nINCONCLUSIVE after a stall\n";
+    const AGAIN: &str = "== a/it, once more and alone\n";
+    let failure = |panics: &str| {
+        let result = "test result: FAILED. 0 passed; 1 failed; 0 ignored";
+        format!("---- one stdout ----\n{panics}failures:\n{result}\n")
+    };
+    let to_repeat = |log: &str| summary_with(&["--inconclusive"], log, true).0;
+    let first = format!("== a/it\n{}", failure(STALL));
+    assert_eq!(to_repeat(&first), ["a/it one"]);
+    assert!(!summary(&first, true).1);
+    for (second, counts) in [
+        ("test result: ok. 1 passed; 0 failed", "1 passed, 0 failed"),
+        (&failure(STALL), "0 passed, 1 failed"),
+    ] {
+        let (lines, is_ok) = summary(&format!("{first}{AGAIN}{second}"), true);
+        assert!(lines[0].starts_with("1 inconclusive"), "{lines:?}");
+        assert!(lines.last().unwrap().starts_with(counts), "{lines:?}");
+        assert_eq!(is_ok, counts.ends_with("0 failed"));
+    }
+    let panics = format!("thread 'task' panicked at a.rs:1:1:\ntwo holders\n{STALL}");
+    assert!(to_repeat(&failure(&panics)).is_empty());
 }

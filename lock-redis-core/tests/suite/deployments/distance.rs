@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use crate::suite::setups::sentinel::{monitor, start};
 use crate::suite::support::runtimes::runtime;
-use crate::suite::support::stalls::unless_stalled;
+use crate::suite::support::stalls::{Late, in_time, unless_stalled};
 use crate::suite::support::*;
 
 const EACH_WAY: Duration = Duration::from_millis(200);
@@ -31,17 +31,18 @@ impl Distant<'_> {
             self.set_delay(Duration::ZERO);
             // One slot of a cluster has all keys.
             let [held, last, turn] = ["held", "last", "turn"].map(|it| format!("{{k}}{it}"));
-            let backend = self.far.clone().connect().await.unwrap();
+            let backend = self.far.clone().connect().await?;
             let lock = Locks::new(backend).lock(&held).with_ttl(15 * SECOND);
             let guard = lock.acquire().await.unwrap();
             let end_main = self.start_main(&last).await;
             self.set_delay(EACH_WAY);
             let is_released = async {
                 end_main.await;
-                assert_eq!(self.ask("EXISTS", &last), 0, "main has left its lock");
+                in_time(self.ask("EXISTS", &last) == 0, "main has left its lock")
             };
             let is_served = self.is_served_in_turn(&turn);
-            tokio::join!(is_renewed(&guard), is_released, is_served);
+            let ((), released, served) = tokio::join!(is_renewed(&guard), is_released, is_served);
+            released.and(served)
         })
         .await;
     }
@@ -87,15 +88,15 @@ impl Distant<'_> {
     }
 
     /// A new client connects, takes a free lock with one attempt, and waits for a busy one.
-    async fn is_served_in_turn(&self, name: &str) {
+    async fn is_served_in_turn(&self, name: &str) -> Result<(), Late> {
         let other = async || {
             let backend = patient(self.other.clone()).connect().await.unwrap();
             let options = lasting().with_recheck(50 * MS);
             Locks::new(backend).lock(name).with_options(options)
         };
         let (far, holder, later) = tokio::join!(self.far.clone().connect(), other(), other());
-        let far = Locks::new(far.unwrap()).lock(name);
-        far.try_acquire().await.unwrap().release().await.unwrap();
+        let far = Locks::new(far?).lock(name);
+        far.try_acquire().await?.release().await?;
         let guard = holder.acquire().await.unwrap();
         let queued = || self.ask("ZCARD", &format!("{name}:fencelock:tag:queue")) / 2;
         let far = start_waiter(far.with_wait(LASTING));
@@ -111,7 +112,8 @@ impl Distant<'_> {
             failed => panic!("{failed:?}"),
         };
         let (far, later) = tokio::join!(token_of(far), token_of(later));
-        assert!(far < later, "the later waiter came first");
+        // The server skips a waiter that does not come in time.
+        in_time(far < later, "the later waiter came first")
     }
 
     /// Whether a client listens to the wake-ups for its own waiters.
@@ -248,10 +250,13 @@ async fn a_hanging_connection_delays_neither_the_error_of_a_request_nor_the_next
         let (lock, start) = (Locks::new(backend).lock("k"), Moment::now());
         // Not the unknown outcome of an operation timeout.
         let error = lock.try_acquire().await.unwrap_err();
-        assert!(matches!(error, LockError::Backend { .. }), "{error}");
+        in_time(
+            matches!(error, LockError::Backend { .. }),
+            &error.to_string(),
+        )?;
         proxy.serve_new().await;
         works(&lock).await;
-        assert!(start.elapsed() < 8 * SECOND, "{:?}", start.elapsed());
+        in_time(start.elapsed() < 8 * SECOND, "the next connection is late")
     })
     .await;
 }

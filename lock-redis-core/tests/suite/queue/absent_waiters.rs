@@ -58,7 +58,8 @@ async fn a_waiter_whose_first_attempt_is_not_answered_leaves_the_queue() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.port()).await;
     let (holder, backend) = (connected(server.url()).await, connected(proxy.url()).await);
-    in_real_time(&holder, async |key, _| {
+    let (key, _) = hold(&holder).await;
+    unless_stalled(async || {
         Waiter::enter(&backend, &key).await.leave().await;
         let gate = Gate::new();
         let held = proxy.on(Match::acquire().key(key.as_str()));
@@ -78,7 +79,7 @@ async fn a_waiter_whose_first_attempt_is_not_answered_leaves_the_queue() {
         let start = Moment::now();
         eventually("it has left", async || queued(&server, key.as_str()) == 0).await;
         // After 3 s it would count as dead.
-        assert!(start.elapsed() < 2 * SECOND, "{:?}", start.elapsed());
+        in_time(start.elapsed() < 2 * SECOND, "the waiter has not left")
     })
     .await;
 }

@@ -8,7 +8,8 @@ use crate::suite::batches::send_batches;
 #[tokio::test]
 async fn a_second_wait_needs_two_attempts_and_no_new_subscription() {
     let (server, holder, backend) = start().await;
-    in_real_time(&holder, async |key, mine| {
+    let (key, mine) = hold(&holder).await;
+    unless_stalled(async || {
         let first = Waiter::enter(&backend, &key).await;
         first.leave().await;
         drop(first);
@@ -16,11 +17,12 @@ async fn a_second_wait_needs_two_attempts_and_no_new_subscription() {
         let before = calls(&server, "subscribe");
         let answer = busy(attempt(&backend, &key, &owner()).await);
         let mut second = Waiter::subscribe(&backend, &key, answer.place.unwrap()).await;
-        assert!(answer.listening);
-        assert_eq!(calls(&server, "subscribe"), before);
+        let is_kept = answer.listening && calls(&server, "subscribe") == before;
+        in_time(is_kept, "the subscription has ended")?;
         holder.release(&key, &mine).await.unwrap();
         // It is in the queue already, so the release wakes it.
         second.take_turn().await;
+        Ok(())
     })
     .await;
 }
@@ -47,7 +49,8 @@ async fn each_release_of_a_batch_wakes_the_next_waiter_of_its_lock() {
     for free in [None, Some(key("free"))] {
         let (server, holder, backend) = start().await;
         send_batches(&holder, &["1", "2", "3"].map(key)).await;
-        in_real_time(&holder, async |alone, mine| {
+        let (alone, mine) = hold(&holder).await;
+        unless_stalled(async || {
             let names = ["one", "other", "quiet"];
             let held = names.map(|name| key(&format!("{name}:{}", alone.as_str())));
             for key in &held {
@@ -59,12 +62,13 @@ async fn each_release_of_a_batch_wakes_the_next_waiter_of_its_lock() {
             // The first release meets no other one.
             let keys = [&alone].into_iter().chain(&held).chain(&free);
             let released = join_all(keys.map(|key| holder.release(key, &mine))).await;
-            assert_eq!(calls(&server, "evalsha") - before, 2);
+            let scripts = calls(&server, "evalsha") - before;
             let mut released = released.into_iter().map(Result::unwrap);
             assert!(released.by_ref().take(4).all(|it| it == Ownership::Held));
             assert!(released.all(|it| it == Ownership::Absent));
             one.take_turn().await;
             other.take_turn().await;
+            in_time(scripts == 2, "the releases have missed their batch")
         })
         .await;
     }

@@ -30,7 +30,8 @@ async fn waiters_of_one_lock_subscribe_beyond_the_limit() {
 #[tokio::test]
 async fn a_wakeup_before_the_waiter_has_subscribed_counts() {
     let (_server, holder, backend) = start().await;
-    in_real_time(&holder, async |key, mine| {
+    let (key, mine) = hold(&holder).await;
+    unless_stalled(async || {
         // Its subscription stays for the next waiter.
         Waiter::enter(&backend, &key).await.leave().await;
         let answer = busy(attempt(&backend, &key, &owner()).await);
@@ -39,8 +40,9 @@ async fn a_wakeup_before_the_waiter_has_subscribed_counts() {
         let wakeups = backend.wakeups().unwrap();
         let subscribed = wakeups.subscribe(&key, answer.place.as_ref()).await;
         let mut wakeup = subscribed.unwrap();
-        assert!(answer.listening);
-        timeout(SECOND, wakeup.notified()).await.unwrap();
+        in_time(answer.listening, "the subscription has ended")?;
+        let woken = timeout(SECOND, wakeup.notified()).await;
+        in_time(woken.is_ok(), "there is no wake-up")
     })
     .await;
 }

@@ -55,7 +55,7 @@ pub const SECOND: Duration = Duration::from_secs(1);
 pub fn has_redis_7() -> bool {
     static IS_OLDER: LazyLock<bool> = LazyLock::new(|| RedisServer::start().is_before_redis_7());
     if *IS_OLDER {
-        lock_testkit::skip("the test needs Redis 7");
+        lock_testkit::not_applicable("the test needs Redis 7");
     }
     !*IS_OLDER
 }

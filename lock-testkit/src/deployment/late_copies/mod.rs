@@ -11,7 +11,7 @@ use super::Servers;
 use super::steps::*;
 use crate::cases::steps::{SECOND, hold, owner, refused};
 use crate::cases::waiting::subscribe;
-use crate::skip::skip;
+use crate::skip::not_applicable;
 use stage::{LABEL, busy_and_idle, each_kind_of_attempt, is_kept};
 
 mod stage;
@@ -79,7 +79,7 @@ pub async fn a_late_attempt_for_a_free_lock_ends_with_its_ttl(servers: Servers) 
 /// ticket. Then the copy arrives.
 pub async fn a_late_hand_over_takes_the_lock_from_no_holder(servers: Servers) {
     if !declared(&servers).await.hand_over {
-        return skip("the store has no hand-over");
+        return not_applicable("the store has no hand-over");
     }
     busy_and_idle(&servers, async |stage| {
         let guard = hold(&new_lock(&stage.theirs)).await;
@@ -102,7 +102,7 @@ pub async fn a_late_hand_over_takes_the_lock_from_no_holder(servers: Servers) {
 pub async fn a_late_request_to_leave_the_queue_changes_no_held_lock(servers: Servers) {
     let declared = declared(&servers).await;
     if !(declared.order && declared.wakeups) {
-        return skip("the store has no order among waiters");
+        return not_applicable("the store has no order among waiters");
     }
     busy_and_idle(&servers, async |stage| {
         let (guard, client) = (hold(&new_lock(&stage.theirs)).await, &stage.our_client);
@@ -169,7 +169,7 @@ pub async fn a_late_renewal_neither_shortens_nor_creates_an_entry(servers: Serve
 /// declare [`Capabilities::resends`].
 pub async fn a_late_renew_for_ends_no_entry_before_its_guard(servers: Servers) {
     if !declared(&servers).await.any_ttl {
-        return skip(NO_ANY_TTL);
+        return not_applicable(NO_ANY_TTL);
     }
     busy_and_idle(&servers, async |stage| {
         let guard = hold(&new_lock(&stage.ours)).await;
@@ -185,7 +185,7 @@ pub async fn a_late_renew_for_ends_no_entry_before_its_guard(servers: Servers) {
 /// The copy of a short extension arrives after a long one.
 pub async fn a_late_extension_does_not_undo_a_later_one(servers: Servers) {
     if !declared(&servers).await.any_ttl {
-        return skip(NO_ANY_TTL);
+        return not_applicable(NO_ANY_TTL);
     }
     busy_and_idle(&servers, async |stage| {
         let guard = hold(&new_lock(&stage.ours)).await;
@@ -203,7 +203,7 @@ pub async fn a_late_extension_does_not_undo_a_later_one(servers: Servers) {
 /// The copy of a `keep_for` arrives after the call has succeeded. The entry lasts for the period.
 pub async fn a_late_keep_for_keeps_the_entry_for_its_period(servers: Servers) {
     if !declared(&servers).await.any_ttl {
-        return skip(NO_ANY_TTL);
+        return not_applicable(NO_ANY_TTL);
     }
     busy_and_idle(&servers, async |stage| {
         let (lock, period, start) = (new_lock(&stage.ours), LASTING / 2, Moment::now());

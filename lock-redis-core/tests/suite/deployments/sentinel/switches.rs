@@ -3,7 +3,7 @@
 use lock_testkit::tcp_proxy::TcpProxy;
 
 use super::{monitor, start};
-use crate::suite::support::stalls::unless_stalled;
+use crate::suite::support::stalls::{Late, unless_stalled};
 use crate::suite::support::*;
 
 /// Makes a sentinel call `server` the primary `other`.
@@ -138,12 +138,13 @@ impl Disagreement {
         }
     }
 
-    async fn assert_uses_new_primary(&self, client: &Backend) {
+    async fn assert_uses_new_primary(&self, client: &Backend) -> Result<(), Late> {
         let (key, mine) = (key("k"), owner());
-        take(client, &key, &mine).await;
-        let is_at_new = exists(&self.new, "k") && !exists(&self.old, "k");
-        still_held(client.release(&key, &mine).await);
-        assert!(is_at_new, "the client follows the minority");
+        let answer = attempt(client, &key, &mine).await;
+        assert!(!exists(&self.old, "k"), "the client follows the minority");
+        assert!(matches!(answer?, Attempt::Granted(_)) && exists(&self.new, "k"));
+        assert_eq!(client.release(&key, &mine).await?, Ownership::Held);
+        Ok(())
     }
 }
 
@@ -152,8 +153,8 @@ async fn a_new_client_follows_a_distant_majority_from_its_first_request() {
     let sentinels = Disagreement::start();
     sentinels.set_round_trip(400 * MS);
     unless_stalled(async || {
-        let client = sentinels.builder.clone().connect().await.unwrap();
-        sentinels.assert_uses_new_primary(&client).await;
+        let client = sentinels.builder.clone().connect().await?;
+        sentinels.assert_uses_new_primary(&client).await
     })
     .await;
 }
@@ -163,15 +164,16 @@ async fn a_client_stays_with_a_majority_that_slows_down_and_loses_its_connection
     let sentinels = Disagreement::start();
     unless_stalled(async || {
         sentinels.set_round_trip(Duration::ZERO);
-        let client = sentinels.builder.clone().connect().await.unwrap();
+        let client = sentinels.builder.clone().connect().await?;
         sentinels.set_round_trip(800 * MS);
         for step in 0..60 {
             if step == 30 {
                 sentinels.majority.iter().for_each(TcpProxy::cut);
             }
-            sentinels.assert_uses_new_primary(&client).await;
+            sentinels.assert_uses_new_primary(&client).await?;
             sleep(100 * MS).await;
         }
+        Ok(())
     })
     .await;
 }
@@ -192,7 +194,8 @@ async fn the_default_timeouts_suffice_if_only_one_sentinel_answers() {
     sentinel.sentinels[1].pause();
     unless_stalled(async || {
         let connecting = Backend::sentinel(sentinel.urls(), RedisSentinel::NAME).connect();
-        works(&Locks::new(connecting.await.unwrap()).lock("k")).await;
+        works(&Locks::new(connecting.await?).lock("k")).await;
+        Ok(())
     })
     .await;
 }

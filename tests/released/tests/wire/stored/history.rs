@@ -54,10 +54,8 @@ async fn assert_record(table: &Table, key: &str, word: &str) -> String {
     );
     assert_eq!((words[1], words[4]), (word, "day 2027-01-01 web 2"));
     let time = Duration::from_millis(words[2].parse().expect(label));
-    assert!(
-        time.abs_diff(UNIX_EPOCH.elapsed().unwrap()) < TTL,
-        "{label}"
-    );
+    let start = Duration::from_secs(env!("FENCELOCK_PAUSED_DATE").parse().unwrap());
+    assert!(time.abs_diff(start) < TTL, "{label}");
     assert_eq!(
         words[3].parse::<u64>().is_ok(),
         has_duration(word),
