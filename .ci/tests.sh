@@ -1,6 +1,9 @@
 # shellcheck shell=bash disable=SC2016,SC2154
 # The steps of `.ci/run` that run tests.
 
+# A small number that follows from the seed.
+export choice=$((10#$FENCELOCK_SEED & 0xfffff))
+
 # selecting FUNCTION COMMAND..: `scripts/test` passes its list of tests through that function.
 selecting() {
     export -f "${1?}"
@@ -46,13 +49,15 @@ variants() { selecting sample_of_variants scripts/test --gate --only="$1" --test
 # Each deployment gets the cases of the protocol. The seed chooses one deployment for the whole
 # suite, and the Redis client for each.
 sample_of_variants() {
-    cases=$(protocol_cases | paste -sd'|' -) awk -v seed="${FENCELOCK_SEED: -9}" '
-        { line[NR] = $0; name = $2 }
-        sub(/::[^:]+::[^:]+$/, "", name) { if (!number[name]) number[name] = ++count; variant[NR] = number[name] }
+    cases=$(protocol_cases | paste -sd'|' -) awk -v seed="$choice" '
+        # Each suite has one test `report`, beside its tests `promise::case`.
+        { line[NR] = $0 }
+        sub(/::report$/, "", $2) && !number[$2] { number[$2] = ++count }
         END { for (i = 1; i <= NR; i++) {
             $0 = line[i]
-            if (variant[i] && / suite::/ && (variant[i] + seed) % 2 == /^lock-fred/) continue
-            if (!variant[i] || variant[i] == seed % count + 1 || $0 ~ ENVIRON["cases"]) print
+            variant = sub(/::[^:]+::[^:]+$/, "", $2) ? number[$2] : 0
+            if (variant && / suite::/ && (variant + int(seed / count)) % 2 == ($1 ~ /fred/)) continue
+            if (!variant || variant == seed % count + 1 || line[i] ~ ENVIRON["cases"]) print line[i]
         } }'
 }
 
@@ -82,12 +87,16 @@ batches() {
 
 of_batches() { matching '/it |^tools' | matching -e "$(protocol_cases)" -e 'proxied::soak|with_both_clients'; }
 
-# other_client NAME: the tests of a client that the gate only lints. All of them share one build.
+# One build for the clients that the gate only lints.
+with_all_clients() { scripts/test --all --package={fencelock,lock-{cli,kubernetes,mongodb,object-store,postgres},released,tools} "$@"; }
+
+# other_client NAME: the tests of one of them.
 other_client() {
     export client=$1 FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60}
-    selecting of_client scripts/test --all --tests --test={gate,full} --without=manual:: \
-        --package={fencelock,lock-{cli,kubernetes,mongodb,object-store,postgres},released,tools}
+    selecting of_client with_all_clients --tests --test={gate,full} --without=manual::
 }
+
+other_doctests() { with_all_clients --doc; }
 
 # The targets `full` of the slow stores have their whole suite, of which `it` has a part.
 of_client() {
@@ -95,7 +104,7 @@ of_client() {
         kubernetes) matching 'kubernetes|stored::leases|^lock-cli/it records::' ;;
         buckets) matching 'object.store|buckets|stored::objects' ;;
         mongodb) matching mongodb ;;
-        sqlx) matching 'sqlx|bank' ;;
+        sqlx) matching 'sqlx|bank|^lock-postgres/gate .*serializable_default' ;;
         facade) matching '^(fencelock|lock-cli)/fencelock |^released/released |^fencelock/it connect::' ;;
     esac | matching -v '^lock-(kubernetes|object-store)/it conformance::'
 }
@@ -131,7 +140,7 @@ at_full_size() { scripts/test --gate --long --test it --only=fencelock,lock-redi
 # Minutes of random faults, on the store that the seed chooses.
 soaks() {
     local stores=(lock-{redis,fred,postgres,etcd,files})
-    scripts/test --gate --long --test it --only="${stores[10#${FENCELOCK_SEED: -9} % 5]}" -- \
+    scripts/test --gate --long --test it --only="${stores[choice % 5]}" -- \
         give_no_overlap_and_leave_nothing_behind proxied::soak twelve_processes
 }
 
@@ -143,6 +152,7 @@ many_locks() { at_full_size many_locks_are_held_at_once; }
 long() {
     at_full_size do_not_overlap the_shortest_ttls a_hundred_waiters dead_waiters_delay while_its_holder_computes \
         answers_of_the_model locks_outlast outlasts_refused_logins suite::scale proxied::network election::
+    scripts/test --gate --long --only=lock-postgres --test gate stalls::
 }
 
 # Users do not get our Cargo.lock. This tests the stores that have a client library with the newest

@@ -160,3 +160,11 @@ fn the_second_run_of_an_inconclusive_test_is_final() {
     let panics = format!("thread 'task' panicked at a.rs:1:1:\ntwo holders\n{STALL}");
     assert!(to_repeat(&failure(&panics)).is_empty());
 }
+
+#[test]
+fn a_program_that_exits_before_its_result_counts_as_failed() {
+    let log = "test result: ok. 2 passed; 0 failed; 0 ignored\n== a/it\n-- a/it took 1 s\n";
+    let (lines, is_ok) = summary(log, false);
+    assert_eq!(lines[0], "FAILED: a/it ended without a result");
+    assert!(!is_ok);
+}
