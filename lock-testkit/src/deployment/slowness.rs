@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::Servers;
 use super::steps::*;
 use crate::cases::steps::{SECOND, eventually_within, hold, scaled, with_all};
-use crate::skip::not_applicable;
+use crate::skip::skip;
 use crate::tcp_proxy::{LateCopy, TcpProxy};
 
 /// How long each operation takes.
@@ -85,7 +85,7 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
             );
         }
     }
-    not_applicable("the client has repeated its attempt");
+    skip("the client has repeated its attempt");
 }
 
 /// A proxy closes all connections. For 7 s it accepts new ones and does not answer, as in a
