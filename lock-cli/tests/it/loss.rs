@@ -138,13 +138,24 @@ fn a_store_that_is_killed_ends_the_command_and_soon_the_tool() {
     assert!(took < 4000, "it waited {took} ms for a store that is gone");
 }
 
+/// SIGKILL follows SIGTERM after a second, so a stalled machine can keep the trap from running.
 #[test]
 fn a_lock_that_another_client_took_ends_the_command_at_the_next_renewal() {
     let stage = Stage::new();
-    let tool = Tool::start(stage.run("--ttl 9s --grace 4s", POLITE));
-    stage.read("pid");
+    let script = "trap 'echo asked; exit 0' TERM; echo $$ > pid; while :; do sleep 0.02; done";
+    let tool = Tool::start(stage.run("--ttl 20s", script));
+    let command = stage.pid("pid");
     stage.server.cli(&["SET", "k", "other-client"]);
-    let output = tool.output();
+    let until_the_end = || {
+        // The loss comes while the tool forwards a signal, and not while it waits for the loss.
+        eventually("the command ends", || {
+            (0..2000).for_each(|_| tool.signal(Signal::WINCH));
+            !is_alive(command)
+        });
+        tool.output()
+    };
+    let ping = || drop(stage.server.cli(&["PING"]));
+    let (output, stall) = stall::measure_blocking(until_the_end, ping);
     assert_eq!(output.status.code(), Some(79), "{output:?}");
     let said = String::from_utf8(output.stderr).unwrap();
     assert!(
@@ -153,8 +164,10 @@ fn a_lock_that_another_client_took_ends_the_command_at_the_next_renewal() {
     );
     let reason = "lost the lock: the store's entry belongs to another owner;";
     assert!(said.contains(reason), "{said}");
-    assert_eq!(stage.read("asked"), "asked");
     assert_eq!(stage.server.cli(&["GET", "k"]).text(), "other-client");
+    if output.stdout != b"asked\n" {
+        stall::fail_unless_stalled(stall, SECOND / 5, "the command got no SIGTERM");
+    }
 }
 
 #[test]

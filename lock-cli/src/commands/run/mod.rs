@@ -191,7 +191,11 @@ async fn hold(
         divide(run.hold.ttl, UPDATES_PER_TTL).clamp(UPDATE_INTERVAL.0, UPDATE_INTERVAL.1);
     let (mut exited_at, mut is_cut_off) = (None, false);
     let outcome = loop {
-        running.set_deadline(deadline(&guard)).await?;
+        // The deadline of a lost lock is now, so the command would get SIGKILL without SIGTERM.
+        let latest = deadline(&guard);
+        if guard.check().is_ok() {
+            running.set_deadline(latest).await?;
+        }
         if let Some(status) = running.exited() {
             // After an exit by itself, a step such as `>(xz)` gets time to finish its output.
             if signals.must_end || status.signal().is_some() || running.has_ended() {
