@@ -132,7 +132,7 @@ processes() {
 simulations() {
     CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --test it --package=lock-{core,record} -- \
         capacity:: clocks:: property:: simulation::
-    scripts/test --gate --long --only=fencelock --test it -- once::{repeat,years}
+    scripts/test --gate --long --only=fencelock --test it -- once::{repeat,windows,years}
 }
 
 at_full_size() { scripts/test --gate --long --test it --only=fencelock,lock-redis,lock-postgres,lock-etcd,lock-files -- "$@"; }

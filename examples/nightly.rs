@@ -1,21 +1,34 @@
 //! Runs a job once a night, on one of several machines: `cargo run --example nightly`.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use fencelock::{LockError, Locks, Per};
+use fencelock::{JobHandle, LockError, Locks, Per};
+use tokio::sync::Mutex;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// For a service: runs `job` at 03:00 each night until `stop`, or at once if that time has passed
-/// and today's run is missing.
-pub async fn every_night<E: std::fmt::Display>(
-    locks: &Locks,
-    stop: impl Future,
-    mut job: impl AsyncFnMut() -> Result<(), E>,
-) -> Result<(), LockError> {
-    let nightly = locks.lock("nightly").once_per(Per::Day);
-    let nightly = nightly.with_offset(HOUR.saturating_mul(3));
-    nightly.repeat(stop, async |_guard| job().await).await
+/// The state of a service.
+#[derive(Debug, Default)]
+pub struct App {
+    /// The days of the backups.
+    pub backups: Mutex<Vec<String>>,
+}
+
+impl App {
+    async fn backup(&self, day: &str) -> std::io::Result<()> {
+        self.backups.lock().await.push(day.to_owned());
+        Ok(())
+    }
+}
+
+/// For a service: starts the backup at 03:00 each night, and not after 05:00.
+pub fn every_night(locks: &Locks, app: Arc<App>) -> JobHandle {
+    locks
+        .lock("nightly")
+        .once_per(Per::Day)
+        .with_offset(HOUR.saturating_mul(3))
+        .with_latest_start(HOUR.saturating_mul(5))
+        .spawn(async move |guard| app.backup(guard.period().name()).await)
 }
 
 /// For a program that cron starts on every machine: runs `job` unless it has succeeded today.

@@ -7,7 +7,7 @@ use std::{env, error::Error, time::Duration};
 
 use axum::extract::{Path, State};
 use axum::{Router, http::StatusCode, routing::post};
-use fencelock::{FencingToken, FileBackend, LockError, Locks, Per, Term};
+use fencelock::{FencingToken, FileBackend, JobHandle, LockError, Locks, Per, Term};
 use tokio::{net::TcpListener, signal, sync::watch};
 
 /// Becomes `true` when the service should stop.
@@ -38,14 +38,17 @@ pub async fn run(locks: Locks) -> Result<(), Box<dyn Error>> {
         stop_signal().await;
         sender.send(true)
     });
+    let daily = locks.lock("report").once_per(Per::Day).with_name("report");
+    let job = daily.spawn(async |guard| send_report(guard.period().name()).await);
     // Each part returns after the signal. An error in one of them ends the other two.
     let result = tokio::try_join!(
         serve(&locks, stop.clone()),
         lead(&locks, stop.clone()),
-        report(&locks, stop.clone()),
+        supervise(&job, stop.clone()),
     );
 
-    locks.drain(Duration::from_secs(20)).await; // waits for the work of `guard.spawn`
+    job.stop(); // also after an error
+    locks.drain(Duration::from_secs(20)).await; // waits for the payments and a running report
     locks.shutdown().await; // releases every lock that is still held
     result?;
     Ok(())
@@ -96,14 +99,12 @@ async fn lead(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A repeated job.
-async fn report(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
-    let daily = locks.lock("report").once_per(Per::Day);
-    daily
-        .repeat(stopped(stop), async |guard| {
-            send_report(guard.period().name()).await
-        })
-        .await?;
+/// Stops the job at the signal. A job ends by itself only if it can never run.
+async fn supervise(job: &JobHandle, stop: Stop) -> Result<(), Box<dyn Error>> {
+    tokio::select! {
+        result = job.ended() => println!("the job has ended: {:?}", result?),
+        () = stopped(stop) => job.stop(),
+    }
     Ok(())
 }
 

@@ -80,10 +80,10 @@ pub use lock_core::*;
 #[doc(inline)]
 pub use lock_core::{
     AnyLock, AnyLockGuard, BackendError, Candidate, CandidateObserver, CheckStatement,
-    DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, Leader, LeaderWatch,
-    LocalHandoff, Lock, LockError, LockGuard, LockName, LockOptions, LockSet, LockSetGuard, Locks,
-    LossHandle, LossReason, Quorum, Released, RenewalPolicy, RetryPolicy, Term, Ticket,
-    process_label, with_lock,
+    CurrentLeader, DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, Leader,
+    LeaderWatch, LocalHandoff, Lock, LockError, LockGuard, LockName, LockOptions, LockSet,
+    LockSetGuard, Locks, LossHandle, LossReason, Quorum, Released, RenewalPolicy, RetryPolicy,
+    Term, Ticket, process_label, with_lock,
 };
 
 pub mod backend;
@@ -163,8 +163,8 @@ pub use lock_core::blocking;
 #[cfg(feature = "calendar")]
 #[doc(inline)]
 pub use lock_core::{
-    JobEvent, JobFailure, JobHistory, JobOutcome, JobRun, JobState, OncePer, Per, Period,
-    PeriodGuard,
+    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobState, OncePer,
+    Per, Period, PeriodGuard,
 };
 
 // Inlining the module would bring back the hidden pages of mockall, which have dead links.

@@ -39,7 +39,7 @@ spec:
       labels: {app: shop}
     spec:
       serviceAccountName: shop
-      # 15 s for open requests and a running report, 20 s for `drain`, and 10 s for a silent store.
+      # 15 s for open requests, 20 s for `drain`, and 10 s for a silent store.
       terminationGracePeriodSeconds: 45
       containers:
         - name: shop

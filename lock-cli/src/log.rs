@@ -18,9 +18,9 @@ use tracing::{Event, Level, Metadata, Subscriber, span};
 /// How many lines wait for the reader. Further ones are lost.
 const MAX_WAITING: usize = 1000;
 
-/// The fields of the library's warnings about a lost lock and an overdue job. The command reports
-/// both in its own words.
-const REPORTED_FIELDS: [&str; 2] = ["held", "running"];
+/// The fields of the library's warnings about a lost lock, an overdue job and a time zone. The
+/// command reports these in its own words.
+const REPORTED_FIELDS: [&str; 3] = ["held", "running", "zone"];
 
 /// The queue of the thread, once there was a line.
 static QUEUE: OnceLock<SyncSender<Item>> = OnceLock::new();

@@ -100,6 +100,7 @@ fn start(Arguments { task, verbose }: Arguments) -> Result<u8, Failure> {
                 "fencelock run and lead need process groups and signals, which only Unix has",
             )),
             Task::Status(status) => inspect::status(&status).await,
+            Task::Candidates(args) => inspect::candidates(&args).await,
             Task::Watch(watch) => watch::watch(&watch).await,
             Task::List(list) => inspect::list(&list).await,
             Task::Jobs(args) => jobs::jobs(&args).await,

@@ -108,17 +108,18 @@ pub use types::{fencing, name};
 pub use api::any::{AnyLock, AnyLockGuard};
 pub use api::candidate::{Candidate, CandidateObserver};
 pub use api::check_statement::CheckStatement;
-pub use api::election::{Election, Leader, LeaderWatch, Term};
+pub use api::election::{Election, Term};
 pub use api::global::with_lock;
 pub use api::guard::LockGuard;
+pub use api::leader::{CurrentLeader, Leader, LeaderWatch};
 pub use api::lock::{DistributedLock, Lock};
 pub use api::lock_set::{LockSet, LockSetGuard};
 pub use api::locks::Locks;
 pub use api::loss_handle::LossHandle;
 #[cfg(feature = "calendar")]
 pub use api::once::{
-    JobEvent, JobFailure, JobHistory, JobOutcome, JobRun, JobState, OncePer, Per, Period,
-    PeriodGuard,
+    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobState, OncePer,
+    Per, Period, PeriodGuard,
 };
 pub use api::ticket::Ticket;
 #[doc(inline)]

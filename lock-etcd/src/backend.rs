@@ -105,6 +105,10 @@ impl LockBackend for EtcdBackend {
         self.store.inspect(key).await
     }
 
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.details(key).await
+    }
+
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
             .with_fencing(true)

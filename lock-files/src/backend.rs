@@ -121,6 +121,10 @@ impl LockBackend for FileBackend {
         self.client.change(key, IfMissing::OnlyRead, step).await
     }
 
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.details(key).await
+    }
+
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
             .with_fencing(true)

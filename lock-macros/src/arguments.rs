@@ -15,7 +15,7 @@ use crate::template::Template;
 const TTL_BOUNDS: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_secs(24 * 60 * 60));
 
-const OPTIONS: &str = "ttl, wait, renew, shared, at_most, every, once_per, any_result, metric_label, on_busy, locks, guard or crate";
+const OPTIONS: &str = "ttl, wait, renew, shared, permits, every, once_per, any_result, metric_label, on_busy, locks, guard or crate";
 
 pub(crate) struct Arguments {
     /// One for each lock.
@@ -88,7 +88,7 @@ impl Parse for Arguments {
         }
         let limit = seen
             .iter()
-            .find(|option| *option == "at_most" || *option == "every");
+            .find(|option| *option == "permits" || *option == "at_most" || *option == "every");
         if let Some(limit) = limit.filter(|_| arguments.shared) {
             return Err(Error::new(
                 limit.span(),
@@ -108,7 +108,7 @@ impl Arguments {
             let alone = |it: &Ident| Err(Error::new(it.span(), format!("`{it}` needs `once_per`")));
             return find(&["any_result", "metric_label"]).map_or(Ok(()), alone);
         };
-        if let Some(other) = find(&["shared", "at_most", "every"]) {
+        if let Some(other) = find(&["shared", "permits", "at_most", "every"]) {
             let message = format!("`{other}` contradicts `once_per`: remove one of them");
             return Err(Error::new(other.span(), message));
         }
@@ -140,8 +140,8 @@ impl Arguments {
                 self.shared = true;
                 return Ok(());
             }
-            "ttl" | "wait" | "renew" | "at_most" | "every" | "once_per" | "on_busy" | "locks"
-            | "metric_label" | "guard" | "crate" => {}
+            "ttl" | "wait" | "renew" | "permits" | "at_most" | "every" | "once_per" | "on_busy"
+            | "locks" | "metric_label" | "guard" | "crate" => {}
             _ => {
                 return Err(Error::new(
                     option.span(),
@@ -169,13 +169,17 @@ impl Arguments {
                 let renew: LitBool = literal(input, ADVICE)?;
                 self.renew = Some(renew.value);
             }
-            "at_most" => {
-                const ADVICE: &str =
-                    "`at_most` must be a whole number above 0, without quotation marks";
-                let number: LitInt = literal(input, ADVICE)?;
+            "permits" | "at_most" if self.at_most.is_some() => {
+                let message = "`permits` and `at_most` are the same option: remove one of them";
+                return Err(Error::new(option.span(), message));
+            }
+            "permits" | "at_most" => {
+                let advice =
+                    format!("`{name}` must be a whole number above 0, without quotation marks");
+                let number: LitInt = literal(input, &advice)?;
                 let at_most = number.base10_parse::<u32>().ok();
                 if at_most.unwrap_or_default() == 0 {
-                    return Err(Error::new(number.span(), ADVICE));
+                    return Err(Error::new(number.span(), advice));
                 }
                 self.at_most = at_most;
             }
@@ -248,7 +252,15 @@ fn per(input: ParseStream<'_>) -> Result<Ident> {
         divide an hour or a day, as \"15m\" and \"6h\" do: for another length, use `every`";
     let text: LitStr = literal(input, ADVICE)?;
     let mut words = ["Minute", "Hour", "Day", "Week", "Month"].into_iter();
-    let word = words.find(|it| it.eq_ignore_ascii_case(&text.value()));
+    let value = text.value().to_ascii_lowercase();
+    let value = match &*value {
+        "hourly" => "hour",
+        "daily" => "day",
+        "weekly" | "1w" => "week",
+        "monthly" => "month",
+        other => other,
+    };
+    let word = words.find(|it| it.eq_ignore_ascii_case(value));
     let length = crate::duration::parse(&text.value()).ok();
     let length = length.filter(|it| it.as_nanos().is_multiple_of(60_000_000_000));
     let variant = match (word, length.map(|it| it.as_secs() / 60)) {
@@ -256,6 +268,7 @@ fn per(input: ParseStream<'_>) -> Result<Ident> {
         (_, Some(1)) => "Minute".to_owned(),
         (_, Some(60)) => "Hour".to_owned(),
         (_, Some(1440)) => "Day".to_owned(),
+        (_, Some(10_080)) => "Week".to_owned(),
         (_, Some(minutes)) if 60_u64.is_multiple_of(minutes) => format!("Minutes{minutes}"),
         (_, Some(minutes)) if minutes.is_multiple_of(60) && 1440_u64.is_multiple_of(minutes) => {
             format!("Hours{}", minutes / 60)

@@ -320,6 +320,10 @@ impl LockBackend for MemoryBackend {
         self.network.call(|| self.store.inspect(key)).await
     }
 
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.details(key).await
+    }
+
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
             .with_fencing(true)

@@ -61,7 +61,8 @@ pub(crate) async fn check(server: &Server) -> Result<Layout, BackendError> {
     if layout == Layout::Missing {
         let error =
             BackendError::permanent(format!("the collection {} does not exist", server.url()));
-        return Err(error.with_advice("run `fencelock init`, or call `create_collection`"));
+        return Err(error
+            .with_advice("run `fencelock init`, or call `create_collection` or `Store::set_up`"));
     }
     Ok(layout)
 }

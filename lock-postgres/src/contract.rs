@@ -7,8 +7,8 @@ use lock_core::backend::Role;
 use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails, Verdict};
 use lock_core::backend::kit::{OPERATOR_TIMEOUT, within};
 use lock_core::{
-    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
-    LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, ForceRelease, Forced,
+    Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
 };
 
 use crate::backend::PostgresBackend;
@@ -46,6 +46,17 @@ impl LockBackend for PostgresBackend {
 
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         self.store.inspect(key).await
+    }
+
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let details = self.details(key).await?;
+        // Only a migrated table has a queue, and several holders.
+        if details.waiters.is_none() {
+            let what = "listing all holders before its table is migrated";
+            let error = BackendError::new(BackendErrorKind::Unsupported, what);
+            return Err(error.with_advice("run `fencelock init`"));
+        }
+        Ok(details)
     }
 
     /// Shared locks, semaphores and the order of waiters need a migrated table. They are always

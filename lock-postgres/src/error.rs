@@ -91,7 +91,10 @@ pub(crate) fn row_is_locked() -> BackendError {
 pub(crate) fn missing_table(message: impl Into<String>) -> BackendError {
     BackendError::permanent(message)
         .with_cause(BackendErrorCause::MissingTable)
-        .with_advice("create it with `fencelock init`, `PostgresBackend::TABLE` or `create_table`")
+        .with_advice(
+            "create it with `fencelock init`, `PostgresBackend::TABLE` or `create_table`, \
+             or let each replica call `Store::set_up` when it starts",
+        )
 }
 
 pub(crate) fn unexpected_answer() -> BackendError {

@@ -416,6 +416,13 @@ macro_rules! public_types {
                 self.0.inspect(key).await
             }
 
+            async fn inspect_all(
+                &self,
+                key: &::lock_core::LockKey,
+            ) -> Result<::lock_core::backend::force::LockDetails, ::lock_core::BackendError> {
+                self.0.details(key).await
+            }
+
             fn capabilities(&self) -> ::lock_core::Capabilities {
                 self.0.capabilities()
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::Role;
+use lock_core::backend::force::LockDetails;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Holder, LockBackend,
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -170,6 +171,10 @@ impl LockBackend for Client {
 
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         self.0.inspect(key).await
+    }
+
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.0.inspect_all(key).await
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -18,6 +18,7 @@ mod bank;
 #[cfg(all(feature = "blocking", feature = "redis", unix))]
 mod blocking;
 mod candidate;
+mod captures;
 #[cfg(all(feature = "redis", unix))]
 #[allow(dead_code, unreachable_pub, reason = "it is a part of `support`")]
 mod client;
@@ -27,6 +28,7 @@ mod connect;
 mod election;
 #[cfg(all(feature = "fred", feature = "redis", unix))]
 mod foreign;
+mod listing;
 mod once;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod quorum;

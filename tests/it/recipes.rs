@@ -8,8 +8,8 @@
 use std::cell::Cell;
 use std::future::pending;
 use std::io;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::extract::{Path, State};
@@ -66,16 +66,12 @@ async fn start_of_next_day() {
 #[tokio::test(start_paused = true)]
 async fn two_services_run_one_job_each_night() {
     start_of_next_day().await;
-    let (store, runs) = (MemoryBackend::new(), AtomicU32::new(0));
-    let service = async || {
-        let job = async || {
-            runs.fetch_add(1, Ordering::Relaxed);
-            Ok::<_, io::Error>(())
-        };
-        nightly::every_night(&Locks::new(store.client()), sleep(SECOND * 3600 * 60), job).await
-    };
-    tokio::try_join!(service(), service()).unwrap();
-    assert_eq!(runs.load(Ordering::Relaxed), 3);
+    let (store, app) = (MemoryBackend::new(), Arc::default());
+    for _ in 0..2 {
+        nightly::every_night(&Locks::new(store.client()), Arc::clone(&app));
+    }
+    sleep(SECOND * 3600 * 60).await;
+    assert_eq!(app.backups.lock().await.len(), 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -146,9 +146,9 @@ async fn the_service_outlasts_an_outage_and_exits_if_the_store_keeps_refusing_it
     assert!(error.to_string().contains("password is wrong"), "{error}");
 }
 
-/// The job waits 5 s for the record of its success, and `shutdown` 5 s for the releases.
+/// `drain` waits 20 s for the record of the job's success, and `shutdown` 5 s for the releases.
 #[tokio::test(start_paused = true)]
-async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_10_s() {
+async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_25_s() {
     if has_run_in_a_child() {
         return;
     }
@@ -166,7 +166,7 @@ async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_10_s() {
         tokio::time::Instant::now()
     });
     result.unwrap();
-    assert_eq!(signalled.elapsed().as_secs(), 10);
+    assert_eq!(signalled.elapsed().as_secs(), 25);
 }
 
 /// Runs the calling test in a process of its own, with a free port as its `ADDRESS`. Returns

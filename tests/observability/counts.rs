@@ -131,3 +131,16 @@ fn a_hand_off_has_a_count_of_its_own() {
     assert_eq!(released, BTreeMap::from(expected));
     assert_eq!(backend.calls_of(Op::Release).len(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_exporter_of_the_guide_sees_the_metrics() {
+    let _alone = crate::ONE_AT_A_TIME.lock().await;
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let _metrics = metrics::set_default_local_recorder(&recorder);
+    crate::life(&lock_testkit::Scripted::honest()).await;
+    let page = recorder.handle().render();
+    assert!(
+        page.contains("fencelock_acquisitions_total{outcome=\"acquired\"} 2"),
+        "{page}"
+    );
+}

@@ -1,7 +1,10 @@
 //! The metrics of a job with a label.
 
-use fencelock::{BackendError, LockError, Locks, MemoryBackend, Per, Period, locked};
+use fencelock::{
+    BackendError, LockBackend, LockError, Locks, MemoryBackend, OncePer, Per, Period, locked,
+};
 use metrics_util::debugging::DebuggingRecorder;
+use tokio::time::sleep;
 
 use crate::{Log, ONE_AT_A_TIME, TTL};
 
@@ -19,7 +22,7 @@ async fn each_call_has_an_outcome_and_other_series_keep_their_labels() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let (locks, recorder) = (Locks::new(MemoryBackend::new()), DebuggingRecorder::new());
     let _metrics = metrics::set_default_local_recorder(&recorder);
-    tokio::time::sleep(Period::now(Per::Month).unwrap().remaining() + TTL).await;
+    sleep(Period::now(Per::Month).unwrap().remaining() + TTL).await;
     let job = locks
         .lock("secret")
         .once_per(Per::Month)
@@ -69,9 +72,7 @@ async fn the_errors_of_a_repeated_job_reach_the_log_and_the_metrics() {
         Err::<(), _>("disk full")
     };
     let job = job.with_metric_label("report");
-    job.repeat(tokio::time::sleep(10 * TTL), body)
-        .await
-        .unwrap();
+    job.repeat(sleep(10 * TTL), body).await.unwrap();
     let text = log.text();
     for event in [
         "a job has failed job=\"report\"",
@@ -89,4 +90,107 @@ async fn the_errors_of_a_repeated_job_reach_the_log_and_the_metrics() {
         runs.contains("\"failed\"") && runs.contains("\"backend\""),
         "{runs}"
     );
+}
+
+/// The log of `test`, which starts at the beginning of an hour.
+async fn log_of(test: impl Future) -> String {
+    let (_alone, log) = (ONE_AT_A_TIME.lock().await, Log::default());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    sleep(Period::now(Per::Hour).unwrap().remaining()).await;
+    test.await;
+    assert!(!log.text().contains("secret"), "{}", log.text());
+    log.text()
+}
+
+fn hourly(backend: impl LockBackend) -> OncePer {
+    let job = Locks::new(backend).lock("secret").once_per(Per::Hour);
+    job.with_name(String::from("report"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_has_the_name_of_its_job_and_its_causes() {
+    let text = log_of(async {
+        let error = || anyhow::anyhow!("no such table").context("db error");
+        let job = hourly(MemoryBackend::new());
+        job.spawn(async move |_| Err::<(), _>(error()));
+        job.with_offset(1000 * TTL).spawn(async |_| anyhow::Ok(()));
+        sleep(TTL).await;
+    })
+    .await;
+    for event in [
+        "a job has failed job=\"report\"",
+        "error=\"db error: no such table\"",
+        "a job cannot run job=\"report\" reason=\"invalid offset",
+    ] {
+        assert!(text.contains(event), "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_logs_the_period_of_a_holder_that_dies_after_its_end() {
+    for dies in [true, false] {
+        let text = log_of(async {
+            let store = MemoryBackend::new();
+            let guard = hourly(store.clone()).acquire().await.unwrap().unwrap();
+            let standby = hourly(store.client())
+                .with_offset(100 * TTL)
+                .spawn(async |_| anyhow::Ok(()));
+            sleep(130 * TTL).await;
+            if dies {
+                store.partition();
+            } else {
+                guard.done().await.unwrap();
+            }
+            sleep(2 * TTL).await;
+            standby.stop();
+        })
+        .await;
+        let events = text.matches("a job gives up a period job=\"report\"");
+        assert_eq!(events.count(), usize::from(dies), "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_misleading_zone_and_a_store_without_timestamps_cause_one_warning_each() {
+    let text = log_of(async {
+        let store = lock_testkit::Scripted::honest();
+        let capabilities = store.capabilities().with_watched_expiry(true);
+        let job = hourly(store.with_capabilities(capabilities)).with_time_zone("UTC+8");
+        for _ in 0..2 {
+            job.with(async |_| anyhow::Ok(())).await.unwrap();
+        }
+    })
+    .await;
+    for warning in ["west of Greenwich", "leave without_stamps out"] {
+        assert_eq!(text.matches(warning).count(), 1, "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_way_to_resign_is_logged() {
+    let text = log_of(async {
+        let election = Locks::new(MemoryBackend::new()).election("secret");
+        election.run(async |_| ()).await.unwrap();
+        let dropped = election.run(async |_| std::future::pending::<()>().await);
+        tokio::time::timeout(TTL, dropped).await.unwrap_err();
+        let mut candidate = election.spawn();
+        candidate.next_term().await.unwrap();
+        candidate.stop().await.unwrap();
+        sleep(TTL).await;
+    })
+    .await;
+    assert_eq!(text.matches("no longer leads").count(), 3, "{text}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_period_that_a_long_run_has_covered_is_logged() {
+    let text = log_of(async {
+        hourly(MemoryBackend::new()).spawn(async |_| {
+            sleep(250 * TTL).await;
+            anyhow::Ok(())
+        });
+        sleep(501 * TTL).await;
+    })
+    .await;
+    assert!(text.contains("a job gives up a period"), "{text}");
 }

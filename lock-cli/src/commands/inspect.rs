@@ -1,15 +1,17 @@
-//! The subcommands `status` and `list`.
+//! The subcommands `status`, `list` and `candidates`.
 
 use std::io::{self, Write as _};
 
+use fencelock::backend::kit::Quoted;
 use fencelock::{BackendErrorKind, Holder, LockKey};
+use serde_json::json;
 
 use crate::commands::job::Job;
 use crate::commands::report::{Report, as_json};
 use crate::commands::table;
 use crate::failure::Failure;
 use crate::log::print_error;
-use crate::options::args::{List, Status};
+use crate::options::args::{Candidates, List, Status};
 use crate::store::local;
 use crate::store::{Connecting, Store, connect_to_one, open};
 
@@ -61,6 +63,27 @@ async fn status_of_all(status: &Status) -> Result<u8, Failure> {
     } else {
         0
     })
+}
+
+/// Prints the candidates of an election, one on each line.
+pub(crate) async fn candidates(args: &Candidates) -> Result<u8, Failure> {
+    let store = Store::connect(&args.lock.store).await?;
+    local::name_directory(&args.lock.store)?;
+    let election = store.locks.election(&args.lock.key);
+    let labels = election.candidates().await?;
+    let leader = election.leader().await?.and_then(|it| it.label);
+    let lines = labels
+        .iter()
+        .map(|label| match leader.as_ref() == Some(label) {
+            leads if args.json => format!("{}\n", json!({"label": label, "leads": leads})),
+            true => format!("{}  leader\n", Quoted(label)),
+            false => format!("{}  standby\n", Quoted(label)),
+        });
+    print_lines(&lines.collect::<String>())?;
+    if labels.is_empty() {
+        print_error(&"no candidate is listed: start each one with `fencelock lead --listed`");
+    }
+    Ok(0)
 }
 
 /// Prints the locks that are held, one on each line.
@@ -137,8 +160,22 @@ pub(super) fn print_lines(text: &str) -> Result<bool, Failure> {
 /// Prints to standard output and flushes it, because a program may be reading.
 fn print(text: &str) -> io::Result<()> {
     let mut output = io::stdout().lock();
-    output.write_all(text.as_bytes())?;
+    output.write_all(escaped(text).as_bytes())?;
     output.flush()
+}
+
+/// JSON allows control and direction characters beyond ASCII, with which a label could control a
+/// terminal. This escapes the same ones as [`Quoted`], in JSON's notation.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character > '~' && Quoted(&character.to_string()).to_string().contains('\\') {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 fn cannot_print(error: &io::Error) -> Failure {

@@ -3,7 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use fencelock::backend::kit::{OPERATOR_TIMEOUT, Quoted};
-use fencelock::{JobEvent, JobFailure, JobHistory, JobOutcome, LockKey, MAX_TTL, Store};
+use fencelock::{
+    DistributedLock, JobEvent, JobFailure, JobHistory, JobOutcome, LockKey, MAX_TTL, Store,
+};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -51,6 +53,7 @@ pub(crate) async fn jobs(args: &Jobs) -> Result<u8, Failure> {
     let store = open(&args.store, Connecting::ToLook).await?;
     local::name_directory(&args.store)?;
     let keys = match &named {
+        Some(key) if args.forget => return forget(&store, key).await,
         Some(key) => vec![key.clone()],
         None => list(&store, prefix).await?,
     };
@@ -79,6 +82,25 @@ pub(crate) async fn jobs(args: &Jobs) -> Result<u8, Failure> {
     Ok(if is_overdue { exit::OVERDUE } else { 0 })
 }
 
+async fn forget(store: &Store, key: &LockKey) -> Result<u8, Failure> {
+    let lock = lock_of(store, key);
+    print_lines(&if lock.forget_job_history().await? {
+        format!("deleted the history of the job {key}\n")
+    } else {
+        format!("the job {key} has no history\n")
+    })?;
+    if !lock.job_runs().await?.is_empty() {
+        print_error(&"the job stays listed until the end of the period after its last run");
+    }
+    Ok(0)
+}
+
+fn lock_of(store: &Store, key: &LockKey) -> DistributedLock {
+    let lock = store.locks().with_prefix(key.prefix()).lock(key.name());
+    // The ttl only has to allow this timeout, because nothing is locked.
+    lock.with_ttl(MAX_TTL).with_op_timeout(OPERATOR_TIMEOUT)
+}
+
 async fn list(store: &Store, prefix: &str) -> Result<Vec<LockKey>, Failure> {
     let at_most = MAX_LISTED.saturating_add(1);
     let keys = keys_of_majority(store, |member| {
@@ -96,15 +118,10 @@ async fn list(store: &Store, prefix: &str) -> Result<Vec<LockKey>, Failure> {
 
 /// The rows of those `keys` that have a history, in their order.
 async fn read(store: &Store, keys: &[LockKey]) -> Result<Vec<Row>, Failure> {
-    // The ttl only has to allow this timeout, because nothing is locked.
-    let locks = store
-        .locks()
-        .with_ttl(MAX_TTL)
-        .with_op_timeout(OPERATOR_TIMEOUT);
     let mut rows = Vec::new();
     for keys in keys.chunks(AT_ONCE) {
         let read = |(index, key): (usize, &LockKey)| {
-            let lock = locks.clone().with_prefix(key.prefix()).lock(key.name());
+            let lock = lock_of(store, key);
             async move { (index, lock.job_history().await) }
         };
         let histories: JoinSet<_> = keys.iter().enumerate().map(read).collect();
@@ -214,6 +231,7 @@ const fn cause_name(failure: JobFailure) -> &'static str {
         JobFailure::ExitCode(_) => "exit_code",
         JobFailure::Signal(_) => "signal",
         JobFailure::Lost => "lost",
+        JobFailure::HeldTooLong => "held_too_long",
         JobFailure::Panic => "panic",
         JobFailure::Cancelled => "cancelled",
         JobFailure::NoResult => "no_result",

@@ -59,6 +59,8 @@ pub(crate) enum Task {
     /// Leader election: run a command on one machine at a time, and again after a loss
     #[command(after_long_help = help::LEAD)]
     Lead(Lead),
+    /// Print the live candidates of an election that use --listed, and mark the leader
+    Candidates(Candidates),
     /// Print the state of a lock: `free`, or `held` with label, remaining time and fencing token
     #[command(after_long_help = help::STATUS)]
     Status(Status),
@@ -128,6 +130,16 @@ pub(crate) struct Watch {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct Candidates {
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+
+    /// Print a JSON object for each candidate, one on each line
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct List {
     #[command(flatten)]
     pub(crate) store: StoreArgs,
@@ -155,6 +167,10 @@ pub(crate) struct Jobs {
     /// Exit with 1 if a job has not succeeded within this time, such as 26h
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) max_age: Option<Duration>,
+
+    /// Delete the history of a retired job. A period that is done stays done
+    #[arg(long, requires = "key", conflicts_with_all = ["max_age", "json"])]
+    pub(crate) forget: bool,
 
     /// Print a JSON object on each line
     #[arg(long)]

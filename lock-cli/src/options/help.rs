@@ -217,8 +217,10 @@ How it works:
   ended as with `fencelock run`, and starts again when this machine leads again. After SIGINT,
   SIGTERM or SIGQUIT it does not start again.
 
-  Each change is a line on standard error: waiting, leading, lost, and that the store fails or works
-  again. SIGHUP, SIGUSR1 and SIGUSR2 are forwarded to the leader's command, and ignored while
+  Each change is a line on standard error: waiting, leading, lost, resigning, and that the store
+  fails or works again.
+
+  SIGHUP, SIGUSR1 and SIGUSR2 are forwarded to the leader's command, and ignored while
   waiting. So a reload on all machines ends no standby, but closing its terminal does.
 
   When the command exits by itself, fencelock releases the lock and exits with the same code, and
@@ -242,13 +244,14 @@ monthly job. That includes the jobs of programs that use the library. STATE to W
 latest call:
   running               the job holds its lock. If its machine has died, until the ttl ends
   done                  the job has succeeded
-  failed (exit code N)  also with a signal, a lost lock, or the error or panic of a program
+  failed (exit code N)  also with a signal, a lost lock, --hold-at-most, or an error or a panic
   failed (cancelled)    the job was stopped: it has exited with 0 after a signal, or was dropped
   failed (no result)    fencelock was killed, its machine has died, or the store was not reachable
   skipped (busy lock)   the job of another period, or another client, had the lock
 
 With --max-age, the exit code is 1 if a job has no success within that time, or if no job is found.
-A job that has never run is not listed, so give a monitor its --key.";
+A job that has never run is not listed, so give a monitor its --key. For a retired job, use
+--forget.";
 
 pub(crate) const COMPLETIONS: &str = "\
 Examples:

@@ -15,32 +15,14 @@ pub(crate) fn warn(matches: &ArgMatches) {
         let values = task.try_get_raw(id).ok().flatten().into_iter().flatten();
         values.map(|value| value.to_string_lossy())
     };
-    for time in ["every", "wait", "hold_at_most"]
-        .into_iter()
-        .flat_map(values)
-    {
-        if time.contains('M') {
-            log::say(&format_args!(
-                "warning: in {time}, M means months: write m for minutes, or months to say so"
-            ));
-        }
-    }
     let variables = ["CRON_TZ", "TZ"].into_iter().flat_map(std::env::var);
     let mut zones = values("time_zone").chain(variables.map(Into::into));
     if let Some(zone) = values("once_per")
         .next()
         .and(zones.find(|zone| !zone.is_empty()))
-        && let Some(offset) = zone
-            .to_ascii_uppercase()
-            .replace("GMT", "UTC")
-            .strip_prefix("UTC")
-        && offset.starts_with(['+', '-'])
-        && offset.contains(|digit| ('1'..='9').contains(&digit))
+        && let Some(advice) = fencelock::Period::__zone_warning(&zone)
     {
-        log::say(&format_args!(
-            "warning: in the time zone {zone}, + means west of Greenwich and - east, as in POSIX: \
-             write a name such as Asia/Shanghai"
-        ));
+        log::say(&format_args!("warning: in the time zone {zone}, {advice}"));
     }
     for key in ["prefix", "key", "keys"].into_iter().flat_map(values) {
         if key.ends_with(['\r', '\n']) || key.starts_with('\u{feff}') {

@@ -41,6 +41,7 @@ pub(crate) struct Run {
     /// Use the same N for all of them, because the smallest one applies. With --every, N commands
     /// can succeed in that time.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(visible_alias = "permits")]
     pub(crate) at_most: Option<u32>,
 
     /// Succeed once for each minute, hour, day, week or month, or each 15m or 6h
@@ -100,6 +101,10 @@ pub(crate) struct Run {
     /// Whether the command starts again after a loss of the lock.
     #[arg(skip)]
     pub(crate) leads: bool,
+
+    /// The option `--listed` of `lead`.
+    #[arg(skip)]
+    pub(crate) is_listed: bool,
 }
 
 #[derive(Debug, Args)]
@@ -109,11 +114,15 @@ pub(crate) struct Lead {
 
     #[command(flatten)]
     hold: Hold,
+
+    /// Appear in `fencelock candidates`, also as a standby. That costs one more lock
+    #[arg(long)]
+    listed: bool,
 }
 
 /// A leader runs under its lock, for which it waits as long as it takes.
 impl From<Lead> for Run {
-    fn from(Lead { lock, hold }: Lead) -> Self {
+    fn from(Lead { lock, hold, listed }: Lead) -> Self {
         Self {
             keys: vec![lock.key],
             store: lock.store,
@@ -130,6 +139,7 @@ impl From<Lead> for Run {
             busy_code: crate::exit::BUSY,
             done_code: None,
             leads: true,
+            is_listed: listed,
         }
     }
 }
@@ -237,6 +247,26 @@ mod tests {
             let run = parse(&["--ttl", ttl, "--", "true"]).unwrap();
             assert_eq!(run.hold.grace(), Duration::from_secs(grace), "{ttl}");
         }
+    }
+
+    #[test]
+    fn permits_and_periods_have_their_usual_names() {
+        assert_eq!(
+            parse(&["--permits", "5", "--", "true"]).unwrap().at_most,
+            Some(5)
+        );
+        for (text, per) in [
+            ("hourly", Per::Hour),
+            ("daily", Per::Day),
+            ("1w", Per::Week),
+            ("7d", Per::Week),
+        ] {
+            assert_eq!(
+                parse(&["--once-per", text, "--", "true"]).unwrap().once_per,
+                Some(per)
+            );
+        }
+        assert!(parse(&["--once-per", "30d", "--", "true"]).is_err());
     }
 
     #[test]

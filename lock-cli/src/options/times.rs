@@ -9,6 +9,8 @@ use clap::{Arg, Command};
 use fencelock::Per;
 use humantime::DurationError;
 
+use crate::log;
+
 const EXAMPLES: &str =
     "write seconds, such as 90, or numbers with units, such as 10m, 1h30m or 7days";
 
@@ -19,7 +21,13 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
     let unit = if is_number { "s" } else { "" };
-    parse_without_overflow(&format!("{text}{unit}")).map_err(|error| match error {
+    let time = parse_without_overflow(&format!("{text}{unit}"));
+    if time.is_ok() && text.contains('M') {
+        log::say(&format_args!(
+            "warning: in {text}, M means months: write m for minutes, or months to say so"
+        ));
+    }
+    time.map_err(|error| match error {
         DurationError::NumberOverflow => "this time is too long".to_owned(),
         _ => EXAMPLES.to_owned(),
     })

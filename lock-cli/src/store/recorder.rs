@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
+use fencelock::backend::LockDetails;
 use fencelock::backend::Role;
 use fencelock::backend::kit::lock;
 use fencelock::{
@@ -94,6 +95,10 @@ impl LockBackend for Recorder {
 
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         self.backend.inspect(key).await
+    }
+
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.backend.inspect_all(key).await
     }
 
     fn capabilities(&self) -> Capabilities {

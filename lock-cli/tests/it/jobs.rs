@@ -91,6 +91,34 @@ pub(crate) fn assert_ends_are_told_apart(variables: &[(&str, &str)]) {
     }
     assert_eq!(table.lines().count(), 7, "{table}");
     assert_eq!(printed(tool("jobs -p other:", &[])), "no job was found\n");
+
+    assert!(printed(tool("jobs -p shop: -k skipped --forget", &[])).starts_with("deleted"));
+    assert!(jobs().iter().all(|job| job["key"] != "shop:skipped"));
+    // A quorum has no shared locks.
+    if variables
+        .iter()
+        .all(|(_, value)| value.matches("://").count() < 3)
+    {
+        crate::lead::assert_candidates_are_listed(|arguments| tool(arguments, &[]));
+    }
+}
+
+#[test]
+fn the_history_names_the_limit_of_a_hold() {
+    let stage = Stage::new();
+    let options = format!("{} --grace 5s --hold-at-most 7s", daily());
+    assert_eq!(code(stage.run(&options, "exec sleep 1000")), 79);
+    assert!(printed(stage.tool(["jobs"])).contains("failed (held too long)"));
+}
+
+#[test]
+fn json_escapes_control_characters_and_months_cause_a_warning() {
+    let (stage, key) = (Stage::new(), "é\u{9b}\u{202e}");
+    let line = printed(stage.tool(["status", "--json", "-k", key]));
+    assert!(line.contains(r"é\u009b\u202e"), "{line}");
+    assert_eq!(line.parse::<Value>().unwrap()["key"], key);
+    let (_, said) = told(stage.tool(["jobs", "--max-age", "30M"]));
+    assert_eq!(said.matches("M means months").count(), 1, "{said}");
 }
 
 #[test]
@@ -117,6 +145,7 @@ fn ends_are_told_apart_on_a_quorum() {
 fn ends_are_told_apart_on_postgresql() {
     let server = PostgresServer::start();
     server.sql(TABLE);
+    server.sql(include_str!("../../../lock-postgres/src/sql/migration.sql"));
     assert_ends_are_told_apart(&[("LOCK_URL", &server.url())]);
 }
 

@@ -1,6 +1,7 @@
 //! `fencelock lead`, and `fencelock run` with several locks.
 
 use std::fs;
+use std::process::Command;
 
 use lock_testkit::server::{PostgresServer, RedisServer};
 use rustix::process::Signal;
@@ -29,6 +30,27 @@ fn wait_for_term(stage: &Stage, count: usize) {
     assert!(terms.is_sorted_by(|one, next| one < next), "{terms:?}");
 }
 
+/// `tool` gives a command with these arguments, on any store.
+pub(crate) fn assert_candidates_are_listed(tool: impl Fn(&str) -> Command) {
+    let lead = |label| {
+        Tool::start(tool(&format!(
+            "lead -k e --listed --label {label} -- sleep 1000"
+        )))
+    };
+    let list = || printed(tool("candidates -k e"));
+    let _leader = lead("b");
+    eventually("it leads", || list() == "\"b\"  leader\n");
+    let standby = lead("a");
+    eventually("both are listed", || {
+        list() == "\"a\"  standby\n\"b\"  leader\n"
+    });
+    assert!(!printed(tool("list")).contains("candidates"));
+    standby.signal(Signal::TERM);
+    assert_eq!(standby.code(), 143);
+    let json = printed(tool("candidates -k e --json"));
+    assert_eq!(json, "{\"label\":\"b\",\"leads\":true}\n");
+}
+
 #[test]
 fn the_command_starts_again_after_a_loss() {
     let stage = Stage::new();
@@ -51,7 +73,9 @@ fn another_machine_leads_when_the_leader_dies() {
     let next = lead(&stage, "echo $FENCELOCK_TOKEN >> terms; exit 5");
     eventually("it waits", || stage.waiters() == 1);
     first.signal(Signal::KILL);
-    assert_eq!(next.code(), 5);
+    let output = next.output();
+    assert_eq!(output.status.code(), Some(5));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("resigning"));
     wait_for_term(&stage, 2);
     assert!(!stage.is_held(), "it has resigned");
 }

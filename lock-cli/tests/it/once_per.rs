@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use lock_testkit::proxy::{Action, Match, Proxy};
 use rustix::process::Signal;
 
 use crate::common::{Stage, Tool, code, daily, printed, told};
@@ -270,4 +271,25 @@ fn a_forced_release_just_before_the_end_of_a_job_is_reported() {
     job.env("LOCK_PASSWORD_FILE", "");
     let (code, said) = told(job);
     assert!(code == 0 && said.contains("without its lock"), "{said}");
+}
+
+#[test]
+fn a_note_that_is_not_prolonged_is_reported_even_to_cron() {
+    let (stage, runtime) = (Stage::new(), tokio::runtime::Runtime::new().unwrap());
+    let proxy = runtime.block_on(Proxy::start(stage.server.port()));
+    let of_note = Match::renew().key("{k}:fencelock:done1");
+    let _refused = proxy
+        .on(of_note)
+        .always()
+        .action(Action::inject("-LOADING wait\r\n"));
+    let mut command = stage.run(
+        "--once-per month --busy-code 0 --ttl 9s --hold-at-most 12s",
+        "true",
+    );
+    command.env("LOCK_URL", proxy.url());
+    let (code, said) = told(command);
+    assert!(
+        code == 0 && said.contains("may run again after a day"),
+        "{said}"
+    );
 }

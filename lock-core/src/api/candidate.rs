@@ -4,13 +4,15 @@ use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::join;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use crate::api::election::{Election, Term};
 use crate::api::guard::LockGuard;
-use crate::telemetry;
+use crate::api::listing::Listing;
+use crate::telemetry::{self, TermLog};
 use crate::types::error::{LockError, LossReason};
 
 /// A candidate that takes part in an election in the background. Created by [`Election::spawn`].
@@ -68,6 +70,7 @@ struct State {
     guard: Option<LockGuard>,
     /// How many terms have begun. A token can repeat, if a store without a clock loses its data.
     terms: u64,
+    listing: Listing,
     /// How the candidacy has ended. There is no guard from then on.
     end: Option<Result<(), LockError>>,
 }
@@ -80,7 +83,10 @@ struct Campaign(watch::Sender<State>);
 
 impl Candidate {
     pub(super) fn spawn(election: Election) -> Self {
-        let state = watch::Sender::new(State::default());
+        let state = watch::Sender::new(State {
+            listing: Listing::start(&election),
+            ..State::default()
+        });
         let campaign = Campaign(state.clone());
         let task = match Handle::try_current() {
             Ok(runtime) => Some(runtime.spawn(campaign.run(election)).abort_handle()),
@@ -209,9 +215,10 @@ impl Candidate {
     /// # Ok(()) }
     /// ```
     pub async fn stop(&self) -> Result<(), LockError> {
+        let listing = take_listing(&self.state);
         let guard = take_guard(&self.state, Some(Ok(())));
         self.task.abort();
-        release(guard).await;
+        Box::pin(join(release(guard), listing.leave())).await;
         self.state.borrow().end.clone().unwrap_or(Ok(()))
     }
 }
@@ -281,13 +288,15 @@ impl Campaign {
                 // The candidacy was stopped meanwhile.
                 return;
             }
+            let log = TermLog::begin(term.token().into());
             let reason = term.lost().await;
+            drop(log);
             // `resign` takes the guard first, and a panic in `Term::run` leaves it.
             let has_panicked =
                 take_guard(&self.0, None).is_some() && reason == LossReason::Released;
             let lacks_work = has_panicked && self.0.borrow().has_work_loop;
             let pause = pin!(async {
-                election.step_back(term.token(), reason).await;
+                election.step_back(reason).await;
                 while lacks_work && self.0.receiver_count() == 0 {
                     election.pause().await;
                 }
@@ -305,6 +314,7 @@ impl Campaign {
 impl Drop for Campaign {
     fn drop(&mut self) {
         drop(take_guard(&self.0, Some(Ok(()))));
+        drop(take_listing(&self.0));
     }
 }
 
@@ -320,6 +330,12 @@ fn take_guard(
         guard = state.guard.take();
     });
     guard
+}
+
+fn take_listing(state: &watch::Sender<State>) -> Listing {
+    let mut listing = Listing::default();
+    state.send_modify(|state| std::mem::swap(&mut state.listing, &mut listing));
+    listing
 }
 
 async fn release(guard: Option<LockGuard>) {

@@ -4,22 +4,20 @@ use std::ops::AsyncFnOnce;
 use std::panic::resume_unwind;
 use std::time::Duration;
 
+use futures_util::future::join;
+
 use crate::api::body::run_while_held;
 use crate::api::candidate::Candidate;
 use crate::api::guard::LockGuard;
+use crate::api::listing::Listing;
 use crate::api::lock::DistributedLock;
 use crate::api::loss_handle::LossHandle;
-use crate::engine::client::{Refusal, needs_slot};
-use crate::policy::{
-    GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, ResolvedOptions, RetryPolicy,
-};
-use crate::runtime::clock::Moment;
+use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
 use crate::runtime::threads::caught;
 use crate::runtime::timer;
-use crate::telemetry;
+use crate::telemetry::TermLog;
 use crate::types::error::{LockError, LossReason};
 use crate::types::fencing::FencingToken;
-use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
 /// Elects a leader among the processes that use the same name. Created by
@@ -46,6 +44,7 @@ use crate::types::key::LockKey;
 #[derive(Debug, Clone)]
 pub struct Election {
     pub(super) lock: DistributedLock,
+    pub(super) is_listed: bool,
 }
 
 impl Election {
@@ -58,7 +57,10 @@ impl Election {
             // Otherwise a grant reserves more than one token, and others do not know which of them
             // is in use.
             .with_local_handoff(LocalHandoff::never());
-        Self { lock }
+        Self {
+            lock,
+            is_listed: false,
+        }
     }
 
     /// How long a leader that has died blocks the others: 10 ms to 24 h. Default: 30 s.
@@ -76,8 +78,8 @@ impl Election {
         self
     }
 
-    /// The name of this candidate in [`Leader::label`]. Default: the label of the
-    /// [`Locks`](crate::Locks).
+    /// The name of this candidate in [`Leader::label`](crate::Leader::label). Default: the label of
+    /// the [`Locks`](crate::Locks).
     #[must_use]
     pub fn with_label(mut self, label: impl Into<String>) -> Self {
         self.lock = self.lock.with_label(label);
@@ -124,22 +126,23 @@ impl Election {
     where
         F: Clone + AsyncFnOnce(Term) -> T,
     {
+        let listing = Listing::start(self);
         loop {
             let (guard, term) = self.win().await?;
-            let (lead, number) = (lead.clone(), term.token());
+            let (lead, log) = (lead.clone(), TermLog::begin(term.token().into()));
             let ended = guard.run_until_lost(lead(term)).await;
             // After a shutdown there is no next term, so the output counts.
             let is_final = matches!(guard.lease().check(), Ok(_) | Err(LossReason::ShutDown));
             match ended {
                 Ok(output) if is_final => {
                     // If this fails, it is retried in the background.
-                    let _ = guard.release().await;
+                    let _ = Box::pin(join(guard.release(), listing.leave())).await;
                     return Ok(output);
                 }
                 _ => {
                     let reason = guard.lost().await;
-                    drop(guard);
-                    self.step_back(number, reason).await;
+                    drop((guard, log));
+                    self.step_back(reason).await;
                 }
             }
         }
@@ -169,39 +172,15 @@ impl Election {
         self.check()?;
         let guard = self.lock.acquire().await?;
         let term = Term::new(&guard).ok_or_else(|| self.unsupported())?;
-        telemetry::leadership("this candidate leads", term.token().into());
         Ok((guard, term))
     }
 
     /// Lets the others go first after a term that this candidate has ended, or in which it hung. It
     /// would learn before them that the lock is free.
-    pub(super) async fn step_back(&self, term: FencingToken, reason: LossReason) {
+    pub(super) async fn step_back(&self, reason: LossReason) {
         use LossReason::{HeldTooLong, NoProgress, Released};
-        telemetry::leadership("this candidate no longer leads", term.into());
         if matches!(reason, NoProgress | HeldTooLong | Released) {
             self.pause().await;
-        }
-    }
-
-    /// Observes the leader, without being a candidate.
-    ///
-    /// ```
-    /// # use lock_core::{Locks, LockError};
-    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// let mut leader = locks.election("scheduler").watch();
-    /// loop {
-    ///     match leader.changed().await? {
-    ///         Some(leader) => println!("{:?} leads in term {}", leader.label, leader.term),
-    ///         None => println!("there is no leader"),
-    ///     }
-    /// }
-    /// # }
-    /// ```
-    #[must_use]
-    pub fn watch(&self) -> LeaderWatch {
-        LeaderWatch {
-            election: self.clone(),
-            last: None,
         }
     }
 
@@ -210,7 +189,7 @@ impl Election {
         timer::sleep(self.lock.options().recheck().max(MIN_DELAY)).await;
     }
 
-    fn check(&self) -> Result<(), LockError> {
+    pub(super) fn check(&self) -> Result<(), LockError> {
         if self.lock.has_fencing() {
             return Ok(());
         }
@@ -333,104 +312,5 @@ impl Term {
     /// Reports progress: see [`RenewalPolicy::while_progressing`].
     pub fn checkpoint(&self) {
         self.loss.checkpoint();
-    }
-}
-
-/// A leader, as others see it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Leader {
-    /// The label of the leader, if it has one.
-    pub label: Option<String>,
-    /// The number of its term: see [`Term::token`].
-    pub term: FencingToken,
-}
-
-impl Leader {
-    /// Returns `None` for a holder without a token, which is no candidate.
-    fn new(holder: Holder) -> Option<Self> {
-        Some(Self {
-            label: holder.label,
-            term: holder.fencing?,
-        })
-    }
-}
-
-/// Observes the leader of an election. Created by [`Election::watch`].
-///
-/// ```
-/// # use lock_core::{LockError, Locks};
-/// # async fn doc(locks: Locks) -> Result<(), LockError> {
-/// let mut watch = locks.election("scheduler").watch();
-/// if let Some(leader) = watch.changed().await? {
-///     println!("{:?} leads in term {}", leader.label, leader.term);
-/// }
-/// # Ok(()) }
-/// ```
-#[derive(Debug, Clone)]
-pub struct LeaderWatch {
-    election: Election,
-    /// What the last call returned, if there was one.
-    last: Option<Option<Leader>>,
-}
-
-impl LeaderWatch {
-    /// Waits until there is another leader, a new term, or no leader any more. The first call
-    /// returns the present state at once.
-    ///
-    /// It asks the store every second, unless [`with_recheck`](crate::LockOptions::with_recheck)
-    /// says otherwise, so it can miss a short term. A leader that has died counts until its ttl
-    /// ends. While the store does not answer, the call waits.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Election::run`].
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect: the next call returns the change.
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// let mut watch = locks.election("scheduler").watch();
-    /// while watch.changed().await?.is_none() {
-    ///     println!("waiting for a leader");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn changed(&mut self) -> Result<Option<Leader>, LockError> {
-        self.election.check()?;
-        let lock = &self.election.lock;
-        let mut outage = lock.store().outages.retrying();
-        let mut refusal = Refusal::default();
-        let (timeouts, mut is_slow) = (ResolvedOptions::new(lock.options())?.timeouts(), false);
-        loop {
-            let (start, mut slot) = (Moment::now(), None);
-            if is_slow {
-                slot = lock.store().slot(timeouts).await;
-            }
-            let answer = lock.inspect(true, slot).await;
-            is_slow = needs_slot(start.elapsed(), timeouts);
-            match answer {
-                Ok(holder) => {
-                    refusal = Refusal::default();
-                    outage.answered();
-                    let leader = holder.and_then(Leader::new);
-                    if self.last.as_ref() != Some(&leader) {
-                        self.last = Some(leader.clone());
-                        return Ok(leader);
-                    }
-                }
-                Err(error) => {
-                    let Some(backoff) = refusal.pause_after(&error, self.last.is_some()) else {
-                        return Err(error);
-                    };
-                    outage.failed(&error);
-                    timer::sleep(backoff).await;
-                }
-            }
-            self.election.pause().await;
-        }
     }
 }

@@ -320,7 +320,8 @@ impl Locks {
     /// 3. The call waits for all requests in flight, at most 5 s. It returns whether all were
     ///    answered. A job with `once_per` that has succeeded is recorded before its lock is
     ///    released. If that fails, or if its body does not reach an await point within 0.5 s, the
-    ///    result is `false`.
+    ///    result is `false`. It is also `false` while the note of an earlier success is still to be
+    ///    written or prolonged.
     ///
     /// To let the work of [`LockGuard::spawn`] finish, call [`drain`](Self::drain) first.
     ///
@@ -352,7 +353,14 @@ impl Locks {
             have_ended
         });
         let is_done = timer::timeout(SHUTDOWN_LIMIT, done).await == Some(true);
-        is_done && !store.has_unrecorded_job.load(Ordering::SeqCst)
+        is_done && !self.__has_unrecorded_job()
+    }
+
+    /// For the command: whether a job has succeeded, and may run again because of its note.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __has_unrecorded_job(&self) -> bool {
+        self.context.store.unrecorded_jobs.load(Ordering::SeqCst) > 0
     }
 
     /// Releases the leases that linger. Then waits until no request is in flight, at most for

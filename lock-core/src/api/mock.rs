@@ -53,6 +53,7 @@ pub use crate::backend::MockLockBackend;
 
 use crate::api::guard::LockGuard;
 use crate::api::locks::Locks;
+use crate::backend::force::LockDetails;
 use crate::backend::{
     AcquireRequest, Attempt, Capabilities, Grant, LockBackend, Ownership, RenewRequest, Role,
     Wakeups,
@@ -121,6 +122,10 @@ impl LockBackend for NoStore {
 
     async fn inspect(&self, _: &LockKey) -> Result<Option<Holder>, BackendError> {
         Ok(None)
+    }
+
+    async fn inspect_all(&self, _: &LockKey) -> Result<LockDetails, BackendError> {
+        Ok(LockDetails::default())
     }
 
     fn capabilities(&self) -> Capabilities {

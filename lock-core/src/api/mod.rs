@@ -13,6 +13,8 @@ pub(crate) mod concurrent;
 pub(crate) mod election;
 pub(crate) mod global;
 pub(crate) mod guard;
+pub(crate) mod leader;
+mod listing;
 pub(crate) mod lock;
 pub(crate) mod lock_set;
 #[doc(hidden)]

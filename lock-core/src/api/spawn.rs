@@ -16,20 +16,20 @@ use crate::types::error::LockError;
 
 /// A closure whose future can move to another thread. Stable Rust cannot require that of an
 /// `AsyncFnOnce`, but each async closure is also an `FnOnce` that returns its future.
-pub trait SendBody<'a, T> {
+pub trait SendBody<'a, T, Guard = LockGuard> {
     type Future: Future<Output = T> + Send;
 
-    fn start(self, guard: &'a LockGuard) -> Self::Future;
+    fn start(self, guard: &'a Guard) -> Self::Future;
 }
 
-impl<'a, T, F, Work> SendBody<'a, T> for F
+impl<'a, T, F, Work, Guard: 'a> SendBody<'a, T, Guard> for F
 where
-    F: FnOnce(&'a LockGuard) -> Work,
+    F: FnOnce(&'a Guard) -> Work,
     Work: Future<Output = T> + Send,
 {
     type Future = Work;
 
-    fn start(self, guard: &'a LockGuard) -> Work {
+    fn start(self, guard: &'a Guard) -> Work {
         self(guard)
     }
 }
@@ -97,6 +97,9 @@ impl LockGuard {
 impl Locks {
     /// Waits until all work of [`LockGuard::spawn`] has ended, at most for `limit`, and returns
     /// whether it has. That is the work under the locks of this `Locks` and of its clones.
+    ///
+    /// It also waits for each running body of `OncePer::spawn` and for its note, but never for an
+    /// idle job. Stop the jobs first, or one of them can begin a run after this call.
     ///
     /// It does not wait for a closure of `run` or `with`, so await the tasks that call those.
     ///

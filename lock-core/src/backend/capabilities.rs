@@ -58,6 +58,9 @@ pub struct Capabilities {
     /// Do not declare it if a call is a request for each entry, or goes to several servers: one
     /// slow request would delay the renewals of all other locks.
     pub merged_renewals: bool,
+    /// An entry ends only for a client that has watched it for its whole ttl, because the store's
+    /// timestamps are not used. A scheduled job then warns that its old notes seem to last.
+    pub watched_expiry: bool,
 }
 
 impl Capabilities {
@@ -80,6 +83,7 @@ impl Capabilities {
             one_machine: false,
             pause: None,
             merged_renewals: false,
+            watched_expiry: false,
         }
     }
 
@@ -185,6 +189,13 @@ impl Capabilities {
     #[must_use]
     pub const fn with_merged_renewals(mut self, merged_renewals: bool) -> Self {
         self.merged_renewals = merged_renewals;
+        self
+    }
+
+    /// Declares whether an entry ends only for a client that has watched it for its whole ttl.
+    #[must_use]
+    pub const fn with_watched_expiry(mut self, watched_expiry: bool) -> Self {
+        self.watched_expiry = watched_expiry;
         self
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 pub use self::capabilities::Capabilities;
+use self::force::LockDetails;
 pub use self::messages::{
     AcquireRequest, Attempt, Busy, Grant, Ownership, Place, Renew, RenewRequest, UNLIMITED,
 };
@@ -205,6 +206,15 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     /// `lifecycle::an_inspection_returns_the_holder_and_changes_nothing`,
     /// `expiry::every_entry_has_an_end`
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
+
+    /// Returns each holder of `key`, for [`Election::candidates`](crate::Election::candidates).
+    /// Reads only. The default fails as [`Unsupported`](BackendErrorKind::Unsupported). A store
+    /// that implements [`details`](force::ForceRelease::details) returns that answer.
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let _ = key;
+        let what = "listing all holders of a lock";
+        Err(BackendError::new(BackendErrorKind::Unsupported, what))
+    }
 
     /// The capabilities of this store. They never change.
     /// `lifecycle::capabilities_never_change_and_match_the_behaviour`

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use crate::backend::force::LockDetails;
 use crate::backend::{
     AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, RenewRequest, Role, Wakeups,
 };
@@ -196,6 +197,22 @@ impl<B: LockBackend> LockBackend for Observed<B> {
         };
         self.observe("inspect", Some(key), 1, self.backend.inspect(key), outcome)
             .await
+    }
+
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        let outcome = |answer: &Result<LockDetails, BackendError>| match answer {
+            Ok(details) if details.holders.is_empty() => "free",
+            Ok(_) => "held",
+            Err(error) => error_outcome(error),
+        };
+        self.observe(
+            "inspect",
+            Some(key),
+            1,
+            self.backend.inspect_all(key),
+            outcome,
+        )
+        .await
     }
 
     fn capabilities(&self) -> Capabilities {

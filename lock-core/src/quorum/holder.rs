@@ -8,7 +8,7 @@ use super::group::{Group, with_causes};
 use super::requests::Requests;
 use crate::backend::Ownership;
 use crate::types::error::{BackendError, BackendErrorKind};
-use crate::types::holder::Holder;
+use crate::types::holder::{DisputedNotes, Holder};
 use crate::types::key::LockKey;
 
 type Inspections = Requests<Result<Option<Holder>, BackendError>>;
@@ -54,13 +54,18 @@ impl Quorum {
             }
             let left = inspections.time_for_slow_members();
             if inspections.next_within(left).await.is_none() && left.is_zero() {
+                let kind = BackendErrorKind::Transient;
                 // A note about a job is true even if it has reached only this member. Nothing
                 // restores it at the others, so an error would last for as long as the note.
                 if let Some((_, note)) = named(&inspections).next().filter(|_| key.__is_helper()) {
-                    return Ok(Some(note.clone().with_fencing(None)));
+                    if key.is_record() || named(&inspections).all(|(_, it)| it.is_same(note)) {
+                        return Ok(Some(note.clone().with_fencing(None)));
+                    }
+                    let notes = DisputedNotes(named(&inspections).map(|it| it.1.clone()).collect());
+                    let error = with_causes(kind, notes.to_string(), &inspections.errors());
+                    return Err(error.with_source(notes));
                 }
                 let message = "the lock may be held: the stores that have not answered decide";
-                let kind = BackendErrorKind::Transient;
                 return Err(with_causes(kind, message.to_owned(), &inspections.errors()));
             }
         }

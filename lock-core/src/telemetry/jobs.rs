@@ -65,7 +65,7 @@ pub(crate) fn not_started(job: Option<&str>, period: &str, error: &LockError) {
             target: "fencelock",
             job,
             period,
-            reason = super::reason_of(error),
+            reason = reason_of(error),
             "a job could not start"
         );
     });
@@ -81,4 +81,38 @@ pub(crate) fn history_not_written(error: &LockError) {
             "the history of a job was not written"
         );
     });
+}
+
+/// The latest start of `period` has passed, and this process knows of no success.
+pub(crate) fn given_up(job: Option<&str>, period: &str) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", job, period, "a job gives up a period");
+    });
+}
+
+/// A job in the background has ended with an error. Its handle may have been dropped.
+pub(crate) fn cannot_run(job: Option<&str>, error: &LockError) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::error!(target: "fencelock", job, reason = reason_of(error), "a job cannot run");
+    });
+}
+
+/// The name of a time zone does not mean what it seems to.
+pub(crate) fn misleading_zone(zone: &str, advice: &str) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", zone, "in this time zone, {advice}");
+    });
+}
+
+/// The cause of an error, without the key. The advice for a job's own options never has it.
+#[cfg(feature = "tracing")]
+fn reason_of(error: &LockError) -> String {
+    let options = ["once_per", "repeat", "offset", "latest start", "time zone"];
+    match error {
+        LockError::Invalid { what, .. } if options.contains(&what.as_str()) => error.to_string(),
+        _ => super::reason_of(error),
+    }
 }

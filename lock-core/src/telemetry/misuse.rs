@@ -12,6 +12,8 @@ pub(crate) enum Misuse {
     PeriodOfReader = 2,
     /// A forked child uses the locks of its parent.
     Forked = 4,
+    #[cfg(feature = "calendar")]
+    JobWithoutTimestamps = 8,
 }
 
 /// Warns once of each mistake.
@@ -32,6 +34,11 @@ impl MisuseLog {
             Misuse::PeriodOfReader => {
                 "shared().keep_for(..) keeps only writers out, and other readers repeat the work; \
                  leave shared() out, or use permits(..)"
+            }
+            #[cfg(feature = "calendar")]
+            Misuse::JobWithoutTimestamps => {
+                "with without_stamps, a new process does not see that the old notes of a job have \
+                 ended, so once_per fails after six periods; leave without_stamps out"
             }
             Misuse::Forked => {
                 "these locks were created before a fork, and may report the locks of the parent as \

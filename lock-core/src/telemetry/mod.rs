@@ -294,11 +294,34 @@ pub(crate) fn wakeups_work_again() {
     });
 }
 
-/// A candidate has become the leader, or is no longer.
-pub(crate) fn leadership(change: &'static str, term: u64) {
+/// Logs the beginning of a term, and its end when it is dropped.
+pub(crate) struct TermLog(u64);
+
+impl TermLog {
+    pub(crate) fn begin(term: u64) -> Self {
+        leadership("this candidate leads", term);
+        Self(term)
+    }
+}
+
+impl Drop for TermLog {
+    fn drop(&mut self) {
+        leadership("this candidate no longer leads", self.0);
+    }
+}
+
+fn leadership(change: &'static str, term: u64) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         tracing::info!(target: "fencelock", term, "{change}");
+    });
+}
+
+/// A candidate cannot take its place in the list of candidates.
+pub(crate) fn not_listed(error: &LockError) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(target: "fencelock", reason = reason_of(error), "a candidate is not listed");
     });
 }
 

@@ -31,8 +31,22 @@ pub struct Holder {
     /// [`Owner::id_of`](crate::Owner::id_of).
     pub id: Option<NonZeroU32>,
     /// One word, because clippy warns of each function that returns an error of 128 bytes.
-    blocker: Option<Arc<String>>,
+    stranger: Option<Arc<Stranger>>,
 }
+
+/// A holder that has no grant of this library.
+#[derive(PartialEq, Eq)]
+enum Stranger {
+    Blocker(String),
+    /// The fencing token is that of an earlier grant.
+    OtherLibrary,
+}
+
+/// The source of a quorum's error if its members have different notes under one key. Each of these
+/// notes is true, so a job can still find its own among them.
+#[derive(Debug, thiserror::Error)]
+#[error("the {} notes of a job disagree: the stores that have not answered decide", .0.len())]
+pub(crate) struct DisputedNotes(pub(crate) Vec<Holder>);
 
 impl Holder {
     /// A holder of which nothing is known yet.
@@ -44,7 +58,7 @@ impl Holder {
             fencing: None,
             others: 0,
             id: None,
-            blocker: None,
+            stranger: None,
         }
     }
 
@@ -86,7 +100,7 @@ impl Holder {
     /// Describes what blocks a lock without an entry, as in "a transaction".
     #[must_use]
     pub fn with_blocker(mut self, blocker: impl Into<String>) -> Self {
-        self.blocker = Some(Arc::new(blocker.into()));
+        self.stranger = Some(Arc::new(Stranger::Blocker(blocker.into())));
         self
     }
 
@@ -94,7 +108,26 @@ impl Holder {
     /// transaction that has checked the lock and is still open.
     #[must_use]
     pub fn blocker(&self) -> Option<&str> {
-        self.blocker.as_deref().map(String::as_str)
+        match self.stranger.as_deref()? {
+            Stranger::Blocker(blocker) => Some(blocker),
+            Stranger::OtherLibrary => None,
+        }
+    }
+
+    /// For the stores of this project: says that the token is only the last one of the key, because
+    /// another library has written the entry.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __with_earlier_token(mut self, is_earlier: bool) -> Self {
+        if is_earlier {
+            self.stranger = Some(Arc::new(Stranger::OtherLibrary));
+        }
+        self
+    }
+
+    /// The token, if it is that of this holder's grant.
+    pub(crate) fn own_token(&self) -> Option<FencingToken> {
+        self.fencing.filter(|_| self.stranger.is_none())
     }
 
     /// Whether two stores name the same holder, as far as they tell. An empty answer names none.
@@ -114,7 +147,7 @@ impl fmt::Debug for Holder {
             .field("fencing", &self.fencing)
             .field("others", &self.others)
             .field("id", &self.id)
-            .field("blocker", &self.blocker)
+            .field("blocker", &self.blocker())
             .finish()
     }
 }
@@ -131,7 +164,7 @@ pub(crate) struct HeldBy<'a>(pub(crate) &'a Holder, pub(crate) bool);
 impl fmt::Display for HeldBy<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(holder, in_this_process) = self;
-        if let Some(blocker) = &holder.blocker {
+        if let Some(blocker) = holder.blocker() {
             return write!(f, "held by {blocker}");
         }
         match (holder.label.as_deref().map(Quoted), in_this_process) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use kube::config::Kubeconfig;
-use lock_core::{Locks, Moment};
+use lock_core::{LockError, Locks, Moment, Per};
 use lock_kubernetes::KubernetesBackend;
 use lock_testkit::stall::{fail_unless_stalled, measure_store};
 use lock_testkit::tcp_proxy::TcpProxy;
@@ -53,8 +53,45 @@ async fn win_and_lead(locks: Locks, proxy: &TcpProxy) -> Result<(), String> {
     }
 }
 
+async fn run_jobs(locks: Locks, proxy: &TcpProxy) -> Result<(), String> {
+    static RUNS: AtomicU32 = AtomicU32::new(0);
+    let names = (0..10).map(|number| ("held", number));
+    let held = locks
+        .all(names)
+        .acquire()
+        .await
+        .map_err(|it| it.to_string())?;
+    let start = Moment::now();
+    for number in 0..200 {
+        let job = locks.lock(("job", number)).once_per(Per::Month);
+        job.spawn(async |_| Ok::<_, LockError>(RUNS.fetch_add(1, Ordering::Relaxed)));
+    }
+    while RUNS.load(Ordering::Relaxed) < 200 && start.elapsed().as_secs() < 150 {
+        sleep(ROUND_TRIP).await;
+    }
+    let (runs, took) = (RUNS.load(Ordering::Relaxed), start.elapsed());
+    // The notes and the history follow.
+    sleep(2 * TTL).await;
+    let (opened, is_held) = (proxy.connections(), held.is_held());
+    let state =
+        format!("{runs} jobs ran in {took:.1?}, with {opened} connections; held: {is_held}");
+    println!("{state}");
+    (runs >= 200 && opened < 200 && is_held)
+        .then_some(())
+        .ok_or(state)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn two_hundred_distant_elections_are_won_and_then_need_no_new_connection() {
+    at_a_distance(win_and_lead).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_hundred_distant_jobs_run_beside_held_locks() {
+    at_a_distance(run_jobs).await;
+}
+
+async fn at_a_distance(test: impl AsyncFnOnce(Locks, &TcpProxy) -> Result<(), String>) {
     // The heavy cases of the suite would slow down the shared server.
     let Some(server) = server::is_here().then(|| ApiServer::start("")) else {
         return;
@@ -65,7 +102,7 @@ async fn two_hundred_distant_elections_are_won_and_then_need_no_new_connection()
         let builder = KubernetesBackend::builder(server.url("admin", port, &namespace));
         builder.connect_lazy().unwrap()
     });
-    let run = Box::pin(win_and_lead(Locks::new(distant), &proxy));
+    let run = Box::pin(test(Locks::new(distant), &proxy));
     if let (Err(failure), stall) = measure_store(&near, run).await {
         fail_unless_stalled(stall, TOLERATED_STALL, failure);
     }

@@ -73,6 +73,17 @@ async fn we_wait_for_client_go_and_it_follows_our_release() {
         };
         assert_eq!(holder.label.as_deref(), identity.as_str());
     }
+    let leader = namespace
+        .locks()
+        .election("shared")
+        .leader()
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(
+        (leader.label.as_deref(), leader.term),
+        (identity.as_str(), None)
+    );
 
     drop(scheduler);
     let renewed = namespace.lease("shared")["spec"]["renewTime"].clone();

@@ -204,8 +204,8 @@ async fn at_most_limits_the_calls_that_run_at_the_same_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_at_most_and_every_the_body_runs_so_often_per_period() {
-    #[locked("mail", at_most = 2, wait = "0s", every = "1h", on_busy = "skip", locks = locks)]
+async fn with_permits_and_every_the_body_runs_so_often_per_period() {
+    #[locked("mail", permits = 2, wait = "0s", every = "1h", on_busy = "skip", locks = locks)]
     async fn mail(locks: &Locks) -> Result<Option<()>, LockError> {
         Ok(Some(()))
     }

@@ -197,6 +197,10 @@ impl<S: RecordStore> LockBackend for RecordBackend<S> {
         self.run(key, Purpose::Inspection, step).await
     }
 
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.details(key).await
+    }
+
     fn capabilities(&self) -> Capabilities {
         let of_store = self.store.capabilities();
         Capabilities::new()
@@ -210,6 +214,7 @@ impl<S: RecordStore> LockBackend for RecordBackend<S> {
             .with_any_runtime(of_store.any_runtime)
             .with_one_machine(of_store.one_machine)
             .with_pause(of_store.pause)
+            .with_watched_expiry(self.margin.is_none())
             .with_merged_renewals(of_store.merged_renewals)
     }
 

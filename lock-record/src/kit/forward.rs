@@ -38,6 +38,10 @@ macro_rules! forward_backend {
                     self.0.inspect(key).await
                 }
 
+                async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+                    self.0.inspect_all(key).await
+                }
+
                 fn capabilities(&self) -> Capabilities {
                     self.0.capabilities()
                 }

@@ -131,6 +131,12 @@ impl<N> LockState<N> {
             .with_id(Some(Owner::id_of(entry.owner.expose())))
             .with_remaining(Some(entry.remaining.most))
             .with_fencing(self.tokens.map(|tokens| tokens.last()))
+            .__with_earlier_token(
+                entry
+                    .owner
+                    .label()
+                    .is_some_and(|it| entry.owner == stranger(it)),
+            )
     }
 
     /// How many of the callers with these `limits` the lock has room for, in their order.

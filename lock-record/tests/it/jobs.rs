@@ -57,5 +57,11 @@ async fn without_timestamps_a_job_fails_after_six_periods() {
             matches!(error, Some(LockError::Invalid { .. })),
             "{error:?}"
         );
+        let cause = if has_clock {
+            "without_stamps"
+        } else {
+            "timestamps"
+        };
+        assert!(error.unwrap().to_string().contains(cause));
     }
 }

@@ -23,6 +23,14 @@ pub(crate) enum ScriptReply {
     Unsettled,
 }
 
+/// Whether `owner` is a UUID of version 4 in hex digits, perhaps with a label.
+pub(super) fn is_ours(owner: &[u8]) -> bool {
+    owner.split_at_checked(32).is_some_and(|(uuid, label)| {
+        let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        uuid.iter().all(is_digit) && uuid.get(12) == Some(&b'4') && matches!(label, [] | [b':', ..])
+    })
+}
+
 impl ScriptReply {
     pub(crate) fn parse(reply: &Reply, fence: &str) -> Result<Self, BackendError> {
         if let Some((token, "")) = usual_grant(reply) {
@@ -61,6 +69,9 @@ impl ScriptReply {
                         .with_id((!owner.is_empty()).then(|| Owner::id_of(&owner)))
                         .with_remaining(number(2).map(Duration::from_millis))
                         .with_fencing(last.map(FencingToken::new))
+                        .__with_earlier_token(
+                            last.is_some() && !owner.is_empty() && !is_ours(owner.as_bytes()),
+                        )
                         .with_others(number(4).and_then(|n| n.try_into().ok()).unwrap_or(0)),
                 ))
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::Role;
+use lock_core::backend::force::LockDetails;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, Holder, LockBackend,
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -211,6 +212,10 @@ impl<B: LockBackend> LockBackend for Faulty<B> {
             Reply::Inspect(answer) => answer,
             other => unreachable!("{other:?}"),
         }
+    }
+
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.inner.inspect_all(key).await
     }
 
     fn capabilities(&self) -> Capabilities {

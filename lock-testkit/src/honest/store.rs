@@ -114,6 +114,10 @@ impl LockBackend for HonestStore {
         Ok(self.state().model.inspect(key.as_str()))
     }
 
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.details(key).await
+    }
+
     fn capabilities(&self) -> Capabilities {
         self.state().capabilities
     }

@@ -83,5 +83,5 @@ async fn the_attribute_takes_the_lengths_of_the_library() {
             assert!(period.starts_with(&format!("{per} ")), "{period}");
         })+};
     }
-    check!("1m" "15m" "60m" "120m" "6h" "24h");
+    check!("1m" "15m" "60m" "120m" "6h" "24h" "daily" "1w" "7d");
 }

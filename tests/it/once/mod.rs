@@ -2,9 +2,12 @@
 
 mod calendar;
 mod history;
+mod notes;
 mod periods;
 mod repeat;
 mod shutdown;
+mod spawned;
+mod windows;
 mod years;
 
 use std::future::pending;

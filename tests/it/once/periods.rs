@@ -120,3 +120,23 @@ fn daylight_saving_time_changes_the_number_of_short_periods_and_the_length_of_a_
         assert_eq!(lengths(Per::Hours2)[..3], [8, 4 * (hours - 22), 8]);
     }
 }
+
+#[test]
+#[cfg(unix)]
+fn a_time_zone_stays_known_while_no_file_can_be_opened() {
+    const CHILD: &str = "WITH_FEW_FILES";
+    if std::env::var_os(CHILD).is_none() {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", "ulimit -n 64 && exec \"$0\" --exact \"$1\""]);
+        shell
+            .arg(std::env::current_exe().unwrap())
+            .arg(std::thread::current().name().unwrap());
+        let output = shell.env(CHILD, "1").output().unwrap();
+        return assert!(output.status.success(), "{output:?}");
+    }
+    let day = || name(Per::Day, "2027-01-03T23:10:00Z", "Europe/Berlin");
+    let before = day();
+    let _files = Vec::from_iter(std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()));
+    jiff::tz::db().reset();
+    assert_eq!(day(), before);
+}

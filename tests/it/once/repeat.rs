@@ -9,19 +9,19 @@ use tokio::runtime::Handle;
 
 use super::*;
 
-const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
 
-fn job(locks: &Locks, per: Per) -> OncePer {
+pub(super) fn job(locks: &Locks, per: Per) -> OncePer {
     locks.lock("job").once_per(per).with_time_zone("UTC")
 }
 
 /// Sleeps until `time` after the start of the next period.
-async fn into_next(per: Per, time: Duration) {
+pub(super) async fn into_next(per: Per, time: Duration) {
     sleep(Period::now_in(per, "UTC").unwrap().remaining() + time).await;
 }
 
 /// Repeats `job` for `time`, and returns the seconds from now to each start of its body.
-async fn starts(job: OncePer, time: Duration, fails: bool) -> Vec<u64> {
+pub(super) async fn starts(job: OncePer, time: Duration, fails: bool) -> Vec<u64> {
     let (start, mut starts) = (Moment::now(), Vec::new());
     let body = async |_: &PeriodGuard| {
         starts.push((start.elapsed() + SECOND / 2).as_secs());
@@ -171,6 +171,15 @@ async fn only_a_job_that_can_never_run_returns_an_error() {
     };
     for invalid in [
         job(&locks, Per::Hour).with_offset(HOUR),
+        job(&locks, Per::Day)
+            .with_offset(23 * HOUR)
+            .with_latest_start(HOUR),
+        job(&locks, Per::Day)
+            .with_offset(23 * HOUR)
+            .with_latest_start(37 * HOUR),
+        job(&locks, Per::Day)
+            .with_offset(HOUR)
+            .with_latest_start(26 * HOUR),
         job(&locks, Per::Hour).with_time_zone("Nowhere/Town"),
         locks.lock("job").once_in(Period::now(Per::Day).unwrap()),
     ] {

@@ -56,3 +56,13 @@ async fn a_term_with_the_number_of_the_last_one_is_a_new_term() {
     let next = tokio::time::timeout(60 * SECOND, candidate.next_term()).await;
     assert!(next.unwrap().is_some() && !first.is_held());
 }
+
+#[tokio::test]
+async fn the_leader_of_another_library_has_no_term() {
+    let server = RedisServer::start();
+    let locks = fencelock::connect(server.url()).await.unwrap();
+    let election = locks.with_op_timeout(6 * SECOND).election("k");
+    election.run(async |_| ()).await.unwrap();
+    server.cli(&["SET", "k", "other-client"]);
+    assert_eq!(election.leader().await.unwrap().unwrap().term, None);
+}

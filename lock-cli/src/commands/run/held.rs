@@ -288,6 +288,9 @@ impl Held {
         let interval = run.interval().filter(|_| has_succeeded || run.any_result);
         let used_up = match (self, interval) {
             (Self::Locks(locks), None) => {
+                if run.leads {
+                    log::say(&"resigning, because the command has ended");
+                }
                 log::step(&"releasing the lock");
                 if locks.release().await? != Released::Released {
                     print_error(&"the command has ended, but its lock was lost before that");

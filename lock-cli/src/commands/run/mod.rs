@@ -73,6 +73,10 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
         // For the requests beside those of the lock itself, such as the note of `--every`.
         store.locks = store.locks.with_ttl(run.hold.ttl).with_op_timeout(timeout);
     }
+    let _listing = run.keys.first().filter(|_| run.is_listed).map(|name| {
+        let election = store.locks.election(name).with_ttl(run.hold.ttl);
+        election.with_label(run.label()).listed().__enter_list()
+    });
     let result = loop {
         let acquire = Box::pin(held::acquire(&store, run, period.as_ref()));
         let result = match signals.unless_ended(acquire).await {
@@ -93,6 +97,10 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
         _ => cleanup.await,
     };
     let (code, released) = match result? {
+        Ended::Exited(code, _) if store.locks.__has_unrecorded_job() => {
+            print_error(&"the job may run again after a day: the store has not prolonged its note");
+            return Ok(code);
+        }
         Ended::Exited(code, released) => (code, released),
         Ended::Recording(code) if !is_free => {
             print_error(
@@ -221,6 +229,7 @@ async fn hold(
             () = sleep(left.min(interval).min(running.until_search())) => {}
         }
     };
+    let was_held_too_long = is_held_too_long(run, &start);
     // A service manager signals the command too, which may have ended before this process saw it.
     while let Some(signal) = signals.pending().await {
         running.receive(signal);
@@ -327,19 +336,29 @@ async fn hold(
             .backend
             .last_error()
             .map_or(Duration::MAX, |_| Duration::ZERO);
-        let _ = timeout(limit, job.failed_with(JobFailure::Lost)).await;
+        let cause = if was_held_too_long {
+            JobFailure::HeldTooLong
+        } else {
+            JobFailure::Lost
+        };
+        let _ = timeout(limit, job.failed_with(cause)).await;
     }
     Ok(Ended::Lost)
 }
 
-/// Why the lock of a command that has run since `start` is lost, or will be soon.
-fn loss_reason(run: &Run, guard: &Held, start: &Moment) -> String {
+/// Whether a command that has run since `start` must end because of `--hold-at-most`.
+fn is_held_too_long(run: &Run, start: &Moment) -> bool {
     // The command gets SIGTERM one grace before the limit, when the guard does not report it yet.
     // The enforcer does not know the limit, and can be one update ahead.
     let early = run.hold.grace().saturating_add(UPDATE_INTERVAL.1);
     let is_over = |limit| start.elapsed().saturating_add(early) >= limit;
+    run.hold.hold_at_most.is_some_and(is_over)
+}
+
+/// Why the lock of a command that has run since `start` is lost, or will be soon.
+fn loss_reason(run: &Run, guard: &Held, start: &Moment) -> String {
     match guard.check() {
-        _ if run.hold.hold_at_most.is_some_and(is_over) => {
+        _ if is_held_too_long(run, start) => {
             "it was held for as long as --hold-at-most allows".into()
         }
         Err(LockError::Lost { reason, .. }) => reason.to_string(),

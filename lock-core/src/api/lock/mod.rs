@@ -8,15 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use tokio::runtime::Handle;
 use tokio::task::coop::consume_budget;
 
 use crate::api::guard::LockGuard;
 use crate::backend::UNLIMITED;
 use crate::engine::acquire::Acquirer;
-use crate::engine::client::{Budget, Slot, StoreClient};
+use crate::engine::client::{ReadBudget, StoreClient};
 use crate::engine::lease::Context;
 use crate::policy::{
-    GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, ResolvedOptions, RetryPolicy,
+    GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, ResolvedOptions, RetryPolicy, Timeouts,
     option_setters,
 };
 use crate::runtime::shield::Shield;
@@ -236,33 +237,63 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn status(&self) -> Result<Option<Holder>, LockError> {
-        self.inspect(false, None).await
+        self.inspect(false, Duration::ZERO).await
     }
 
-    /// [`status`](Self::status). A caller that `waits` gives a slow store more time.
+    /// [`status`](Self::status), with the arguments of [`admit_read`](Self::admit_read).
     pub(crate) async fn inspect(
         &self,
         waits: bool,
-        slot: Option<Slot>,
+        time_to_spare: Duration,
     ) -> Result<Option<Holder>, LockError> {
+        let (budget, runtime) = self.admit_read(waits, time_to_spare).await?;
+        let (store, key) = (Arc::clone(&self.context.store), self.key.clone());
+        let call = async move { store.inspect(&key, budget).await.into_result(&key) };
+        Shield::new(&runtime, call).await
+    }
+
+    /// The steps before a read: see [`StoreClient::admit_read`]. A caller that `waits` gives a slow
+    /// store more time.
+    pub(crate) async fn admit_read(
+        &self,
+        waits: bool,
+        time_to_spare: Duration,
+    ) -> Result<(ReadBudget, Handle), LockError> {
         self.check()?;
-        let timeouts = ResolvedOptions::new(&self.options)?.timeouts();
+        let (store, timeouts) = (
+            self.store(),
+            ResolvedOptions::new(&self.options)?.timeouts(),
+        );
         let timeout = if waits {
-            self.store().adaptive_timeout(timeouts)
+            store.adaptive_timeout(timeouts)
         } else {
             timeouts.usual
         };
-        self.context.store.check_open(&self.key)?;
+        store.check_open(&self.key)?;
         let schedule = self.context.schedule(&self.key)?;
         consume_budget().await;
-        let (store, key) = (Arc::clone(&self.context.store), self.key.clone());
-        let call = async move {
-            store
-                .inspect(&key, Budget::of(timeout).in_slot(slot))
-                .await
-                .into_result(&key)
+        let budget = store.admit_read(timeouts, timeout, time_to_spare).await;
+        store.check_open(&self.key)?;
+        Ok((budget, schedule.runtime().clone()))
+    }
+
+    /// The exclusive lock under the helper key `kind`. Of this lock's options it has only the
+    /// times. `purpose` is for the error of a key that is too long.
+    pub(crate) fn helper(&self, kind: &str, purpose: &str) -> Result<Self, LockError> {
+        let too_long = || {
+            let advice = format!("it leaves no room for {purpose}; use a shorter prefix and name");
+            LockError::invalid("key", advice)
         };
-        Shield::new(schedule.runtime(), call).await
+        let own = ResolvedOptions::new(self.options())?;
+        let mut options = LockOptions::default().with_ttl(own.ttl());
+        let mut helper = self.clone();
+        (helper.key, helper.period) = (self.key.__helper(kind).ok_or_else(too_long)?, None);
+        // A helper can have another ttl, and with it other defaults.
+        let Timeouts { usual, extended } = own.timeouts();
+        if usual == extended {
+            options = options.with_op_timeout(usual);
+        }
+        Ok(helper.permits(1).with_options(options))
     }
 
     pub(crate) fn options(&self) -> &LockOptions {

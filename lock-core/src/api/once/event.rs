@@ -64,6 +64,8 @@ pub enum JobFailure {
     /// The run has recorded no result: its process was killed, its machine has died, or the store
     /// was not reachable.
     NoResult,
+    /// The run has reached the limit of [`hold_at_most`](crate::RenewalPolicy::hold_at_most).
+    HeldTooLong,
 }
 
 impl fmt::Display for JobOutcome {
@@ -85,6 +87,7 @@ impl fmt::Display for JobFailure {
             Self::ExitCode(code) => write!(f, "exit code {code}"),
             Self::Signal(number) => write!(f, "signal {number}"),
             Self::Lost => f.write_str("lost lock"),
+            Self::HeldTooLong => f.write_str("held too long"),
             Self::Panic => f.write_str("panic"),
             Self::Cancelled => f.write_str("cancelled"),
             Self::NoResult => f.write_str("no result"),

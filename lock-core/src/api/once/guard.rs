@@ -142,7 +142,7 @@ impl PeriodGuard {
             "lost"
         });
         let (lock, period) = (&self.lock, &self.period);
-        if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false).await
+        if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false, Duration::ZERO).await
             && let Ok(mut note) = NoteWriter::new(lock, key, JobState::Failed, period)
         {
             let _ = note.write(Moment::now().after(Duration::ZERO)).await;

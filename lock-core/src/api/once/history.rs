@@ -3,14 +3,17 @@
 //! The notes say whether a start without a result still runs. They also show the runs of version
 //! 0.1.2, which writes no records, and runs whose record could not be written.
 
+use std::collections::HashSet;
 use std::time::SystemTime;
 
 use futures_util::future::try_join;
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
 use super::notes::{JobRun, JobState};
-use super::record::{Record, Records};
+use super::record::{Record, Records, owner_with};
 use crate::api::lock::DistributedLock;
+use crate::engine::client::Budget;
+use crate::policy::ResolvedOptions;
 use crate::types::error::LockError;
 use crate::types::holder::Holder;
 
@@ -143,7 +146,7 @@ impl DistributedLock {
             return self.status().await.map(|_| JobHistory::default());
         }
         let read = async || {
-            let stored = self.read_notes(&Records::KEYS, false).await?;
+            let stored = self.read_notes(&Records::KEYS).await?;
             Ok::<_, LockError>(Records::parse(&stored))
         };
         let mut records = read().await?;
@@ -161,5 +164,45 @@ impl DistributedLock {
             }
         }
         Ok(JobHistory::new(&records, &runs, holder.as_ref()))
+    }
+
+    /// Deletes the [history](Self::job_history) of a retired job, so that monitors no longer see
+    /// it. Returns whether there was one.
+    ///
+    /// The notes stay, so a period that is done stays done. The history still shows their runs
+    /// until the end of the next period.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// locks.lock("old-backup").forget_job_history().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, a part of the history may be left. You may call it again.
+    pub async fn forget_job_history(&self) -> Result<bool, LockError> {
+        let timeout = ResolvedOptions::new(self.options())?.op_timeout();
+        let mut deleted = HashSet::new();
+        // The start goes first, because without its result it would count as a run that has died.
+        for kind in Records::KEYS.into_iter().rev() {
+            let record = self.note(kind)?;
+            // A member of a quorum can have an older record, which shows after the newer one.
+            while let Some(label) = record.status().await?.and_then(|it| it.label)
+                && deleted.insert(label.clone())
+            {
+                let owner = owner_with(&label);
+                let release = self
+                    .store()
+                    .release(record.key(), &owner, Budget::of(timeout));
+                release.await.into_result(self.key())?;
+            }
+        }
+        Ok(!deleted.is_empty())
     }
 }

@@ -2,15 +2,17 @@
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `per.rs`, `period.rs` | which period it is |
+//! | `per.rs`, `period.rs`, `bounds.rs`, `zone.rs` | which period it is |
 //! | `notes.rs`, `note_writer.rs` | what the store keeps about the runs of a job |
 //! | `take.rs` | the steps before a run |
 //! | `guard.rs`, `success.rs` | a run, and its end |
-//! | `repeat.rs` | the timer of a job that repeats itself |
+//! | `repeat.rs`, `spawn.rs` | the calls for a job that repeats itself |
+//! | `repeater.rs`, `start_window.rs`, `unsettled.rs` | its timer, when it may start, and its earlier periods |
 //! | `event.rs`, `record.rs` | the events in a job's history, and their stored format |
 //! | `recorder.rs`, `history.rs` | writing and reading that history |
 //! | `meter.rs` | the metrics of a job |
 
+mod bounds;
 mod event;
 mod guard;
 mod history;
@@ -22,11 +24,15 @@ mod period;
 mod record;
 mod recorder;
 mod repeat;
+mod repeater;
+mod spawn;
+mod start_window;
 mod success;
 mod take;
+mod unsettled;
+mod zone;
 
 use std::ops::AsyncFnOnce;
-use std::time::Duration;
 
 pub use self::event::{JobEvent, JobFailure, JobOutcome};
 pub use self::guard::PeriodGuard;
@@ -34,13 +40,15 @@ pub use self::history::JobHistory;
 pub use self::notes::{JobRun, JobState};
 pub use self::per::Per;
 pub use self::period::Period;
+pub use self::spawn::{JobEnd, JobHandle};
+use self::start_window::StartTimes;
 use crate::api::lock::DistributedLock;
 use crate::policy::GuardPolicy;
 use crate::types::error::LockError;
 
 /// A job that succeeds once for each period of the calendar, on all machines together. Created by
-/// [`DistributedLock::once_per`], and cheap to clone. [`repeat`](Self::repeat) runs it in every
-/// period, and the other calls serve one period.
+/// [`DistributedLock::once_per`], and cheap to clone. [`spawn`](Self::spawn) and
+/// [`repeat`](Self::repeat) run it in every period, and the other calls serve one period.
 ///
 /// The job holds its lock while it runs, so it excludes all other users of that lock, and runs of
 /// different periods never overlap. A success is recorded beside the lock, before that is released.
@@ -71,7 +79,7 @@ use crate::types::error::LockError;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "call repeat, with or acquire"]
+#[must_use = "call spawn, repeat, with or acquire"]
 #[doc(alias = "cron")]
 pub struct OncePer {
     lock: DistributedLock,
@@ -79,7 +87,8 @@ pub struct OncePer {
     any_result: bool,
     metric_label: Option<&'static str>,
     time_zone: Option<String>,
-    offset: Duration,
+    name: Option<String>,
+    start_times: StartTimes,
     max_retries: u32,
 }
 
@@ -133,7 +142,8 @@ impl OncePer {
             any_result: false,
             metric_label: None,
             time_zone: None,
-            offset: Duration::ZERO,
+            name: None,
+            start_times: StartTimes::default(),
             max_retries: u32::MAX,
         }
     }

@@ -4,6 +4,7 @@
 //! also shows whether an attempt without an answer was applied.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::notes::JobState;
@@ -26,6 +27,7 @@ pub(super) struct NoteWriter {
     /// The key of the job, for errors.
     job: LockKey,
     period: Period,
+    state: JobState,
     timeouts: Timeouts,
     /// The owner of the attempt that may have been applied.
     owner: Option<Owner>,
@@ -44,6 +46,7 @@ impl NoteWriter {
             note: job.labelled_note(key, state, period)?,
             job: job.key.clone(),
             period: period.clone(),
+            state,
             timeouts: ResolvedOptions::new(job.options())?.timeouts(),
             owner: None,
             is_granted: false,
@@ -52,24 +55,24 @@ impl NoteWriter {
     }
 
     /// Writes the note, and repeats failed requests until `last_try`. If only the renewal fails,
-    /// it goes on in the background, because the note lasts for a day already.
+    /// it goes on in the background, because the note lasts for a day already. A shutdown fails
+    /// meanwhile, because a longer period would run again after that day.
     pub(super) async fn write(&mut self, last_try: Deadline) -> Result<(), LockError> {
         let _call = self.note.context.store.owned_call();
         match self.repeat_steps(last_try).await {
             Err(error) if self.is_granted => telemetry::not_kept(&error),
             result => return result,
         }
-        let mut writer = self.clone();
-        self.note
-            .context
-            .schedule(&self.job)?
-            .runtime()
-            .spawn(async move {
-                let store = Arc::clone(&writer.note.context.store);
-                store
-                    .unless_closed(Box::pin(writer.repeat_steps(Moment::now().after(MAX_TTL))))
-                    .await
-            });
+        let (mut writer, store) = (self.clone(), Arc::clone(&self.note.context.store));
+        let count = usize::from(self.state != JobState::Failed);
+        store.unrecorded_jobs.fetch_add(count, SeqCst);
+        let schedule = self.note.context.schedule(&self.job)?;
+        schedule.runtime().spawn(async move {
+            let steps = Box::pin(writer.repeat_steps(Moment::now().after(MAX_TTL)));
+            if let Some(Ok(())) = store.unless_closed(steps).await {
+                store.unrecorded_jobs.fetch_sub(count, SeqCst);
+            }
+        });
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! `STATE PER NAME TIME [LABEL]`, as in `done day 2027-03-28 2027-03-28T01:00:05Z web-1:4711`. A
 //! job has a fixed number of these keys, because some stores keep a record for each key for ever.
 
+use std::error::Error as _;
 use std::fmt;
 use std::time::Duration;
 
@@ -12,16 +13,18 @@ use futures_util::future::join_all;
 use super::period::Period;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
-use crate::policy::{LockOptions, ResolvedOptions, Timeouts};
+use crate::policy::ResolvedOptions;
 use crate::runtime::duration::divide;
 use crate::types::error::LockError;
-use crate::types::holder::Holder;
+use crate::types::holder::{DisputedNotes, Holder};
 use crate::types::label::shortened;
 use crate::types::owner::MAX_LABEL_BYTES;
 
 /// The keys for periods that are used up. A note lasts into the next period, and a clock may be
 /// early. So a job needs three, and two jobs with different kinds of periods can share a lock.
 pub(super) const USED_UP: &[&str] = &["done1", "done2", "done3", "done4", "done5", "done6"];
+/// The keys that a job fills if it has its lock to itself.
+pub(super) const USUALLY_USED_UP: &[&str] = USED_UP.split_at(3).0;
 /// How many of the last keys a period that is over may use. The others stay for present periods.
 const FOR_PAST_PERIODS: usize = 4;
 /// The keys for the first failure of this period and of the one before.
@@ -137,7 +140,7 @@ impl DistributedLock {
         keys.extend(self.status().await?.map(|_| RUNNING));
         // No job has a key that is too long for notes.
         keys.retain(|key| self.key.__helper(key).is_some());
-        let notes = self.read_notes(&keys, false).await?;
+        let notes = self.read_notes(&keys).await?;
         let mut runs: Vec<_> = notes.iter().flatten().filter_map(JobRun::parse).collect();
         runs.sort_by_key(|run| {
             let rank = JobState::ALL.iter().position(|state| *state == run.state);
@@ -211,58 +214,57 @@ impl DistributedLock {
             && times.is_some_and(|(note, lock)| note.abs_diff(lock) <= KEPT_TOLERANCE))
     }
 
-    /// The lock under the helper key `kind`. Of this lock's options it has only the times.
     pub(super) fn note(&self, kind: &str) -> Result<Self, LockError> {
-        let too_long = || {
-            let advice = "it leaves no room for the notes of a job; use a shorter prefix and name";
-            LockError::invalid("key", advice)
-        };
-        let own = ResolvedOptions::new(self.options())?;
-        let mut options = LockOptions::default().with_ttl(own.ttl());
-        let mut note = self.clone();
-        (note.key, note.period) = (self.key.__helper(kind).ok_or_else(too_long)?, None);
-        // A note can have another ttl, and with it other defaults.
-        let Timeouts { usual, extended } = own.timeouts();
-        if usual == extended {
-            options = options.with_op_timeout(usual);
-        }
-        Ok(note.at_most(1).with_options(options))
+        self.helper(kind, "the notes of a job")
     }
 
-    pub(super) async fn read_notes(
-        &self,
-        keys: &[&str],
-        waits: bool,
-    ) -> Result<Vec<Option<Holder>>, LockError> {
+    /// The notes for people to read. Of disputed notes, this is the one that lasts longest.
+    pub(super) async fn read_notes(&self, keys: &[&str]) -> Result<Vec<Option<Holder>>, LockError> {
+        let newest = |answer: Answer| {
+            let note = shown_by(&answer)
+                .iter()
+                .max_by_key(|it| it.remaining)
+                .cloned();
+            note.map_or(answer, |note| Ok(Some(note)))
+        };
+        let answers = self.read_each(keys, false, Duration::ZERO).await;
+        answers.into_iter().map(newest).collect()
+    }
+
+    async fn read_each(&self, keys: &[&str], waits: bool, time_to_spare: Duration) -> Vec<Answer> {
         let reads = keys
             .iter()
-            .map(|key| async { self.note(key)?.inspect(waits, None).await });
-        let mut notes = join_all(reads).await.into_iter().collect();
-        // The caller knows only the key of the job.
-        if let Err(
-            LockError::Backend { key, .. }
-            | LockError::Unknown { key, .. }
-            | LockError::Closed { key },
-        ) = &mut notes
-        {
-            key.clone_from(&self.key);
+            .map(|key| async { self.note(key)?.inspect(waits, time_to_spare).await });
+        let mut answers = join_all(reads).await;
+        for answer in &mut answers {
+            // The caller knows only the key of the job.
+            if let Err(
+                LockError::Backend { key, .. }
+                | LockError::Unknown { key, .. }
+                | LockError::Closed { key },
+            ) = answer
+            {
+                key.clone_from(&self.key);
+            }
         }
-        notes
+        answers
     }
 
-    /// Looks for a note of `period` under `keys`. A caller that `waits` gives a slow store more
-    /// time.
+    /// Looks for a note of `period` under `keys`, with the arguments of
+    /// [`admit_read`](Self::admit_read). One such note is enough, whatever the other reads return.
     pub(super) async fn find_note(
         &self,
         keys: &[&'static str],
         period: &Period,
         waits: bool,
+        time_to_spare: Duration,
     ) -> Result<Found, LockError> {
-        let notes = self.read_notes(keys, waits).await?;
-        let mut runs = notes.iter().flatten().filter_map(JobRun::parse);
+        let answers = self.read_each(keys, waits, time_to_spare).await;
+        let mut runs = answers.iter().flat_map(shown_by).filter_map(JobRun::parse);
         if runs.any(|run| run.is_of(period)) {
             return Ok(Found::Noted);
         }
+        let notes: Vec<_> = answers.into_iter().collect::<Result<_, _>>()?;
         let reserved = if period.is_past {
             keys.len().saturating_sub(FOR_PAST_PERIODS)
         } else {
@@ -280,9 +282,21 @@ impl DistributedLock {
         Ok(room.map_or(Found::NoRoom, |(_, key)| Found::Room(key)))
     }
 
+    /// Whether one of `keys` shows that `period` is done. A failure of the store gives `false`.
+    pub(super) async fn has_note(
+        &self,
+        keys: &[&'static str],
+        period: &Period,
+        time_to_spare: Duration,
+    ) -> bool {
+        let found = self.find_note(keys, period, false, time_to_spare).await;
+        matches!(found, Ok(Found::Noted))
+    }
+
     /// The note of a job that runs now, if there is one.
-    pub(super) async fn running_job(&self) -> Option<JobRun> {
-        JobRun::parse(&self.note(RUNNING).ok()?.status().await.ok()??)
+    pub(super) async fn running_job(&self, time_to_spare: Duration) -> Option<JobRun> {
+        let note = self.note(RUNNING).ok()?;
+        JobRun::parse(&note.inspect(false, time_to_spare).await.ok()??)
     }
 
     /// Takes the note that `period` is running. It is only for people, so a failure is no error.
@@ -306,6 +320,20 @@ impl DistributedLock {
             label = shortened(format!("{label} {own}"), MAX_LABEL_BYTES);
         }
         Ok(self.note(key)?.with_label(label))
+    }
+}
+
+type Answer = Result<Option<Holder>, LockError>;
+
+/// The notes that a read has seen. A quorum can see several, and then fails.
+fn shown_by(answer: &Answer) -> &[Holder] {
+    match answer {
+        Ok(note) => note.as_slice(),
+        Err(LockError::Backend { source, .. } | LockError::Unknown { source, .. }) => {
+            let disputed = source.source().and_then(|it| it.downcast_ref());
+            disputed.map_or(&[], |DisputedNotes(notes)| notes)
+        }
+        Err(_) => &[],
     }
 }
 

@@ -66,17 +66,21 @@ pub enum Per {
     Hours12,
 }
 
-/// The kinds that have a word.
-const WORDS: [(Per, &str); 5] = [
+/// The kinds that have words. The first word of a kind is its name.
+const WORDS: [(Per, &str); 9] = [
     (Per::Minute, "minute"),
     (Per::Hour, "hour"),
     (Per::Day, "day"),
     (Per::Week, "week"),
     (Per::Month, "month"),
+    (Per::Hour, "hourly"),
+    (Per::Day, "daily"),
+    (Per::Week, "weekly"),
+    (Per::Month, "monthly"),
 ];
 
 /// The kinds that have a length, in minutes.
-const LENGTHS: [(Per, u16); 19] = [
+const LENGTHS: [(Per, u16); 20] = [
     (Per::Minute, 1),
     (Per::Minutes2, 2),
     (Per::Minutes3, 3),
@@ -96,10 +100,21 @@ const LENGTHS: [(Per, u16); 19] = [
     (Per::Hours8, 8 * 60),
     (Per::Hours12, 12 * 60),
     (Per::Day, 24 * 60),
+    (Per::Week, 7 * 24 * 60),
 ];
 
 impl Per {
-    /// 0 for a week and a month.
+    /// The length of the shortest period of this kind, on the local clock.
+    pub(super) fn shortest(self) -> Duration {
+        let minutes = if self == Self::Month {
+            28 * 24 * 60
+        } else {
+            self.minutes()
+        };
+        Duration::from_secs(60).saturating_mul(minutes.into())
+    }
+
+    /// 0 for a month.
     pub(super) fn minutes(self) -> u16 {
         LENGTHS
             .iter()
@@ -123,8 +138,8 @@ impl TryFrom<Duration> for Per {
 
     /// # Errors
     ///
-    /// [`LockError::Invalid`] unless `length` is minutes that divide an hour, or hours that divide
-    /// a day.
+    /// [`LockError::Invalid`] unless `length` is minutes that divide an hour, hours that divide a
+    /// day, or a week.
     fn try_from(length: Duration) -> Result<Self, LockError> {
         let of = |minutes: u16| Duration::from_secs(60).saturating_mul(minutes.into());
         let found = LENGTHS
@@ -139,8 +154,9 @@ impl FromStr for Per {
 
     /// # Errors
     ///
-    /// [`LockError::Invalid`] unless the text is `minute`, `hour`, `day`, `week`, `month`, or a
-    /// length such as `15m` or `6h` that [`try_from`](Self::try_from) accepts.
+    /// [`LockError::Invalid`] unless the text is `minute`, `hour`, `day`, `week`, `month`,
+    /// `hourly`, `daily`, `weekly`, `monthly`, or a length such as `15m`, `6h` or `1w` that
+    /// [`try_from`](Self::try_from) accepts.
     fn from_str(text: &str) -> Result<Self, LockError> {
         if let Some((per, _)) = WORDS
             .iter()
@@ -148,7 +164,13 @@ impl FromStr for Per {
         {
             return Ok(*per);
         }
-        let units = [("m", 60), ("min", 60), ("h", 3600), ("d", 86_400)];
+        let units = [
+            ("m", 60),
+            ("min", 60),
+            ("h", 3600),
+            ("d", 86_400),
+            ("w", 604_800),
+        ];
         let length = units.into_iter().find_map(|(unit, seconds)| {
             Duration::from_secs(seconds).checked_mul(text.strip_suffix(unit)?.parse().ok()?)
         });

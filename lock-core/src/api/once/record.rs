@@ -24,13 +24,18 @@ pub(super) const START: &str = "start";
 
 const RUN_DIGITS: usize = 12;
 
+/// Version 0.1.3 ignores a record with an unknown outcome, but not one with more digits in its ID.
+/// So a run that was held too long is stored as `lost`, with these digits before the attempt.
+const HELD_TOO_LONG: (JobOutcome, &str) = (JobOutcome::Failed(JobFailure::HeldTooLong), "01");
+
 /// The outcomes without a number, and their stored names.
-const NAMES: [(JobOutcome, &str); 8] = [
+const NAMES: [(JobOutcome, &str); 9] = [
     (JobOutcome::Running, "running"),
     (JobOutcome::Done, "done"),
     (JobOutcome::Skipped, "skipped"),
     (JobOutcome::Failed(JobFailure::Error), "error"),
     (JobOutcome::Failed(JobFailure::Lost), "lost"),
+    (HELD_TOO_LONG.0, "lost"),
     (JobOutcome::Failed(JobFailure::Panic), "panic"),
     (JobOutcome::Failed(JobFailure::Cancelled), "cancelled"),
     (JobOutcome::Failed(JobFailure::NoResult), "none"),
@@ -53,9 +58,13 @@ impl Record {
     pub(super) fn parse(stored: &Holder) -> Option<Self> {
         let mut words = stored.label.as_deref()?.splitn(7, ' ');
         let milliseconds = |word: &str| word.parse().ok().map(Duration::from_millis);
-        let run = u64::from_str_radix(words.next()?.get(..RUN_DIGITS)?, 16).ok()?;
+        let (run, rest) = words.next()?.split_at_checked(RUN_DIGITS)?;
+        let run = u64::from_str_radix(run, 16).ok()?;
         let event = JobEvent {
-            outcome: parse_outcome(words.next()?)?,
+            outcome: match words.next()? {
+                "lost" if rest.starts_with(HELD_TOO_LONG.1) => HELD_TOO_LONG.0,
+                word => parse_outcome(word)?,
+            },
             time: UNIX_EPOCH.checked_add(milliseconds(words.next()?)?)?,
             duration: milliseconds(words.next()?),
             period: format!("{} {}", words.next()?, words.next()?),
@@ -70,8 +79,13 @@ impl Record {
         let (run, event) = (self.run, &self.event);
         let time = event.time.duration_since(UNIX_EPOCH).unwrap_or_default();
         let duration = event.duration.map(|it| it.as_millis().to_string());
+        let cause = if event.outcome == HELD_TOO_LONG.0 {
+            HELD_TOO_LONG.1
+        } else {
+            ""
+        };
         let mut label = format!(
-            "{run:0RUN_DIGITS$x}{attempt:x} {} {} {} {}",
+            "{run:0RUN_DIGITS$x}{cause}{attempt:x} {} {} {} {}",
             outcome_name(event.outcome),
             time.as_millis(),
             duration.as_deref().unwrap_or("-"),
@@ -197,5 +211,15 @@ mod tests {
         let owner = format!("00000000000000000003fa85f6457171:{label}");
         assert_eq!(record.owner(1).expose(), owner);
         assert_eq!(owner_with(label).expose(), owner);
+    }
+
+    #[test]
+    fn a_run_that_was_held_too_long_is_stored_as_lost() {
+        for (digits, cause) in [("0", JobFailure::Lost), ("010", JobFailure::HeldTooLong)] {
+            let label = format!("3fa85f645717{digits} lost 1806195605000 1200 day 2027-03-28");
+            let record = Record::parse(&Holder::new().with_label(Some(label.clone()))).unwrap();
+            assert_eq!(record.event.outcome, JobOutcome::Failed(cause));
+            assert_eq!(record.owner(0).label(), Some(&*label));
+        }
     }
 }

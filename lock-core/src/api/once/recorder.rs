@@ -31,6 +31,7 @@ use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
 use crate::types::holder::Holder;
+use crate::types::key::LockKey;
 
 /// How often a start is written while other writers come between.
 const ATTEMPTS: u32 = 3;
@@ -72,6 +73,7 @@ impl Recorder {
             }
             Ok(_) | Err(LossReason::Released) => cause,
             Err(LossReason::ShutDown) => JobFailure::Cancelled,
+            Err(LossReason::HeldTooLong) => JobFailure::HeldTooLong,
             Err(_) => JobFailure::Lost,
         }
     }
@@ -223,8 +225,7 @@ impl Writer {
             return Ok(true);
         }
         if is_skip {
-            let (store, key) = (self.job.store(), self.job.key());
-            let holder = store.inspect(key, self.budget()?).await.into_result(key)?;
+            let holder = self.inspect(self.job.key()).await?;
             if start.has_label_of(holder.as_ref()) {
                 return Ok(false);
             }
@@ -244,7 +245,10 @@ impl Writer {
         patience: Duration,
     ) -> Result<(), LockError> {
         let (store, start, mut backoff) = (self.job.store(), Moment::now(), Backoff::default());
-        let is_lost = record.event.outcome == JobOutcome::Failed(JobFailure::Lost);
+        let is_lost = matches!(
+            record.event.outcome,
+            JobOutcome::Failed(JobFailure::Lost | JobFailure::HeldTooLong)
+        );
         let mut attempt = 0_u32;
         loop {
             let is_last = store.is_closed() || start.elapsed() >= patience;
@@ -301,11 +305,17 @@ impl Writer {
         Ok(true)
     }
 
+    async fn read(&self, kind: &str) -> Result<Option<Holder>, LockError> {
+        self.inspect(&self.job.note(kind)?.key).await
+    }
+
     /// Unlike a call of the application, this also works during a shutdown.
-    async fn read(&self, key: &str) -> Result<Option<Holder>, LockError> {
-        let key = self.job.note(key)?.key;
-        let outcome = self.job.store().inspect(&key, self.budget()?).await;
-        outcome.into_result(self.job.key())
+    async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, LockError> {
+        let store = self.job.store();
+        let timeouts = ResolvedOptions::new(self.job.options())?.timeouts();
+        let timeout = store.adaptive_timeout(timeouts);
+        let budget = store.admit_read(timeouts, timeout, Duration::MAX).await;
+        store.inspect(key, budget).await.into_result(self.job.key())
     }
 
     fn budget(&self) -> Result<Budget, LockError> {

@@ -54,7 +54,7 @@ impl Job for Success {
             telemetry::jobs::ended_without_lock(reason);
         }
         if recorded.is_err() && self.store.is_closed() {
-            self.store.has_unrecorded_job.store(true, Ordering::SeqCst);
+            self.store.unrecorded_jobs.fetch_add(1, Ordering::SeqCst);
         }
         recorded
     }

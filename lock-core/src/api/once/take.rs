@@ -12,8 +12,9 @@ use super::recorder::{Recorder, record_skip};
 use super::{OncePer, When};
 use crate::api::guard::LockGuard;
 use crate::engine::client::Refusal;
-use crate::runtime::clock::Moment;
+use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
+use crate::telemetry::misuse::Misuse;
 use crate::types::error::LockError;
 
 impl OncePer {
@@ -38,27 +39,31 @@ impl OncePer {
         let limit = self.lock.options().retry().wait_limit();
         let wait = limit.unwrap_or(Duration::MAX).min(period.time_to_start());
         let Some((guard, room)) = self
-            .lock_unless_done(&period, waits.then_some(wait))
+            .lock_unless_done(&period, waits.then_some(wait), USED_UP)
             .await?
         else {
             return Ok(None);
         };
-        self.begin(guard, period, room, meter).await.map(Some)
+        let no_limit = Moment::now().after(Duration::MAX);
+        self.begin(guard, period, room, meter, no_limit).await
     }
 
     /// Takes the lock, and returns it with a free key for the note of `period`. Returns `None` if
-    /// the period is done. Without a `wait`, it makes one attempt.
+    /// the period is done. Without a `wait`, it makes one attempt. It reads the notes under
+    /// `likely_keys` first, to spare the wait for the lock.
     pub(super) async fn lock_unless_done(
         &self,
         period: &Period,
         wait: Option<Duration>,
+        likely_keys: &[&'static str],
     ) -> Result<Option<(LockGuard, &'static str)>, LockError> {
         let (waits, wait) = (wait.is_some(), wait.unwrap_or_default());
-        let (start, lock) = (Moment::now(), self.lock.clone().with_wait(wait));
+        let end = Moment::now().after(wait);
         // If the store fails here, the attempt waits for it or reports it.
-        if self.is_used_up(period).await {
+        if self.lock.has_note(likely_keys, period, wait).await {
             return Ok(None);
         }
+        let lock = self.lock.clone().with_wait(end.left(&Moment::now()));
         let guard = if waits {
             lock.acquire().await
         } else {
@@ -68,15 +73,26 @@ impl OncePer {
             Err(busy) if busy.is_busy() => return self.give_up(period, busy).await.map(|()| None),
             guard => guard?,
         };
-        // Only this reading counts: only the holder of the lock records a success.
-        let mut refusal = Refusal::default();
+        self.unless_done(guard, period, waits, end).await
+    }
+
+    /// Reads all notes under the lock, with retries until `end`. Only this reading counts: only the
+    /// holder of the lock records a success.
+    pub(super) async fn unless_done(
+        &self,
+        guard: LockGuard,
+        period: &Period,
+        waits: bool,
+        end: Deadline,
+    ) -> Result<Option<(LockGuard, &'static str)>, LockError> {
+        let (mut refusal, left) = (Refusal::default(), || end.left(&Moment::now()));
         let found = loop {
-            match guard.run(lock.find_note(USED_UP, period, waits)).await? {
+            match guard
+                .run(self.lock.find_note(USED_UP, period, waits, left()))
+                .await?
+            {
                 Ok(found) => break found,
-                Err(error) => {
-                    let left = wait.saturating_sub(start.elapsed());
-                    refusal.wait_for_retry(error, left).await?;
-                }
+                Err(error) => refusal.wait_for_retry(error, left()).await?,
             }
         };
         match found {
@@ -85,6 +101,13 @@ impl OncePer {
                 Ok(None)
             }
             Found::Room(key) => Ok(Some((guard, key))),
+            Found::NoRoom if self.lock.store().capabilities.watched_expiry => {
+                Err(LockError::invalid(
+                    "once_per",
+                    "with without_stamps, this process does not see that the job's six old notes have \
+                 ended; leave without_stamps out",
+                ))
+            }
             Found::NoRoom if period.is_past => Err(LockError::invalid(
                 "period",
                 "a job can catch up on four periods that are over, until their notes end; \
@@ -93,7 +116,8 @@ impl OncePer {
             Found::NoRoom => Err(LockError::invalid(
                 "once_per",
                 "the lock has the notes of six other periods, and no room for more; one lock serves \
-                 at most two kinds of periods, so give each job its own lock, or check the clocks",
+                 at most two kinds of periods, so give each job its own lock, or check the clocks \
+                 and the store's timestamps",
             )),
         }
     }
@@ -109,6 +133,9 @@ impl OncePer {
         // No other note has a longer key.
         lock.note(RUNNING)?;
         lock.store().check_any_ttl(lock.key(), "once_per")?;
+        if lock.store().capabilities.watched_expiry {
+            lock.context.misuse.warn(Misuse::JobWithoutTimestamps);
+        }
         let period = self.period()?;
         check_not_over(&period).map(|()| period)
     }
@@ -122,18 +149,13 @@ impl OncePer {
         }
     }
 
-    async fn is_used_up(&self, period: &Period) -> bool {
-        let found = self.lock.find_note(USED_UP, period, false).await;
-        matches!(found, Ok(Found::Noted))
-    }
-
     /// Ends a call that has found the lock `busy`. That is no error if the period is done: the
     /// holder may have come after the job.
     async fn give_up(&self, period: &Period, busy: LockError) -> Result<(), LockError> {
-        if self.is_used_up(period).await {
+        if self.lock.has_note(USED_UP, period, Duration::ZERO).await {
             return Ok(());
         }
-        match self.lock.running_job().await {
+        match self.lock.running_job(Duration::ZERO).await {
             Some(running) if running.is_of(period) => return Err(busy),
             Some(other) => telemetry::jobs::overdue(&period.to_string(), &other.period),
             None => {}
@@ -142,14 +164,16 @@ impl OncePer {
         Err(busy)
     }
 
-    /// Begins the run of a period that is still to do. `room` is a free key for its note.
+    /// Begins the run of a period that is still to do. `room` is a free key for its note. Returns
+    /// `None` if these steps have taken until after the `latest` start.
     pub(super) async fn begin(
         &self,
         guard: LockGuard,
         period: Period,
         room: &'static str,
         meter: &mut Meter,
-    ) -> Result<PeriodGuard, LockError> {
+        latest: Deadline,
+    ) -> Result<Option<PeriodGuard>, LockError> {
         // If this process was paused for long, the note of a success may have ended.
         check_not_over(&period)?;
         if self.lock.store().job_polls.is_closed() {
@@ -158,6 +182,10 @@ impl OncePer {
         }
         let lock = self.lock.clone();
         let running = guard.run(lock.note_as_running(&period)).await?;
+        let is_late = || latest.left(&Moment::now()).is_zero();
+        if is_late() {
+            return Ok(None);
+        }
         if self.any_result {
             let mut note = NoteWriter::new(&lock, room, JobState::Started, &period)?;
             let written = guard
@@ -167,10 +195,14 @@ impl OncePer {
             written
                 .and_then(|written| written)
                 .inspect_err(|_| note.take_back())?;
+            if is_late() {
+                note.take_back();
+                return Ok(None);
+            }
         }
         // The job gets the whole time between two checkpoints.
         guard.checkpoint();
-        Ok(PeriodGuard {
+        Ok(Some(PeriodGuard {
             recorder: Recorder::start(&lock, guard.lease(), &period),
             running,
             guard,
@@ -179,7 +211,7 @@ impl OncePer {
             room: (!self.any_result).then_some(room),
             meter: meter.start_run(),
             last_poll: OnceLock::new(),
-        })
+        }))
     }
 }
 

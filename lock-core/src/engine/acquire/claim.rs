@@ -199,7 +199,11 @@ impl Acquirer<'_> {
     /// reports the store's error.
     async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
         let (store, key) = (Arc::clone(&self.context.store), key.clone());
-        let budget = Budget::of(self.resolved.op_timeout());
+        // This read is a part of the attempt that follows.
+        let timeouts = self.resolved.timeouts();
+        let budget = store
+            .admit_read(timeouts, timeouts.usual, Duration::ZERO)
+            .await;
         let inspect = async move { store.inspect(&key, budget).await.into_result(&key).ok()? };
         Shield::new(self.schedule.runtime(), inspect).await
     }

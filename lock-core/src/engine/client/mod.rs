@@ -16,7 +16,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ pub(crate) use outcome::Outcome;
 #[cfg(feature = "calendar")]
 pub(crate) use refusal::LONGEST_REFUSAL;
 pub(crate) use refusal::Refusal;
-pub(crate) use requests::Budget;
+pub(crate) use requests::{Budget, ReadBudget};
 use slowness::Slowness;
 use window::Window;
 pub(crate) use window::{Slot, needs_slot};
@@ -69,12 +69,12 @@ pub(crate) struct StoreClient {
     /// The bodies of jobs that are being polled, or have just returned. A shutdown closes this
     /// first.
     pub(crate) job_polls: Arc<InFlight>,
-    /// The tasks of `LockGuard::spawn`.
+    /// The tasks of `LockGuard::spawn`, and the runs of `OncePer::spawn`.
     pub(crate) spawned: Arc<InFlight>,
     /// The places that waiters have in the store's queue.
     pub(crate) places: Arc<InFlight>,
-    /// Whether the store has failed to record the success of a job during the shutdown.
-    pub(crate) has_unrecorded_job: AtomicBool,
+    /// How many successes of jobs have a note that is missing, or that would end too early.
+    pub(crate) unrecorded_jobs: AtomicUsize,
     has_accepted: AtomicBool,
     in_flight: InFlight,
 }
@@ -94,7 +94,7 @@ impl StoreClient {
             job_polls: Arc::default(),
             spawned: Arc::default(),
             places: Arc::default(),
-            has_unrecorded_job: AtomicBool::new(false),
+            unrecorded_jobs: AtomicUsize::new(0),
             has_accepted: AtomicBool::new(false),
             in_flight: InFlight::default(),
         }

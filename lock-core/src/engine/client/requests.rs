@@ -22,7 +22,9 @@ use futures_util::future::{Either, select};
 use tokio::runtime::Handle;
 
 use super::{Outcome, Slot, StoreClient};
+use crate::backend::force::LockDetails;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Place, Renew, RenewRequest, Wakeup};
+use crate::policy::Timeouts;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::runtime::task::AbortOnDrop;
@@ -59,6 +61,10 @@ impl Budget {
         Self { slot, ..self }
     }
 }
+
+/// The budget of a read. Only [`StoreClient::admit_read`] creates it, so no caller can forget the
+/// window.
+pub(crate) struct ReadBudget(Budget);
 
 impl StoreClient {
     /// Sends one attempt.
@@ -176,9 +182,39 @@ impl StoreClient {
         self.send("release", self.backend.release(key, owner), budget)
     }
 
+    /// Waits until the store has room for a read, for as long as the caller has `time_to_spare`.
+    /// After that time the read is sent without a slot. Its `timeout` begins after the wait.
+    pub(crate) async fn admit_read(
+        &self,
+        timeouts: Timeouts,
+        timeout: Duration,
+        time_to_spare: Duration,
+    ) -> ReadBudget {
+        let mut slot = None;
+        if !time_to_spare.is_zero() {
+            let wait = timer::timeout(time_to_spare, Box::pin(self.slot(timeouts)));
+            slot = wait.await.flatten();
+        }
+        ReadBudget(Budget::of(timeout).in_slot(slot))
+    }
+
     /// Reads the holder of `key`.
-    pub(crate) async fn inspect(&self, key: &LockKey, budget: Budget) -> Outcome<Option<Holder>> {
-        self.send("inspect", self.backend.inspect(key), budget)
+    pub(crate) async fn inspect(
+        &self,
+        key: &LockKey,
+        budget: ReadBudget,
+    ) -> Outcome<Option<Holder>> {
+        self.send("inspect", self.backend.inspect(key), budget.0)
+            .await
+    }
+
+    /// Reads all holders of `key`.
+    pub(crate) async fn inspect_all(
+        &self,
+        key: &LockKey,
+        budget: ReadBudget,
+    ) -> Outcome<LockDetails> {
+        self.send("inspect", self.backend.inspect_all(key), budget.0)
             .await
     }
 

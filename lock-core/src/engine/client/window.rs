@@ -11,6 +11,10 @@
 //! never wait here. Each caller judges by its own requests, so a silent shard does not slow down
 //! the callers of a healthy one.
 //!
+//! A read waits for a slot whenever its caller has time to spare, also on a quick store. Jobs begin
+//! together, and each sends a dozen reads before it could learn that the store is slow. Each write
+//! of a job follows a read, so the reads set the pace of the writes too.
+//!
 //! # The size
 //!
 //! A store can be slow because it is full, or because it is far away. A distant store has room, and

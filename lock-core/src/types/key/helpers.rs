@@ -18,12 +18,13 @@ enum Reserved {
 }
 
 /// All kinds of helpers. A new kind is [`Reserved::Name`].
-const KINDS: [(&str, Reserved); 18] = [
+const KINDS: [(&str, Reserved); 19] = [
     ("fence", Reserved::Ending),
     ("line", Reserved::Ending),
     ("wake", Reserved::Ending),
     ("queue", Reserved::Name),
     ("next", Reserved::Name),
+    ("candidates", Reserved::Name),
     // The notes about the runs of a job.
     ("running", Reserved::Name),
     ("kept", Reserved::Name),

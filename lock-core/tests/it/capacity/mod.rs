@@ -240,3 +240,33 @@ fn silence_costs_no_lock_and_delays_no_other_shard() {
         (in_a_loop, held(30, 3)),
     ]);
 }
+
+/// A request that times out costs its connection on a store such as Kubernetes.
+#[test]
+#[cfg(feature = "calendar")]
+fn two_hundred_jobs_that_begin_together_run_at_the_pace_of_a_pool() {
+    use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+    use lock_core::{BackendCall, LockError, Observed, Per};
+
+    static RUNS: AtomicU32 = AtomicU32::new(0);
+    static TIMEOUTS: AtomicU32 = AtomicU32::new(0);
+    seeded(0).block_on(async {
+        let count = |call: &BackendCall<'_>| {
+            TIMEOUTS.fetch_add((call.outcome == "dropped").into(), Relaxed);
+        };
+        let locks = Locks::new(Observed::new(Store::new(pool(300), Instant::now()), count));
+        let held = locks
+            .all((0..10).map(|it| ("own", it)))
+            .acquire()
+            .await
+            .unwrap();
+        for index in 0..200 {
+            let job = locks.lock(("job", index)).once_per(Per::Month);
+            job.spawn(async |_| Ok::<_, LockError>(RUNS.fetch_add(1, Relaxed)));
+        }
+        sleep(150 * SECOND).await;
+        assert_eq!((RUNS.load(Relaxed), TIMEOUTS.load(Relaxed)), (200, 0));
+        assert!(held.is_held());
+    });
+}

@@ -12,7 +12,7 @@ use super::Backend;
 use super::queue::from_limit;
 use crate::driver::Client;
 use crate::errors::unexpected_reply;
-use crate::locks::script_reply::ScriptReply;
+use crate::locks::script_reply::{ScriptReply, is_ours};
 use crate::locks::scripts;
 use crate::reply::Reply;
 
@@ -84,12 +84,4 @@ fn parse_holder(item: &Reply, now: u64, fence: &str) -> Result<HolderDetails, Ba
         }
     });
     Ok(HolderDetails::new(holder, age, from_limit(*limit)))
-}
-
-/// Whether `owner` is a UUID of version 4 in hex digits, perhaps with a label.
-fn is_ours(owner: &[u8]) -> bool {
-    owner.split_at_checked(32).is_some_and(|(uuid, label)| {
-        let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-        uuid.iter().all(is_digit) && uuid.get(12) == Some(&b'4') && matches!(label, [] | [b':', ..])
-    })
 }

@@ -1,0 +1,182 @@
+//! Finding the leader of an election, without being a candidate.
+
+use std::time::Duration;
+
+use crate::api::election::Election;
+use crate::engine::client::{Refusal, needs_slot};
+use crate::policy::ResolvedOptions;
+use crate::runtime::clock::Moment;
+use crate::runtime::timer;
+use crate::types::error::LockError;
+use crate::types::fencing::FencingToken;
+use crate::types::holder::Holder;
+
+impl Election {
+    /// Returns the present leader, also if it uses another library. Takes at most one operation
+    /// timeout.
+    ///
+    /// **Warning:** The answer can be stale when it arrives, and a leader that has died counts
+    /// until its ttl ends. Only a leader's own [`Term`](crate::Term) says that it may work.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// if let Some(leader) = locks.election("scheduler").leader().await? {
+    ///     println!("forwarding the request to {:?}", leader.label);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for [`DistributedLock::status`](crate::DistributedLock::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn leader(&self) -> Result<Option<CurrentLeader>, LockError> {
+        let holder = self
+            .lock
+            .status()
+            .await?
+            .filter(|it| it.blocker().is_none());
+        Ok(holder.map(|holder| CurrentLeader {
+            term: holder.own_token(),
+            label: holder.label,
+        }))
+    }
+
+    /// Observes the leader, without being a candidate.
+    ///
+    /// ```
+    /// # use lock_core::{Locks, LockError};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let mut leader = locks.election("scheduler").watch();
+    /// loop {
+    ///     match leader.changed().await? {
+    ///         Some(leader) => println!("{:?} leads in term {}", leader.label, leader.term),
+    ///         None => println!("there is no leader"),
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn watch(&self) -> LeaderWatch {
+        LeaderWatch {
+            election: self.clone(),
+            last: None,
+        }
+    }
+}
+
+/// The holder of an election's lock. Returned by [`Election::leader`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CurrentLeader {
+    /// The label of the leader, if it has one.
+    pub label: Option<String>,
+    /// The number of its term. `None` for another library's leader, and on a store without fencing
+    /// tokens.
+    pub term: Option<FencingToken>,
+}
+
+/// A leader, as others see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leader {
+    /// The label of the leader, if it has one.
+    pub label: Option<String>,
+    /// The number of its term: see [`Term::token`](crate::Term::token).
+    pub term: FencingToken,
+}
+
+impl Leader {
+    /// Returns `None` for a holder without a token, which is no candidate.
+    fn new(holder: Holder) -> Option<Self> {
+        Some(Self {
+            label: holder.label,
+            term: holder.fencing?,
+        })
+    }
+}
+
+/// Observes the leader of an election. Created by [`Election::watch`].
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let mut watch = locks.election("scheduler").watch();
+/// if let Some(leader) = watch.changed().await? {
+///     println!("{:?} leads in term {}", leader.label, leader.term);
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct LeaderWatch {
+    election: Election,
+    /// What the last call returned, if there was one.
+    last: Option<Option<Leader>>,
+}
+
+impl LeaderWatch {
+    /// Waits until there is another leader, a new term, or no leader any more. The first call
+    /// returns the present state at once.
+    ///
+    /// It asks the store every second, unless [`with_recheck`](crate::LockOptions::with_recheck)
+    /// says otherwise, so it can miss a short term. A leader that has died counts until its ttl
+    /// ends. While the store does not answer, the call waits.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Election::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect: the next call returns the change.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let mut watch = locks.election("scheduler").watch();
+    /// while watch.changed().await?.is_none() {
+    ///     println!("waiting for a leader");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn changed(&mut self) -> Result<Option<Leader>, LockError> {
+        self.election.check()?;
+        let lock = &self.election.lock;
+        let mut outage = lock.store().outages.retrying();
+        let mut refusal = Refusal::default();
+        let (timeouts, mut is_slow) = (ResolvedOptions::new(lock.options())?.timeouts(), false);
+        loop {
+            let start = Moment::now();
+            let time_to_spare = if is_slow {
+                Duration::MAX
+            } else {
+                Duration::ZERO
+            };
+            let answer = lock.inspect(true, time_to_spare).await;
+            is_slow = needs_slot(start.elapsed(), timeouts);
+            match answer {
+                Ok(holder) => {
+                    refusal = Refusal::default();
+                    outage.answered();
+                    let leader = holder.and_then(Leader::new);
+                    if self.last.as_ref() != Some(&leader) {
+                        self.last = Some(leader.clone());
+                        return Ok(leader);
+                    }
+                }
+                Err(error) => {
+                    let Some(backoff) = refusal.pause_after(&error, self.last.is_some()) else {
+                        return Err(error);
+                    };
+                    outage.failed(&error);
+                    timer::sleep(backoff).await;
+                }
+            }
+            self.election.pause().await;
+        }
+    }
+}

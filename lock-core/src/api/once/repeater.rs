@@ -1,0 +1,359 @@
+//! The timer of a job that repeats itself.
+//!
+//! The loop reads the wall clock each time that it wakes, and sleeps only briefly. So it needs no
+//! rule for a suspend, for a clock that is set, or for a run that crosses into the next period.
+//!
+//! The caller calls the body, because `repeat` and `spawn` need different bounds for it.
+
+use std::mem::replace;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{Either, maybe_done, select};
+
+use super::guard::PeriodGuard;
+use super::meter::Meter;
+use super::notes::USUALLY_USED_UP;
+use super::period::Period;
+use super::start_window::StartWindow;
+use super::unsettled::{Drained, Unsettled};
+use super::{JobFailure, OncePer, When};
+use crate::api::locks::SHUTDOWN_LIMIT;
+use crate::engine::shutdown::Call;
+use crate::policy::{MIN_DELAY, RetryPolicy};
+use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::duration::divide;
+use crate::runtime::threads::caught;
+use crate::runtime::timer;
+use crate::telemetry::{self, jobs};
+use crate::types::error::{LockError, LossReason};
+
+/// The longest sleep between two readings of the wall clock. It is also the longest first pause
+/// after a failed run, and the longest pause after an error of the store.
+pub(super) const LONGEST_SLEEP: Duration = Duration::from_secs(10);
+
+const LOST: &str = "its lock was lost";
+
+/// The state of a repeated job. Each `stop` is the future of [`or_shutdown`](Self::or_shutdown).
+pub(super) struct Repeater {
+    job: OncePer,
+    /// Whether `drain` waits for the runs.
+    is_spawned: bool,
+    was_served: bool,
+    progress: Progress,
+    unsettled: Unsettled,
+}
+
+/// What this process has done in one period.
+struct Progress {
+    period: Period,
+    failures: u32,
+    /// The earliest time for the next try.
+    not_before: Deadline,
+    /// Whether the period is neither known to be done, nor left to [`Unsettled`].
+    is_open: bool,
+}
+
+/// One run of the body.
+pub(super) struct Run {
+    pub(super) guard: PeriodGuard,
+    drained: Drained,
+}
+
+/// The error is the cause for the history, and the text for the log.
+type RunResult = Result<(), (JobFailure, String)>;
+
+/// Why a try has not led to a run.
+enum NoRun {
+    Done,
+    /// Another machine still runs the job when the window closes.
+    RunsElsewhere,
+    Failed(LockError),
+    /// The wall clock has left the window.
+    Outdated,
+    Stopped,
+}
+
+impl Repeater {
+    /// Checks everything that can be checked without I/O. Returns `None` after a shutdown.
+    pub(super) fn new(job: &OncePer, is_spawned: bool) -> Result<Option<Self>, LockError> {
+        if let When::In(_) = job.when {
+            let advice = "once_in names a single period; use once_per and with_time_zone";
+            return Err(LockError::invalid("repeat", advice));
+        }
+        let period = match job.check() {
+            Err(LockError::Closed { .. }) => return Ok(None),
+            period => job.start_times.window(period?)?.period,
+        };
+        let mut job = job.clone();
+        if job.lock.options().retry().is_counted() {
+            job.lock = job.lock.with_retry(RetryPolicy::default());
+        }
+        Ok(Some(Self {
+            job,
+            is_spawned,
+            was_served: false,
+            progress: Progress::new(period),
+            unsettled: Unsettled::default(),
+        }))
+    }
+
+    /// Resolves with `stop` or with a shutdown, and can be awaited again after that.
+    pub(super) fn or_shutdown<S: Future>(&self, stop: S) -> impl Future<Output = ()> + use<S> {
+        let store = Arc::clone(&self.job.lock.context.store);
+        maybe_done(async move {
+            select(pin!(stop), pin!(store.closed())).await;
+        })
+    }
+
+    /// Waits until the body must run. Returns `None` after `stop`.
+    pub(super) async fn next_run(
+        &mut self,
+        mut stop: Pin<&mut impl Future>,
+    ) -> Result<Option<Run>, LockError> {
+        loop {
+            let (window, now) = (self.window()?, Moment::now());
+            if self.progress.period.name() != window.period.name() {
+                self.leave_period();
+                // A long run or a suspend has covered whole periods. The log gets the last one.
+                if let Ok(previous) = window.period.bounds.previous()
+                    && previous.end > self.progress.period.bounds.end
+                {
+                    let period = window.period.clone().with_bounds(previous);
+                    self.unsettled.add_unknown(&self.job, period);
+                }
+                self.progress = Progress::new(window.period.clone());
+            }
+            let due = window
+                .opens
+                .left(&now)
+                .max(self.progress.not_before.left(&now));
+            let mut wait = due.min(window.closes.left(&now));
+            if window.closes.left(&now).is_zero() {
+                self.leave_period();
+                wait = window.period.remaining().max(MIN_DELAY);
+            }
+            if !wait.is_zero() {
+                match select(stop.as_mut(), Box::pin(self.idle(wait))).await {
+                    Either::Left(_) => break,
+                    Either::Right(_) => continue,
+                }
+            }
+            match Box::pin(self.take(&window, stop.as_mut())).await {
+                Ok(run) => return Ok(Some(run)),
+                Err(NoRun::Stopped | NoRun::Failed(LockError::Closed { .. })) => break,
+                Err(NoRun::Failed(error)) => {
+                    let is_final = !error.is_retryable() && !error.is_lost();
+                    if is_final && !self.was_served && !self.job.lock.store().has_accepted() {
+                        return Err(error);
+                    }
+                    jobs::not_started(self.job.name_in_logs(), &window.period.to_string(), &error);
+                    self.progress.pause(self.progress.first_pause());
+                }
+                Err(NoRun::Outdated) => {}
+                Err(NoRun::RunsElsewhere) => self.progress.pause(Duration::MAX),
+                Err(NoRun::Done) => self.set_done(),
+            }
+        }
+        let last_try = self.unsettled.record_successes(&self.job, SHUTDOWN_LIMIT);
+        timer::timeout(SHUTDOWN_LIMIT, Box::pin(last_try)).await;
+        Ok(None)
+    }
+
+    /// Records the result of a run, and releases its lock.
+    pub(super) async fn finish(
+        &mut self,
+        run: Run,
+        result: RunResult,
+        stop: Pin<&mut impl Future>,
+    ) {
+        let (period, store) = (
+            run.guard.period().clone(),
+            Arc::clone(&self.job.lock.context.store),
+        );
+        let is_spawned = self.is_spawned;
+        // After that, the success is recorded in the background. `drain` has a limit of its own.
+        let out_of_time = pin!(async {
+            stop.await;
+            if is_spawned {
+                store.closed().await;
+            }
+            timer::sleep(SHUTDOWN_LIMIT).await;
+        });
+        let text = match result {
+            Err((cause, text)) => {
+                Box::pin(run.guard.failed_with(cause)).await;
+                text
+            }
+            Ok(()) => match select(Box::pin(run.guard.done()), out_of_time).await {
+                Either::Left((Err(LockError::Lost { .. }), _)) => LOST.to_owned(),
+                Either::Left((Err(error), _)) => {
+                    telemetry::not_kept(&error);
+                    self.unsettled.add_success(&self.job, period, run.drained);
+                    return self.set_done();
+                }
+                _ => return self.set_done(),
+            },
+        };
+        jobs::failed(self.job.name_in_logs(), &period.to_string(), &text);
+        self.progress.pause_after_failure(self.job.max_retries);
+    }
+
+    fn window(&self) -> Result<StartWindow, LockError> {
+        self.job.start_times.window(self.job.period()?)
+    }
+
+    /// When the window of `period` closes. `None` unless the wall clock is in that window now.
+    fn open_until(&self, period: &Period) -> Option<Deadline> {
+        let (window, now) = (self.window().ok()?, Moment::now());
+        let is_open = window.opens.left(&now).is_zero() && !window.closes.left(&now).is_zero();
+        (is_open && window.period.name() == period.name()).then_some(window.closes)
+    }
+
+    fn set_done(&mut self) {
+        (self.was_served, self.progress.is_open) = (true, false);
+        self.progress.pause(Duration::MAX);
+    }
+
+    fn leave_period(&mut self) {
+        if replace(&mut self.progress.is_open, false) {
+            self.unsettled
+                .add_unknown(&self.job, self.progress.period.clone());
+        }
+    }
+
+    /// Passes a part of `wait`, and uses it for the earlier periods.
+    async fn idle(&mut self, wait: Duration) {
+        let (start, mut sleep) = (Moment::now(), LONGEST_SLEEP);
+        if !self.unsettled.is_empty() {
+            sleep = self.progress.first_pause();
+            timer::timeout(wait, Box::pin(self.unsettled.settle(&self.job, sleep))).await;
+        }
+        timer::sleep(
+            sleep
+                .min(wait)
+                .saturating_sub(start.elapsed())
+                .max(MIN_DELAY),
+        )
+        .await;
+    }
+
+    /// Waits for the lock until the window closes, or until `stop`.
+    async fn take(
+        &self,
+        window: &StartWindow,
+        mut stop: Pin<&mut impl Future>,
+    ) -> Result<Run, NoRun> {
+        let (job, period) = (&self.job, &window.period);
+        let (mut meter, left) = (Meter::new(job.metric_label), || {
+            window.closes.left(&Moment::now())
+        });
+        let wait = Box::pin(async {
+            let error = match job
+                .lock_unless_done(period, Some(left()), USUALLY_USED_UP)
+                .await
+            {
+                Ok(taken) => return taken.ok_or(NoRun::Done),
+                Err(error) => error,
+            };
+            let running = job.lock.running_job(Duration::ZERO);
+            if error.is_busy() && running.await.is_some_and(|it| it.is_of(period)) {
+                return Err(NoRun::RunsElsewhere);
+            }
+            Err(NoRun::Failed(error))
+        });
+        // At its regular end, the wait reports why the period was left out.
+        let clock_was_set = pin!(async {
+            while self.open_until(period).is_some() || left().is_zero() {
+                timer::sleep(LONGEST_SLEEP).await;
+            }
+        });
+        let taken = match select(stop.as_mut(), select(wait, clock_was_set)).await {
+            Either::Left(_) => Err(NoRun::Stopped),
+            Either::Right((Either::Left((taken, _)), _)) => taken,
+            Either::Right(_) => Err(NoRun::Outdated),
+        };
+        let begin = async {
+            let (guard, room) = taken?;
+            // In this order, a `drain` after a stop either sees the run, or there is no run.
+            let spawned = &job.lock.store().spawned;
+            let drained = self.is_spawned.then(|| Call::new(Arc::clone(spawned)));
+            if stop.now_or_never().is_some() {
+                return Err(NoRun::Stopped);
+            }
+            let latest = self.open_until(period).ok_or(NoRun::Outdated)?;
+            // A stop does not interrupt this, because with `any_result` it uses up the period.
+            let begun = job
+                .begin(guard, period.clone(), room, &mut meter, latest)
+                .await;
+            let guard = begun.map_err(NoRun::Failed)?.ok_or(NoRun::Outdated)?;
+            Ok(Run { guard, drained })
+        };
+        Box::pin(begin).await.inspect_err(|reason| match reason {
+            NoRun::Done | NoRun::RunsElsewhere => meter.end("skipped"),
+            NoRun::Failed(error) => meter.end(telemetry::outcome_of(error)),
+            NoRun::Outdated | NoRun::Stopped => {}
+        })
+    }
+}
+
+impl Run {
+    /// Runs `body` until it is done, or the lock is lost.
+    pub(super) async fn poll_body(
+        &self,
+        body: impl Future<Output = Result<(), String>>,
+        stop: Pin<&mut impl Future>,
+    ) -> RunResult {
+        // `stop` may have to tell the body to finish.
+        let result = match select(pin!(self.guard.run_body(caught(body))), stop).await {
+            Either::Left((result, _)) => result,
+            Either::Right((_, run)) => run.await,
+        };
+        match result {
+            Ok(Ok(Ok(()))) if self.guard.is_held() => Ok(()),
+            Ok(Ok(Err(text))) => Err((JobFailure::Error, text)),
+            Ok(Err(_)) => Err((JobFailure::Panic, "it has panicked".to_owned())),
+            Err(LockError::Lost {
+                reason: LossReason::ShutDown,
+                ..
+            }) => Err((
+                JobFailure::Cancelled,
+                "a shutdown has cancelled it".to_owned(),
+            )),
+            _ => Err((JobFailure::Lost, LOST.to_owned())),
+        }
+    }
+}
+
+impl Progress {
+    fn new(period: Period) -> Self {
+        Self {
+            period,
+            failures: 0,
+            not_before: Moment::now().after(Duration::ZERO),
+            is_open: true,
+        }
+    }
+
+    fn pause(&mut self, time: Duration) {
+        self.not_before = Moment::now().after(time);
+    }
+
+    fn pause_after_failure(&mut self, max_retries: u32) {
+        let retries = self.failures;
+        self.failures = retries.saturating_add(1);
+        if retries >= max_retries {
+            return self.pause(Duration::MAX);
+        }
+        let pause = self
+            .first_pause()
+            .saturating_mul(2_u32.saturating_pow(retries));
+        self.pause(pause.min(divide(self.period.length(), 10)));
+    }
+
+    fn first_pause(&self) -> Duration {
+        divide(self.period.length(), 100).min(LONGEST_SLEEP)
+    }
+}

@@ -1,0 +1,214 @@
+//! A job that repeats itself in a task of its own, and its handle.
+
+use std::error::Error;
+use std::iter::successors;
+use std::ops::AsyncFnOnce;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+
+use tokio::runtime::Handle;
+
+use super::OncePer;
+use super::guard::PeriodGuard;
+use super::repeater::Repeater;
+use crate::api::spawn::SendBody;
+use crate::engine::shutdown::InFlight;
+use crate::telemetry::jobs;
+use crate::types::error::LockError;
+
+/// The handle of a job in the background. Created by [`OncePer::spawn`], and cheap to clone. As in
+/// tokio, dropping it does not end the job.
+///
+/// ```
+/// # use std::time::Duration;
+/// # async fn doc(locks: lock_core::Locks, job: lock_core::JobHandle) {
+/// job.stop();
+/// locks.drain(Duration::from_secs(20)).await; // waits for a running body and its note
+/// locks.shutdown().await;
+/// # }
+/// ```
+#[derive(Debug, Clone)]
+pub struct JobHandle(Arc<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Closed by `stop`. Unlike a channel, it is ready even if the task has used up its budget.
+    stop: InFlight,
+    /// Closed after the `result` is set.
+    end: InFlight,
+    result: OnceLock<Result<JobEnd, LockError>>,
+}
+
+/// Why a job in the background has ended without an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum JobEnd {
+    /// [`JobHandle::stop`] was called.
+    Stopped,
+    /// The [`Locks`](crate::Locks) were shut down.
+    ShutDown,
+    /// The runtime has ended, and has dropped the job's task.
+    Cancelled,
+}
+
+/// The job's side of the handle. Dropping it tells the handle that the job has ended.
+struct Task(OncePer, Arc<State>);
+
+/// An error whose causes the log can show. `Kind` only keeps the two implementations apart.
+#[diagnostic::on_unimplemented(
+    message = "a job cannot log the error `{Self}`",
+    note = "return a `std::error::Error + Send + Sync`, an `anyhow::Error`, a box or a string"
+)]
+pub trait BodyError<Kind> {
+    fn into_box(self) -> Box<dyn Error>;
+}
+
+impl<E: Into<Box<dyn Error + Send + Sync>>> BodyError<()> for E {
+    fn into_box(self) -> Box<dyn Error> {
+        self.into()
+    }
+}
+
+impl BodyError<Self> for Box<dyn Error> {
+    fn into_box(self) -> Self {
+        self
+    }
+}
+
+impl OncePer {
+    /// Runs `body` once in each period, on all machines together, in a task of the current runtime.
+    /// Call it on each replica of a service. The job repeats until it is
+    /// [stopped](JobHandle::stop), or the [`Locks`](crate::Locks) are shut down.
+    ///
+    /// | When | The job |
+    /// |---|---|
+    /// | a period begins, or its [offset](Self::with_offset) is reached | runs the body, unless the period is done. If that time has passed already, it starts at once |
+    /// | the lock is busy | waits until the [latest start](Self::with_latest_start), whatever the lock's wait is, and runs the body if the period is not done then |
+    /// | the body returns `Err` or panics, or the lock is lost | releases the lock, and [retries](Self::with_max_retries). The pause begins at a hundredth of the period, at most 10 s, and doubles up to a tenth |
+    /// | the store fails | goes on trying. After a success, it repeats only the write of the note |
+    /// | the latest start passes without a success | logs that, and does not catch up |
+    ///
+    /// The job follows the wall clock, and notices a suspend or a new time within 10 s.
+    ///
+    /// `body` is an `async move` closure, and is cloned for each run: let it capture an `Arc` or a
+    /// pool. Its error can be one of `std`, of anyhow, a box or a string. The log has that error
+    /// with its causes, and the job's [name](Self::with_name).
+    ///
+    /// A job that can never run ends, and logs why: see [`JobHandle::ended`].
+    ///
+    /// ```
+    /// # use std::sync::Arc;
+    /// # use lock_core::{Locks, Per};
+    /// # struct App;
+    /// # impl App { async fn report(&self, day: &str) -> std::io::Result<()> { Ok(()) } }
+    /// # fn doc(locks: Locks, app: Arc<App>) {
+    /// let daily = locks.lock("report").once_per(Per::Day).with_name("report");
+    /// let job = daily.spawn(async move |guard| app.report(guard.period().name()).await);
+    /// # }
+    /// ```
+    pub fn spawn<T, E, Kind, F>(&self, body: F) -> JobHandle
+    where
+        E: BodyError<Kind>,
+        F: AsyncFnOnce(&PeriodGuard) -> Result<T, E> + Clone + Send + 'static,
+        F: for<'a> SendBody<'a, Result<T, E>, PeriodGuard>,
+    {
+        let task = Task(self.clone(), Arc::default());
+        let handle = JobHandle(Arc::clone(&task.1));
+        match Repeater::new(self, true) {
+            // The checks have found a runtime.
+            Ok(Some(mut repeater)) => drop(Handle::current().spawn(async move {
+                let mut stop = pin!(repeater.or_shutdown(task.1.stop.closed()));
+                loop {
+                    let run = match repeater.next_run(stop.as_mut()).await {
+                        Ok(Some(run)) => run,
+                        ended => return task.end(ended.err()),
+                    };
+                    let body = body.clone();
+                    let body = async {
+                        let result = body.start(&run.guard).await;
+                        result
+                            .map(drop)
+                            .map_err(|error| with_causes(&*error.into_box()))
+                    };
+                    let result = run.poll_body(body, stop.as_mut()).await;
+                    repeater.finish(run, result, stop.as_mut()).await;
+                }
+            })),
+            ended => task.end(ended.err()),
+        }
+        handle
+    }
+}
+
+impl JobHandle {
+    /// Tells the job to start no further run, and returns at once. A running body goes on:
+    /// [`ended`](Self::ended) and [`drain`](crate::Locks::drain) wait for it.
+    pub fn stop(&self) {
+        self.0.stop.close(|| {});
+    }
+
+    /// Whether the job has ended, and so never runs again. Use it in a liveness check.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.0.end.is_closed()
+    }
+
+    /// Waits until the job has ended, and returns why. After [`stop`](Self::stop), that is when a
+    /// running body has finished and its result is recorded. If the store has failed at that,
+    /// [`shutdown`](crate::Locks::shutdown) returns `false`.
+    ///
+    /// ```
+    /// # async fn doc(job: lock_core::JobHandle) -> Result<(), lock_core::LockError> {
+    /// job.stop();
+    /// job.ended().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Those of [`OncePer::repeat`], for a job that can never run.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn ended(&self) -> Result<JobEnd, LockError> {
+        self.0.end.closed().await;
+        self.0
+            .result
+            .get()
+            .cloned()
+            .unwrap_or(Ok(JobEnd::Cancelled))
+    }
+}
+
+impl Task {
+    fn end(&self, error: Option<LockError>) {
+        let Self(job, state) = self;
+        let _ = state.result.set(match error {
+            Some(error) => {
+                jobs::cannot_run(job.name_in_logs(), &error);
+                Err(error)
+            }
+            None if state.stop.is_closed() => Ok(JobEnd::Stopped),
+            None => Ok(JobEnd::ShutDown),
+        });
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.1.end.close(|| {});
+    }
+}
+
+/// The text of `error`, and of each cause that this text does not end with already.
+fn with_causes(error: &dyn Error) -> String {
+    let causes = successors(error.source(), |it| (*it).source()).map(ToString::to_string);
+    causes.fold(error.to_string(), |text, cause| {
+        if text.ends_with(&cause) {
+            text
+        } else {
+            format!("{text}: {cause}")
+        }
+    })
+}

@@ -1,0 +1,113 @@
+//! The periods that a repeated job will not run any more, but that have no known note.
+//!
+//! The job looks after them while it is idle, and forgets each when its note would have ended.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use super::OncePer;
+use super::meter::Meter;
+use super::note_writer::NoteWriter;
+use super::notes::{Found, JobState, USED_UP};
+use super::period::Period;
+use super::success::Success;
+use crate::engine::shutdown::{Call, InFlight};
+use crate::runtime::clock::Moment;
+use crate::telemetry::jobs;
+
+/// Makes `drain` wait for the run of a spawned job, and then for its note.
+pub(super) type Drained = Option<Call<Arc<InFlight>>>;
+
+#[derive(Default)]
+pub(super) struct Unsettled {
+    /// The body has succeeded in this process, and the store has not taken the note.
+    successes: Vec<(Period, Drained)>,
+    /// The window has closed. Another machine may have run the job, or may still run it.
+    unknown: Vec<Period>,
+}
+
+impl Unsettled {
+    pub(super) fn is_empty(&self) -> bool {
+        self.successes.is_empty() && self.unknown.is_empty()
+    }
+
+    pub(super) fn add_success(&mut self, job: &OncePer, period: Period, drained: Drained) {
+        job.lock.store().unrecorded_jobs.fetch_add(1, SeqCst);
+        self.successes.push((period, drained));
+        self.forget_old(job);
+    }
+
+    pub(super) fn add_unknown(&mut self, job: &OncePer, period: Period) {
+        self.unknown.push(period);
+        self.forget_old(job);
+    }
+
+    /// Writes the missing notes, with this `wait` for the lock, and logs the periods that are given
+    /// up. It may be dropped and called again.
+    pub(super) async fn settle(&mut self, job: &OncePer, wait: Duration) {
+        self.forget_old(job);
+        self.record_successes(job, wait).await;
+        while let Some(period) = self.unknown.last() {
+            // In this order, because a run writes its success before it stops running.
+            let running = job.lock.running_job(Duration::MAX).await;
+            if running.is_some_and(|it| it.is_of(period)) {
+                return;
+            }
+            match job
+                .lock
+                .find_note(USED_UP, period, true, Duration::MAX)
+                .await
+            {
+                Ok(Found::Noted) => {}
+                Ok(_) => jobs::given_up(job.name_in_logs(), &period.to_string()),
+                Err(_) => return,
+            }
+            self.unknown.pop();
+        }
+    }
+
+    pub(super) async fn record_successes(&mut self, job: &OncePer, wait: Duration) {
+        while let Some((period, _)) = self.successes.last()
+            && record(job, period, wait).await.is_some()
+        {
+            self.successes.pop();
+            job.lock.store().unrecorded_jobs.fetch_sub(1, SeqCst);
+        }
+    }
+
+    fn forget_old(&mut self, job: &OncePer) {
+        let is_old = |period: &mut Period| period.time_to_remember().is_zero();
+        let count = self
+            .successes
+            .extract_if(.., |it| is_old(&mut it.0))
+            .count();
+        job.lock.store().unrecorded_jobs.fetch_sub(count, SeqCst);
+        for period in self.unknown.extract_if(.., is_old) {
+            jobs::given_up(job.name_in_logs(), &period.to_string());
+        }
+    }
+}
+
+/// Takes the lock again, and writes the note of `period` unless it has one. The key that was free
+/// for the run may have another note by now. Returns `None` after any failure.
+async fn record(job: &OncePer, period: &Period, wait: Duration) -> Option<()> {
+    let guard = job.lock.clone().with_wait(wait).acquire().await.ok()?;
+    let end = Moment::now().after(wait);
+    let Some((guard, key)) = job.unless_done(guard, period, true, end).await.ok()? else {
+        return Some(());
+    };
+    let lease = guard.lease();
+    let success = Success {
+        store: Arc::clone(lease.store()),
+        note: Some(NoteWriter::new(&job.lock, key, JobState::Done, period).ok()?),
+        meter: Meter::new(None),
+        running: None,
+        lock: lease.close_for_later().ok()?,
+    };
+    let task = lease
+        .spawner()
+        .runtime()
+        .spawn(lease.spawner().task(success));
+    task.await.ok()?.ok()
+}
