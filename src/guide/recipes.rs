@@ -187,6 +187,43 @@
 //! If the locks are in the same PostgreSQL database, the transaction can also check the lock, and
 //! fails if it is lost. The example `account` shows it with two processes.
 //!
+//! # A lock around your own migration
+//!
+//! The table of the locks must exist before your migration runs. [`Store::set_up`] creates it, also
+//! if all replicas call it at once.
+//!
+//! ```
+//! # async fn migrate() -> std::io::Result<()> { Ok(()) }
+//! # async fn doc(url: &str) -> Result<(), Box<dyn std::error::Error>> {
+//! let store = fencelock::Connector::new(url).connect().await?;
+//! store.set_up().await?;
+//! let lock = store.locks().lock("migration").with_wait(std::time::Duration::from_secs(600));
+//! // Each replica runs it in turn, so it must skip the steps that are done.
+//! lock.run(async |_guard| migrate().await).await??;
+//! # Ok(()) }
+//! ```
+//!
+//! # Take an old lock too
+//!
+//! See [Migrating](crate::guide::migrating#in-two-releases). These are the files of
+//! `examples/two_locks`.
+//!
+#![doc = "```text"]
+#![doc = include_str!("../../examples/two_locks/mod.rs")]
+#![doc = "```"]
+//!
+#![doc = "```text"]
+#![doc = include_str!("../../examples/two_locks/advisory.rs")]
+#![doc = "```"]
+//!
+#![doc = "```text"]
+#![doc = include_str!("../../examples/two_locks/lease_row.rs")]
+#![doc = "```"]
+//!
+#![doc = "```text"]
+#![doc = include_str!("../../examples/two_locks/redis_key.rs")]
+#![doc = "```"]
+//!
 //! # Beside your own connection pool
 //!
 //! Give the locks connections of their own. If a renewal had to wait for the application's pool, an

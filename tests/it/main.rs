@@ -50,6 +50,8 @@ mod stores;
 )]
 #[path = "../../lock-redis-core/tests/suite/support/mod.rs"]
 mod support;
+#[cfg(all(feature = "postgres", feature = "redis", unix))]
+mod two_locks;
 
 /// The round trip to the [`store`].
 const LATENCY: std::time::Duration = std::time::Duration::from_millis(2);

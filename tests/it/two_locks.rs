@@ -1,0 +1,265 @@
+//! The example `two_locks`: a service moves from a lock of its own to ours.
+
+use std::future::pending;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use fencelock::tokio_postgres::{self, Client, NoTls};
+use fencelock::{Connector, LockError, Locks, Per, Period, PostgresBackend};
+use futures_util::future::try_join_all;
+use lock_testkit::eventually_blocking as eventually;
+use lock_testkit::server::{PostgresServer, RedisServer};
+use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+
+use self::example::advisory::AdvisoryLock;
+use self::example::lease_row::LeaseRow;
+use self::example::redis_key::RedisKey;
+use self::example::{OldLock, Result, job_with_both, with_both};
+
+#[allow(unreachable_pub, reason = "it is a library")]
+#[path = "../../examples/two_locks/mod.rs"]
+mod example;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn database() -> PostgresServer {
+    let server = PostgresServer::start();
+    server.sql(PostgresBackend::TABLE);
+    server.sql(
+        "CREATE TABLE counter (value int); INSERT INTO counter VALUES (0);
+        CREATE TABLE steps (process int); CREATE TABLE stopped (process int);
+        CREATE TABLE job_runs (job text, period text);
+        CREATE TABLE leases (name text PRIMARY KEY, owner text, expires timestamptz)",
+    );
+    server
+}
+
+async fn connect(url: &str) -> Client {
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+    Handle::current().spawn(connection);
+    client
+}
+
+async fn advisory(url: &str) -> AdvisoryLock {
+    AdvisoryLock {
+        session: connect(url).await,
+        id: 7,
+    }
+}
+
+/// Starts the present test again, as a replica of this release.
+fn start(server: &PostgresServer, release: &str) -> Child {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args([
+        "--exact",
+        "--nocapture",
+        std::thread::current().name().unwrap(),
+    ]);
+    command.env("TWO_LOCKS_REPLICA", format!("{release} {}", server.url()));
+    command
+        .stdout(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap()
+}
+
+/// If this process is a replica, it counts until it is stopped, and exits.
+async fn serve_as_replica() {
+    let Ok(task) = std::env::var("TWO_LOCKS_REPLICA") else {
+        return;
+    };
+    let ((release, url), id) = (task.split_once(' ').unwrap(), std::process::id());
+    let (locks, client) = (fencelock::connect(url).await.unwrap(), connect(url).await);
+    let ttl = if release == "hanging" { 10 } else { 60 };
+    let lock = locks
+        .lock("counter")
+        .with_ttl(ttl * SECOND)
+        .with_wait(600 * SECOND);
+    let count = async || {
+        let value: i32 = client.query_one("TABLE counter", &[]).await?.get(0);
+        sleep(SECOND / 50).await;
+        let write =
+            format!("UPDATE counter SET value = {value} + 1; INSERT INTO steps VALUES ({id})");
+        client.batch_execute(&write).await?;
+        if release == "hanging" {
+            pending().await
+        } else {
+            Result::<()>::Ok(())
+        }
+    };
+    let stopped = format!("SELECT 1 FROM stopped WHERE process = {id}");
+    while client.query(&stopped, &[]).await.unwrap().is_empty() {
+        match release {
+            "old" => {
+                client
+                    .batch_execute("SELECT pg_advisory_lock(7)")
+                    .await
+                    .unwrap();
+                count().await.unwrap();
+                client
+                    .batch_execute("SELECT pg_advisory_unlock(7)")
+                    .await
+                    .unwrap();
+            }
+            "new" => lock.with(async |_| count().await).await.unwrap(),
+            _ => with_both(&lock, advisory(url).await, count())
+                .await
+                .unwrap(),
+        }
+    }
+    locks.shutdown().await;
+    std::process::exit(0);
+}
+
+fn steps(server: &PostgresServer, replica: &Child) -> u32 {
+    let query = format!(
+        "SELECT count(*) FROM steps WHERE process = {}",
+        replica.id().unwrap()
+    );
+    server.sql(&query).trim().parse().unwrap()
+}
+
+fn assert_no_update_is_lost(server: &PostgresServer) {
+    let lost = server.sql("SELECT (SELECT count(*) FROM steps) - value FROM counter");
+    assert_eq!(lost.trim(), "0");
+}
+
+#[tokio::test]
+async fn a_counter_stays_right_through_both_releases() {
+    Box::pin(serve_as_replica()).await;
+    let server = database();
+    let mut replicas = [(); 2].map(|()| start(&server, "old"));
+    for (index, release) in [(0, "both"), (1, "both"), (0, "new"), (1, "new")] {
+        let mut last = std::mem::replace(&mut replicas[index], start(&server, release));
+        for replica in [&replicas[index], &last] {
+            let before = steps(&server, replica);
+            eventually("it counts", || steps(&server, replica) > before + 3);
+        }
+        server.sql(&format!(
+            "INSERT INTO stopped VALUES ({})",
+            last.id().unwrap()
+        ));
+        assert!(last.wait().await.unwrap().success());
+    }
+    assert_no_update_is_lost(&server);
+}
+
+#[tokio::test]
+async fn a_killed_holder_leaves_both_locks_to_the_others() {
+    Box::pin(serve_as_replica()).await;
+    let server = database();
+    let mut holder = start(&server, "hanging");
+    eventually("it holds both", || steps(&server, &holder) == 1);
+    let others = ["old", "both"].map(|release| start(&server, release));
+    let waiting = "SELECT count(*) FROM pg_locks WHERE objid = 7 AND NOT granted";
+    eventually("the old process waits", || {
+        server.sql(waiting).trim() == "1"
+    });
+    assert!(others.iter().all(|it| steps(&server, it) == 0));
+    holder.kill().await.unwrap();
+    eventually("both count", || {
+        others.iter().all(|it| steps(&server, it) > 3)
+    });
+    assert_no_update_is_lost(&server);
+}
+
+/// The work has the old lock, and ends with either lock. A loss of ours releases the old one.
+async fn assert_ends_with_either_lock<L: OldLock>(
+    old: impl AsyncFn(&str) -> L,
+    lose_old: impl Fn(),
+) {
+    for loses_old in [true, false] {
+        let locks = Locks::new(crate::store());
+        let (lock, rival) = (locks.lock("k"), old("rival").await);
+        let work = async {
+            if loses_old {
+                lose_old();
+            } else {
+                assert!(!matches!(
+                    timeout(SECOND / 5, rival.acquire()).await,
+                    Ok(Ok(true))
+                ));
+                locks.shutdown().await;
+            }
+            pending::<Result<()>>().await
+        };
+        let ended = timeout(60 * SECOND, with_both(&lock, old("holder").await, work)).await;
+        let error = ended.unwrap().unwrap_err();
+        assert_eq!(error.is::<LockError>(), !loses_old, "{error}");
+        assert!(loses_old || rival.acquire().await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_cut_connection_cancels_the_work_under_an_advisory_lock() {
+    let server = database();
+    let old = async |_: &str| advisory(&server.url()).await;
+    assert_ends_with_either_lock(old, || server.cut_connections()).await;
+}
+
+#[tokio::test]
+async fn a_lost_lease_row_cancels_the_work() {
+    let server = database();
+    let old = async |owner: &str| LeaseRow {
+        database: Arc::new(connect(&server.url()).await),
+        name: "k".to_owned(),
+        owner: owner.to_owned(),
+    };
+    assert_ends_with_either_lock(old, || drop(server.sql("DELETE FROM leases"))).await;
+}
+
+#[tokio::test]
+async fn a_lost_redis_key_cancels_the_work() {
+    let server = RedisServer::start();
+    let client = fencelock::redis::Client::open(server.url()).unwrap();
+    let patient = fencelock::redis::AsyncConnectionConfig::new()
+        .set_response_timeout(None)
+        .set_connection_timeout(None);
+    let old = async |value: &str| RedisKey {
+        connection: client
+            .get_multiplexed_async_connection_with_config(&patient)
+            .await
+            .unwrap(),
+        key: "old".to_owned(),
+        value: value.to_owned(),
+    };
+    assert_ends_with_either_lock(old, || drop(server.cli(&["DEL", "old"]))).await;
+}
+
+#[tokio::test]
+async fn a_job_reads_and_writes_both_records() {
+    let server = database();
+    let (client, locks) = (connect(&server.url()).await, Locks::new(crate::store()));
+    server.sql("INSERT INTO job_runs VALUES ('done', '1970-01-01')");
+    for name in ["done", "due"] {
+        let day = Period::at(Per::Day, SystemTime::UNIX_EPOCH, "UTC").unwrap();
+        let (job, old) = (locks.lock(name).once_in(day), advisory(&server.url()).await);
+        let has_run = Box::pin(job_with_both(&job, old, &client, async { Ok(()) })).await;
+        assert_eq!(has_run.unwrap(), name == "due");
+        assert!(job.acquire().await.unwrap().is_none());
+    }
+    assert_eq!(server.sql("SELECT count(*) FROM job_runs").trim(), "2");
+}
+
+/// The recipe for a lock around one's own migration.
+#[tokio::test]
+async fn six_replicas_set_up_an_empty_database_and_migrate_one_at_a_time() {
+    let server = PostgresServer::start();
+    let replica = async |_| {
+        let store = Connector::new(server.url()).connect().await?;
+        store.set_up().await?;
+        let client = connect(&server.url()).await;
+        // Two of these at the same time fail.
+        let sql = "CREATE TABLE IF NOT EXISTS orders (id int); SELECT pg_sleep(0.05)";
+        let lock = store.locks().lock("migration").with_wait(600 * SECOND);
+        Result::<()>::Ok(
+            lock.run(async |_| client.batch_execute(sql).await)
+                .await??,
+        )
+    };
+    try_join_all((0..6).map(replica)).await.unwrap();
+    assert_eq!(server.sql("SELECT count(*) FROM orders").trim(), "0");
+}
