@@ -93,11 +93,11 @@ async fn the_errors_of_a_repeated_job_reach_the_log_and_the_metrics() {
 }
 
 /// The log of `test`, which starts at the beginning of an hour.
-async fn log_of(test: impl Future) -> String {
+async fn log_of(test: impl AsyncFnOnce()) -> String {
     let (_alone, log) = (ONE_AT_A_TIME.lock().await, Log::default());
     let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
     sleep(Period::now(Per::Hour).unwrap().remaining()).await;
-    test.await;
+    Box::pin(test()).await;
     assert!(!log.text().contains("secret"), "{}", log.text());
     log.text()
 }
@@ -109,7 +109,7 @@ fn hourly(backend: impl LockBackend) -> OncePer {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_has_the_name_of_its_job_and_its_causes() {
-    let text = log_of(async {
+    let text = log_of(async || {
         let error = || anyhow::anyhow!("no such table").context("db error");
         let job = hourly(MemoryBackend::new());
         job.spawn(async move |_| Err::<(), _>(error()));
@@ -129,7 +129,7 @@ async fn a_failure_has_the_name_of_its_job_and_its_causes() {
 #[tokio::test(start_paused = true)]
 async fn a_standby_logs_the_period_of_a_holder_that_dies_after_its_end() {
     for dies in [true, false] {
-        let text = log_of(async {
+        let text = log_of(async || {
             let store = MemoryBackend::new();
             let guard = hourly(store.clone()).acquire().await.unwrap().unwrap();
             let standby = hourly(store.client())
@@ -152,7 +152,7 @@ async fn a_standby_logs_the_period_of_a_holder_that_dies_after_its_end() {
 
 #[tokio::test(start_paused = true)]
 async fn a_misleading_zone_and_a_store_without_timestamps_cause_one_warning_each() {
-    let text = log_of(async {
+    let text = log_of(async || {
         let store = lock_testkit::Scripted::honest();
         let capabilities = store.capabilities().with_watched_expiry(true);
         let job = hourly(store.with_capabilities(capabilities)).with_time_zone("UTC+8");
@@ -168,7 +168,7 @@ async fn a_misleading_zone_and_a_store_without_timestamps_cause_one_warning_each
 
 #[tokio::test(start_paused = true)]
 async fn each_way_to_resign_is_logged() {
-    let text = log_of(async {
+    let text = log_of(async || {
         let election = Locks::new(MemoryBackend::new()).election("secret");
         election.run(async |_| ()).await.unwrap();
         let dropped = election.run(async |_| std::future::pending::<()>().await);
@@ -184,7 +184,7 @@ async fn each_way_to_resign_is_logged() {
 
 #[tokio::test(start_paused = true)]
 async fn a_period_that_a_long_run_has_covered_is_logged() {
-    let text = log_of(async {
+    let text = log_of(async || {
         hourly(MemoryBackend::new()).spawn(async |_| {
             sleep(250 * TTL).await;
             anyhow::Ok(())

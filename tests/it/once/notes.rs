@@ -28,7 +28,7 @@ async fn a_repeated_job_writes_its_note_after_an_outage_under_a_key_that_is_free
             }
         };
         let daily = job(&locks, Per::Day).with_latest_start(HOUR);
-        daily.repeat(stop, body).await.unwrap();
+        Box::pin(daily.repeat(stop, body)).await.unwrap();
         assert_eq!((count, locks.shutdown().await), (1, ends));
         assert_eq!(runs(job(&other, Per::Day)).await, !ends);
         assert!(!runs(job(&other, Per::Month)).await);
