@@ -155,20 +155,39 @@ long() {
     scripts/test --gate --long --only=lock-postgres --test gate stalls::
 }
 
+# in_a_copy NAME: goes to a copy of the sources, which has this folder for its build.
+in_a_copy() {
+    export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/$1
+    mkdir "$work/$1"
+    tar -c --exclude=.git --exclude=target . | tar -x -C "$work/$1"
+    cd "$work/$1" || return
+    # The rival in the benchmark would bring other versions of kube and k8s-openapi.
+    sed -i '/^kube-leader-election/d' lock-kubernetes/Cargo.toml
+}
+
 # Users do not get our Cargo.lock. This tests the stores that have a client library with the newest
 # dependencies, whatever Rust they need.
 updated_dependencies() {
-    export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/newest CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS=allow
-    mkdir "$work/copy"
-    tar -c --exclude=.git --exclude=target . | tar -x -C "$work/copy"
-    cd "$work/copy" || return
+    in_a_copy newest
+    export CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS=allow
     sed -i -E 's/^(kube = \{ version = )"[^"]*"/\1"5"/; s/^(k8s-openapi = \{ version = )"[^"]*"/\1"*"/' Cargo.toml
-    # The rival in the benchmark needs kube 4.
-    sed -i '/^kube-leader-election/d' lock-kubernetes/Cargo.toml
     cargo update
     cargo pkgid kube@5
+    test_clients
+}
+
+# The same with the lowest versions of tokio, uuid and the clients that our manifest allows.
+lowest_dependencies() {
+    local names='fred|kube|mongodb|object_store|redis|sqlx-0_[89]|tokio|tokio-postgres|uuid'
+    in_a_copy lowest
+    sed -i -E "s/^($names) = (.*version = )?\"/&=/" Cargo.toml
+    rm Cargo.lock
+    test_clients
+}
+
+test_clients() {
     selecting of_protocol scripts/test --gate --test it \
         --package=lock-{redis,fred,postgres,mysql,mongodb,etcd,kubernetes,object-store}
 }
 
-of_protocol() { matching "$(protocol_cases)"; }
+of_protocol() { matching -e "$(protocol_cases)" -e suite::security::; }
