@@ -54,7 +54,7 @@ pub enum JobEnd {
 /// The job's side of the handle. Dropping it tells the handle that the job has ended.
 struct Task(OncePer, Arc<State>);
 
-/// An error whose causes the log can show. `Kind` only keeps the two implementations apart.
+/// An error that the log shows with its causes. `Kind` only keeps the two implementations apart.
 #[diagnostic::on_unimplemented(
     message = "a job cannot log the error `{Self}`",
     note = "return a `std::error::Error + Send + Sync`, an `anyhow::Error`, a box or a string"

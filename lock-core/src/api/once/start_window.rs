@@ -2,7 +2,7 @@
 //!
 //! Each period has one window, which opens within the period. It closes at most half a period after
 //! the period's end, and no later than the next window opens. A note lasts for a whole period after
-//! that end, so a replica whose clock is behind by less than half a period still finds it.
+//! that end, so a replica still finds it if its clock is behind by less than half a period.
 
 use std::ops::Range;
 use std::time::Duration;
