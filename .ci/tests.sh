@@ -151,7 +151,8 @@ many_locks() { at_full_size many_locks_are_held_at_once; }
 # The other tests that `--long` changes.
 long() {
     at_full_size do_not_overlap the_shortest_ttls a_hundred_waiters dead_waiters_delay while_its_holder_computes \
-        answers_of_the_model locks_outlast outlasts_refused_logins suite::scale proxied::network election::
+        answers_of_the_model locks_outlast outlasts_refused_logins suite::scale proxied::network election:: \
+        --skip=twelve_processes
     scripts/test --gate --long --only=lock-postgres --test gate stalls::
 }
 

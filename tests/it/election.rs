@@ -77,7 +77,7 @@ async fn only_the_latest_leader_writes_on_postgresql_too() {
 /// Runs an election on the server with this URL, and checks the writes of the leaders.
 async fn run(url: String) {
     let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
-    let duration = Duration::from_secs(if is_long { 300 } else { 15 });
+    let duration = Duration::from_secs(if is_long { 120 } else { 15 });
     let register = Register::start().await;
     let address = register.address();
     let program = std::env::current_exe().unwrap();

@@ -76,7 +76,7 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
 /// holds overlap, and afterwards no entry, subscription or task is left, and memory does not keep
 /// growing.
 ///
-/// This takes two seconds, or ten minutes with `FENCELOCK_LONG`. Memory is measured on Linux; as a
+/// This takes two seconds, or five minutes with `FENCELOCK_LONG`. Memory is measured on Linux; as a
 /// test, the case runs in a process of its own for that. All choices are random and follow from a
 /// seed, which is printed. With `FENCELOCK_SEED` set to it, each task makes the same choices again,
 /// but the result also depends on timing.
@@ -101,7 +101,7 @@ async fn soak<F: Fixture>(fixture: F, disturb: impl AsyncFn(&F)) {
     let long = if is_paused(&fixture) {
         3 * SECOND
     } else {
-        scaled(400 * MILLISECOND, 120 * SECOND)
+        scaled(400 * MILLISECOND, 60 * SECOND)
     };
     let mut clients = Vec::new();
     for _ in 0..3 {

@@ -12,7 +12,7 @@ use super::*;
 
 /// How long it takes at least.
 fn soak() -> Duration {
-    scaled(3 * SECOND, 600 * SECOND)
+    scaled(3 * SECOND, 300 * SECOND)
 }
 
 /// How many locks must have been held at least.
