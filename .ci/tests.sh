@@ -40,8 +40,13 @@ tests() {
 
 not_tested() {
     matching -v "$(direct_cases | sed 's,^,^lock-(fred|postgres|redis)/.*,')" "$tested" >"$tested.once"
-    grep -vxFf "$tested.once"
+    grep -vxFf "$tested.once" | matching -v "$simulated"
 }
+
+# The cases in real time that the gate leaves to the simulation of connections.
+connections() { selecting of_simulated scripts/test --gate --test it --test gate; }
+
+of_simulated() { matching "$simulated"; }
 
 # variants PACKAGES: their targets `full`, which have the conformance suite on other deployments.
 variants() { selecting sample_of_variants scripts/test --gate --only="$1" --test full; }
@@ -131,7 +136,7 @@ processes() {
 # The simulations in virtual time, at full size and optimized.
 simulations() {
     CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --test it --package=lock-{core,record} -- \
-        capacity:: clocks:: property:: simulation::
+        capacity:: clocks:: families:: harsh:: property:: simulation::
     scripts/test --gate --long --only=fencelock --test it -- once::{repeat,windows,years}
 }
 

@@ -10,7 +10,7 @@ use fred::types::config::{
     Config, ConnectionConfig, Options, PerformanceConfig, Server, ServerConfig, TcpConfig,
 };
 use futures_util::stream::BoxStream;
-use lock_core::backend::kit::{AbortOnDrop, Congestion, LoginPauses, LoginTimeout};
+use lock_core::backend::kit::{AbortOnDrop, LoginPauses, LoginTimeout};
 use lock_redis_core::{
     Address, ChannelKind, Client, DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT,
     DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Deployment, Endpoint, Event, Failure,
@@ -146,7 +146,6 @@ fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
         login_timeout: LoginTimeout::growing(DEFAULT_CONNECT_TIMEOUT),
         login_pauses: LoginPauses::default(),
-        congestion: Congestion::default(),
         connection_wait: DEFAULT_CONNECTION_WAIT,
         response_timeout: DEFAULT_RESPONSE_TIMEOUT,
         probe_timeout: DEFAULT_PROBE_TIMEOUT,

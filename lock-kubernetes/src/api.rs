@@ -33,6 +33,9 @@ pub(crate) trait Api: Send + Sync + 'static {
     /// Sends `call`, and reads the whole answer. Only so many of these run at the same time.
     async fn ask(self: Arc<Self>, call: Call) -> Result<Answer, BackendError>;
 
+    /// Whether the client may repeat a request by itself, as `kube::Client` does by default.
+    fn retries(&self) -> bool;
+
     /// The runtime on which the client works, if it is not that of the application.
     fn runtime(&self) -> Option<&Handle> {
         None

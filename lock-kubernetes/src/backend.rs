@@ -145,6 +145,10 @@ where
         (self.send)(call.into_request(&self.namespace)?).await
     }
 
+    fn retries(&self) -> bool {
+        true
+    }
+
     async fn ask(self: Arc<Self>, call: Call) -> Result<Answer, BackendError> {
         self.turns
             .send(call, |call| Answer::of(self.open(call)))

@@ -217,6 +217,10 @@ impl Api for OwnClient {
         self.pauses.run(self.pool.connector(), request).await
     }
 
+    fn retries(&self) -> bool {
+        false
+    }
+
     fn runtime(&self) -> Option<&Handle> {
         Some(self.runtime.handle())
     }

@@ -10,7 +10,7 @@ use futures_util::future::join;
 use http::{Method, StatusCode};
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::warn;
-use lock_core::{BackendError, Capabilities, LockKey, Wakeups};
+use lock_core::{BackendError, BackendErrorKind, Capabilities, LockKey, Wakeups};
 use lock_record::{Draft, RecordStore, Stamp, Stored};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -101,11 +101,19 @@ impl RecordStore for Leases {
         };
         lease::fill(&mut lease, draft, (self.wall_clock)());
         let call = Call::with_lease(method, path + "?fieldManager=fencelock", &lease);
-        let answer = self.ask(call).await?;
+        // The error describes only the last copy, and an earlier one may still be applied.
+        let of_all_copies = |error: BackendError| {
+            if self.api.retries() {
+                error.with_kind(BackendErrorKind::Unknown)
+            } else {
+                error
+            }
+        };
+        let answer = self.ask(call).await.map_err(of_all_copies)?;
         match answer.status {
             StatusCode::CONFLICT => Ok(None),
             StatusCode::NOT_FOUND if expected.is_some() => Ok(None),
-            _ => Ok(Some(Arc::new(answer.into_object()?))),
+            _ => Ok(Some(Arc::new(answer.into_object().map_err(of_all_copies)?))),
         }
     }
 

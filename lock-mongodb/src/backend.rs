@@ -106,9 +106,9 @@ pub struct MongodbBackendBuilder {
 }
 
 impl MongodbBackendBuilder {
-    /// Asks for user and password at the start, and again after the server has refused them, for
-    /// rotated passwords. An empty user stands for the one of the URL. The function's error must
-    /// not contain a secret.
+    /// Asks for user and password at the start, and again after the server has refused a login or a
+    /// permission. An empty user stands for the one of the URL. The function's error must not
+    /// contain a secret.
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
     where
         R: Future<Output = Result<(String, String), E>> + Send + 'static,

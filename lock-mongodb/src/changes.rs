@@ -22,19 +22,20 @@ pub(crate) struct Stream {
     connection: Weak<Open<Connection>>,
 }
 
-impl ChangeFeed for Changes {
-    type Stream = Stream;
-
-    async fn open(&self) -> Result<Stream, BackendError> {
+impl Changes {
+    async fn watch(&self, filter: Document) -> Result<Stream, BackendError> {
         let connection = self.0.connect().await?;
         if !connection.target.is_replicated {
             let what = "wake-ups on a standalone server";
             return Err(BackendError::new(BackendErrorKind::Unsupported, what));
         }
-        let open = async |target: Target| {
+        let open = async move |target: Target| {
             // The records have owners, and waiters do not need them.
             let keys = doc! { "$project": { "documentKey": 1, "operationType": 1 } };
-            let watch = target.collection.watch().pipeline([keys]);
+            let watch = target
+                .collection
+                .watch()
+                .pipeline([doc! { "$match": filter }, keys]);
             // Regular empty answers show that the connection is not silent.
             let watch = watch.max_await_time(REQUEST_LIMIT.div_f64(4.0));
             Ok(watch.await.map_err(of_stream)?.with_type())
@@ -50,6 +51,21 @@ impl ChangeFeed for Changes {
             events: Arc::new(Mutex::new(events)),
             connection: Arc::downgrade(&connection),
         })
+    }
+}
+
+impl ChangeFeed for Changes {
+    type Stream = Stream;
+
+    const FILTERS: bool = true;
+
+    async fn open(&self) -> Result<Stream, BackendError> {
+        self.watch(doc! {}).await
+    }
+
+    async fn open_for(&self, keys: Vec<String>) -> Result<Stream, BackendError> {
+        self.watch(doc! { "documentKey._id": { "$in": keys } })
+            .await
     }
 
     async fn next(&self, stream: &mut Stream) -> Result<Option<String>, BackendError> {
@@ -67,13 +83,16 @@ impl ChangeFeed for Changes {
     }
 }
 
-/// The kit replaces the client after any error that is not permanent. A server that only refuses
-/// change streams must not cost the held locks their connections.
+/// The kit replaces the client after a refused permission, and after any error that is not
+/// permanent. A server that only refuses change streams must not cost the held locks their
+/// connections.
 fn of_stream(error: Error) -> BackendError {
     let is_refusal = matches!(&*error.kind, ErrorKind::Command(it) if !is_not_primary(it.code));
     let error = needing("changeStream")(error);
     if is_refusal {
-        return error.with_kind(BackendErrorKind::Permanent);
+        return error
+            .with_kind(BackendErrorKind::Permanent)
+            .with_cause(None);
     }
     error
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lock_core::backend::BackendErrorCause::{Credentials, Tls};
 use lock_core::backend::kit::{
-    Connect, CredentialsSource, LoginPauses, Logins, Open, Reconnecting,
+    AbortOnDrop, Connect, CredentialsSource, LoginPauses, Logins, Open, Reconnecting,
 };
 use lock_core::backend::{SharedRuntime, plaintext_password};
 use lock_core::{BackendError, BackendErrorKind, Moment};
@@ -20,15 +20,17 @@ use lock_record::{DetachedRequests, REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
 use mongodb::bson::{Document, doc};
 use mongodb::event::EventHandler;
 use mongodb::event::sdam::SdamEvent;
-use mongodb::options::ClientOptions;
+use mongodb::options::{ClientOptions, ServerAddress};
 use mongodb::{Client, Collection, Database, ServerType};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use crate::error::{
     NOT_PRIMARY, bad_tls_files, from_code, from_driver, needing, no_answer, no_primary,
     not_connected,
 };
-use crate::url::Url;
+use crate::url::{Url, address};
 
 /// The deployment of a backend. Clones share their client.
 #[derive(Debug, Clone)]
@@ -46,6 +48,7 @@ struct Connector {
 pub(crate) struct Connection {
     pub(crate) target: Target,
     requests: DetachedRequests,
+    _pings: AbortOnDrop,
 }
 
 /// The handles that a request needs.
@@ -103,7 +106,8 @@ impl Server {
                 answer.ok_or_else(no_answer)?.map_err(after_login)
             }
         };
-        send_over(&self.client, &self.runtime, detached).await
+        let answer = send_over(&self.client, &self.runtime, detached).await;
+        answer.map_err(|error| self.url().explain(error))
     }
 
     /// Like [`send`](Self::send), for the next answer of a stream, on the connection thread. Only
@@ -166,10 +170,12 @@ impl Connect for Connector {
 impl Connector {
     async fn log_in(&self, login: Option<(String, String)>) -> Result<Connection, BackendError> {
         let mut options = self.options(login).await?;
+        let (seeds, max_idle) = (options.hosts.clone(), options.max_idle_time);
         let (failures, mut failure) = mpsc::channel(1);
         let awaits_election = self.has_logged_in.load(Ordering::Relaxed);
         options.sdam_event_handler = Some(EventHandler::callback(move |event| {
-            let _ = why_unreachable(&event, awaits_election).map(|error| failures.try_send(error));
+            let _ = why_unreachable(&event, &seeds, awaits_election)
+                .map(|error| failures.try_send(error));
         }));
         let client = Client::with_options(options).map_err(|error| match *error.kind {
             mongodb::error::ErrorKind::Io(_) => bad_tls_files(),
@@ -188,6 +194,7 @@ impl Connector {
         // Only mongos sends `msg`.
         let is_replicated = hello.contains_key("setName") || hello.contains_key("msg");
         Ok(Connection {
+            _pings: AbortOnDrop(Handle::current().spawn(keep_open(database.clone(), max_idle))),
             target: Target {
                 collection: database.collection(&self.url.collection),
                 database,
@@ -201,6 +208,7 @@ impl Connector {
         &self,
         login: Option<(String, String)>,
     ) -> Result<ClientOptions, BackendError> {
+        self.url.check_files()?;
         let mut settings = self.url.settings.clone();
         if let Some((user, password)) = login {
             let credential = settings.credential.get_or_insert_default();
@@ -225,12 +233,26 @@ impl Connector {
     }
 }
 
+/// Keeps one connection from the idle limit. Otherwise each renewal of a long ttl would need a
+/// login, and a changed password would cost the lock.
+async fn keep_open(database: Database, max_idle: Option<Duration>) {
+    while let Some(limit) = max_idle.filter(|it| !it.is_zero()) {
+        sleep(limit.div_f64(2.0).max(Logins::PACE)).await;
+        // The next request finds a fault by itself.
+        let _ = database.run_command(doc! { "ping": 1 }).await;
+    }
+}
+
 /// The error for a login, once the driver has tried each server and has found no primary. The
 /// driver itself would go on for 30 s, and then report a timeout without its cause as a value.
 ///
 /// A backend that has worked before `awaits_election`. Otherwise its callers would open one client
 /// after the other during a failover.
-fn why_unreachable(event: &SdamEvent, awaits_election: bool) -> Option<BackendError> {
+fn why_unreachable(
+    event: &SdamEvent,
+    seeds: &[ServerAddress],
+    awaits_election: bool,
+) -> Option<BackendError> {
     let SdamEvent::TopologyDescriptionChanged(change) = event else {
         return None;
     };
@@ -247,7 +269,15 @@ fn why_unreachable(event: &SdamEvent, awaits_election: bool) -> Option<BackendEr
     // A refused login makes the driver take the primary for down. A member that is really down says
     // nothing about the settings.
     let is_permanent = |error: &BackendError| error.kind() == BackendErrorKind::Permanent;
-    let errors = errors.into_iter().cloned().map(from_driver);
+    let errors = errors.into_iter().zip(&silent).map(|(error, server)| {
+        let error = from_driver(error.clone());
+        if is_permanent(&error) || seeds.contains(server.address()) {
+            return error;
+        }
+        let member = address(server.address());
+        let error = error.with_prefix(format_args!("the replica set names its member {member}"));
+        error.with_advice("make that address reachable, or add directConnection=true to the URL")
+    });
     match errors.max_by_key(is_permanent) {
         Some(error) if is_permanent(&error) || answered.is_empty() => Some(error),
         _ => (!awaits_election && !answered.is_empty()).then(no_primary),

@@ -5,6 +5,7 @@ use std::slice;
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 use lock_record::ChangeFeed as _;
+use mongodb::bson::doc;
 
 use crate::changes::Changes;
 use crate::connection::Server;
@@ -45,6 +46,7 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
         findings.push(finding(topic, Verdict::Failed, &error));
         return findings;
     }
+    findings.extend(of_members(server).await);
     findings.push(match Changes(server.clone()).open().await {
         Ok(_) => Finding::passed("wakeups", "a change stream wakes the waiters"),
         Err(error) if error.kind() == BackendErrorKind::Unsupported => {
@@ -53,6 +55,25 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
         Err(error) => finding("wakeups", Verdict::Warning, &error),
     });
     findings
+}
+
+/// What a failover costs. `None` for a server that is no member of a replica set.
+async fn of_members(server: &Server) -> Option<Finding> {
+    const FROZEN: &str = "a frozen primary is replaced after about 20 s, so give `fencelock run` \
+                          a ttl of 60 s";
+    let hello = match server.command(doc! { "hello": 1 }, "hello").await {
+        Ok(hello) => hello,
+        Err(error) => return Some(finding("hosts", Verdict::Unknown, &error)),
+    };
+    if hello.contains_key("arbiters") {
+        let text =
+            "the replica set has an arbiter, so the loss of one secondary can stop all locks";
+        let advice = format!("replace the arbiter by a member with data. Also, {FROZEN}");
+        return Some(Finding::new("hosts", Verdict::Warning, text, advice));
+    }
+    hello
+        .contains_key("setName")
+        .then(|| Finding::passed("hosts", FROZEN))
 }
 
 fn finding(topic: &'static str, verdict: Verdict, error: &BackendError) -> Finding {

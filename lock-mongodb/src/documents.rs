@@ -116,6 +116,11 @@ pub(crate) async fn list(server: &Server, prefix: &str) -> Result<Found, Backend
 
 /// A linearizable read proves that the server is still the primary, and that a majority has what it
 /// returns. A standalone server refuses that level, and has no failover.
+///
+/// MongoDB's manual promises this only for a filter that selects one document. In the server's
+/// source, `waitForLinearizableReadConcern` runs after each `find` and `getMore`, whatever the
+/// filter is: it writes a no-op, and waits for a majority. So each document is fresh. Several
+/// documents are no snapshot of one instant, and no caller needs that.
 async fn find(server: &Server, filter: Document) -> Result<Found, BackendError> {
     server
         .send(async move |target| {

@@ -4,12 +4,15 @@
 use std::io;
 
 use lock_core::BackendErrorKind::{Permanent, Transient, Unknown};
-use lock_core::backend::BackendErrorCause::{Credentials, Tls};
+use lock_core::backend::BackendErrorCause::{Credentials, Permission, Tls};
 use lock_core::{BackendError, BackendErrorKind};
 use mongodb::error::{Error, ErrorKind};
 
 pub(crate) const DUPLICATE_KEY: i32 = 11000;
 pub(crate) const NOT_PRIMARY: i32 = 10107;
+
+/// The one code of Atlas for all its refusals.
+const ATLAS: i32 = 8000;
 
 /// A primary without its majority does not refuse a request. It only never answers.
 const CHECK_MEMBERS: &str = "check that the server runs. A replica set needs a primary, and a \
@@ -40,10 +43,15 @@ pub(crate) fn strange_answer() -> BackendError {
 /// Like [`from_driver`], for a request that needs the permission for these `actions`.
 pub(crate) fn needing(actions: &'static str) -> impl Fn(Error) -> BackendError {
     move |error| match &*error.kind {
-        // Atlas has the code 8000.
-        ErrorKind::Command(refusal) if matches!(refusal.code, 13 | 8000) => {
-            let error = BackendError::permanent(format!("the permission for {actions} is missing"));
-            error.with_advice("log in as a user with the role readWrite on the database")
+        ErrorKind::Command(refusal) if matches!(refusal.code, 13 | ATLAS) => {
+            let quota = if refusal.code == ATLAS {
+                ", or the quota of Atlas is used up"
+            } else {
+                ""
+            };
+            BackendError::permanent(format!("the permission for {actions} is missing{quota}"))
+                .with_advice("log in as a user with the role readWrite on the database")
+                .with_cause(Permission)
         }
         _ => from_driver(error),
     }
@@ -111,6 +119,11 @@ const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
             Permanent,
             "the collection's validator refuses the document",
             "remove it with collMod",
+        ),
+        322 | 498_870 => (
+            Permanent,
+            "the server demands an API version",
+            "turn its parameter requireApiVersion off",
         ),
         13297 => (
             Permanent,

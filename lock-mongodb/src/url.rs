@@ -5,7 +5,8 @@
 use std::fmt;
 
 use lock_core::BackendError;
-use lock_core::backend::kit::{HostPort, UrlParts, invalid_url};
+use lock_core::backend::BackendErrorCause::{self, Permission};
+use lock_core::backend::kit::{HostPort, UrlParts, invalid_url, read_credentials_file};
 use lock_core::backend::plaintext_password::is_local;
 use mongodb::options::{ConnectionString, HostInfo, ServerAddress, Tls};
 
@@ -74,6 +75,34 @@ impl Url {
         }
     }
 
+    /// Atlas prints its URLs without a database, and its users have a role on another one.
+    pub(crate) fn explain(&self, error: BackendError) -> BackendError {
+        if error.known_cause() != Some(Permission) || self.settings.default_database.is_some() {
+            return error;
+        }
+        error.with_advice(format!(
+            "the URL names no database, so `{DEFAULT_NAME}` is used. Name one on which the user \
+             has the role readWrite"
+        ))
+    }
+
+    /// The driver would read a file of any size.
+    pub(crate) fn check_files(&self) -> Result<(), BackendError> {
+        let Some(Tls::Enabled(tls)) = &self.settings.tls else {
+            return Ok(());
+        };
+        for (option, path) in [
+            ("tlsCAFile", &tls.ca_file_path),
+            ("tlsCertificateKeyFile", &tls.cert_key_file_path),
+        ] {
+            if let Some(Err(error)) = path.as_ref().map(read_credentials_file) {
+                let error = BackendError::permanent(format!("cannot read {option}: {error}"));
+                return Err(error.with_cause(BackendErrorCause::Tls));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn has_tls(&self) -> bool {
         match &self.settings.tls {
             Some(tls) => matches!(tls, Tls::Enabled(_)),
@@ -102,7 +131,7 @@ impl Url {
 }
 
 /// The driver would print an IPv6 address without its brackets.
-fn address(server: &ServerAddress) -> String {
+pub(crate) fn address(server: &ServerAddress) -> String {
     let ServerAddress::Tcp { host, port } = server else {
         return server.to_string();
     };
@@ -111,11 +140,12 @@ fn address(server: &ServerAddress) -> String {
 }
 
 /// Each command has its own write concern and read concern, and goes to the primary. The size of an
-/// application's pool does not fit the backend's client. The driver would refuse the last four.
+/// application's pool does not fit the backend's client. The driver would refuse the last five.
 fn is_overridden(option: &str) -> bool {
     const OPTIONS: &str = "w journal wtimeoutms readconcernlevel readpreference readpreferencetags \
                            maxstalenessseconds minpoolsize maxpoolsize maxconnecting \
-                           sockettimeoutms timeoutms compressors uuidrepresentation";
+                           sockettimeoutms timeoutms compressors zlibcompressionlevel \
+                           uuidrepresentation";
     OPTIONS.split(' ').any(|it| it == option)
 }
 

@@ -168,6 +168,7 @@ impl MysqlBackendBuilder {
             url,
             logins: Logins::new(LoginPauses::counting_handshakes(), credentials),
             at_limit: watch::Sender::default(),
+            is_denied: false.into(),
         };
         login.tls()?;
         let no_thread = || BackendError::transient("the system has no thread left");

@@ -4,7 +4,7 @@
 use std::io;
 
 use lock_core::BackendErrorKind::{Permanent, Transient, Unknown};
-use lock_core::backend::BackendErrorCause::Credentials;
+use lock_core::backend::BackendErrorCause::{Credentials, Permission};
 use lock_core::{BackendError, BackendErrorKind};
 
 pub(crate) const READ_ONLY: u16 = 1290;
@@ -26,6 +26,11 @@ impl Failure {
     /// Whether the server may be broken. Its address may lead to another one by now.
     pub(crate) const fn is_unknown(&self) -> bool {
         matches!(self, Self::Refused(code) if matches!(meaning(*code), (Unknown, ..)))
+    }
+
+    /// Whether a permission is missing. The server keeps the session of a dropped user open.
+    pub(crate) const fn is_denied(&self) -> bool {
+        matches!(self, Self::Refused(1142 | 1143))
     }
 
     pub(crate) const fn is_limit(&self) -> bool {
@@ -52,6 +57,7 @@ impl From<io::Error> for Failure {
 
 impl From<Failure> for BackendError {
     fn from(failure: Failure) -> Self {
+        let permission = failure.is_denied().then_some(Permission);
         let code = match failure {
             Failure::Refused(code) => code,
             Failure::Other(error) => return error,
@@ -60,7 +66,7 @@ impl From<Failure> for BackendError {
         let cause = matches!(code, 1045 | 1698).then_some(Credentials);
         Self::new(kind, format!("{text} (error {code})"))
             .with_advice(advice)
-            .with_cause(cause)
+            .with_cause(cause.or(permission))
     }
 }
 

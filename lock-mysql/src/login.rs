@@ -1,6 +1,7 @@
 //! Opens a connection to a server that accepts writes.
 
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use lock_core::backend::BackendErrorCause;
@@ -46,6 +47,8 @@ pub(crate) struct Login {
     pub(crate) logins: Logins,
     /// When the server has last refused a login because of its limit of connections.
     pub(crate) at_limit: watch::Sender<Option<Moment>>,
+    /// Whether the last statement lacked a permission. Further connections would only add logins.
+    pub(crate) is_denied: AtomicBool,
 }
 
 impl Login {

@@ -75,7 +75,7 @@ impl OrderedRecords {
         Ok(ownership)
     }
 
-    /// `order` does not hold: only five waiters of a client have places, and a waiter cannot pass
+    /// `order` does not hold: only a few waiters of a client have places, and a waiter cannot pass
     /// another one even if the lock has room for both.
     pub(crate) fn capabilities(&self) -> Capabilities {
         self.records.capabilities().with_wakeups(self.has_wakeups)

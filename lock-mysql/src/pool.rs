@@ -108,28 +108,37 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
     let (pool, (caller, reply)) = (server.get().await?, oneshot::channel());
     let sent = Moment::now();
     let mut watch = SilenceWatch {
-        pending: Some(server.pending_reply(&pool, sent)),
+        pending: None,
         sent,
         pool: &pool,
         replies: pool.replies(),
     };
+    let pending = watch.pending.insert(server.pending_reply(&pool, sent));
+    let login = &server.connector().0;
     let load = pool
         .queue
         .upgrade()
         .map(|it| it.load.fetch_add(1, Ordering::Relaxed));
-    if load >= Some(pool.queue.strong_count()) {
-        pool.grow(Arc::clone(&server.connector().0));
+    if load >= Some(pool.queue.strong_count()) && !login.is_denied.load(Ordering::Relaxed) {
+        pool.grow(Arc::clone(login));
     }
     // A request that no connection takes is dropped with its sender.
     let _ = pool.requests.send((text, caller));
     let not_sent = |_| Err(BackendError::transient("the connection has ended").into());
-    let reply = reply.await.unwrap_or_else(not_sent);
+    let reply = pending
+        .unless_replaced(reply)
+        .await?
+        .unwrap_or_else(not_sent);
+    let is_denied = reply.as_ref().is_err_and(Failure::is_denied);
+    login.is_denied.store(is_denied, Ordering::Relaxed);
     if reply.as_ref().is_err_and(Failure::is_read_only) {
         server.discard(&pool);
     } else if reply.as_ref().is_err_and(Failure::is_unknown)
         && let Some(pending) = watch.pending.take()
     {
         pending.fail();
+    } else if let Some(pending) = watch.pending.take_if(|_| is_denied) {
+        pending.deny();
     }
     reply
 }

@@ -2,14 +2,17 @@
 //!
 //! A waiter gets a place with its first busy answer, and a line with its second. Without a free
 //! connection it gets no place. It then ignores the order, because it would starve otherwise.
+//!
+//! A candidate gets no place, because its `GET_LOCK` would run for months, and backup tools abort
+//! beside a long statement.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{Subscribers, lock};
+use lock_core::backend::{SharedRuntime, WaitKind};
 use lock_core::{
     AcquireRequest, BackendError, FencingToken, LockKey, Moment, Owner, Place, Wakeup, Wakeups,
 };
@@ -22,6 +25,7 @@ use crate::pool::FURTHER_LASTS;
 use crate::table::{Hex, Table};
 use crate::watch::{MAX_INTERVAL, Watcher};
 
+/// Long waits have as many again, so that they do not use up those of short waits.
 const MAX_CONNECTIONS: usize = 5;
 
 /// The other connections stay for waiters.
@@ -53,6 +57,7 @@ struct State {
 struct LineHandle {
     place: Place,
     started: Moment,
+    is_long: bool,
     /// The token of the first claim that the waiter has seen while it had the turn.
     claim: OnceLock<FencingToken>,
     /// The owner of the lock, once the waiter has it.
@@ -68,7 +73,7 @@ impl Queue {
             table,
             runtime,
             waiters: Subscribers::default(),
-            connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            connections: Arc::new(Semaphore::new(2 * MAX_CONNECTIONS)),
             state: Mutex::default(),
         }))
     }
@@ -78,7 +83,7 @@ impl Queue {
     pub(crate) fn yields(&self, request: &AcquireRequest<'_>) -> bool {
         let state = self.state();
         let Some(line) = state.line(request.place) else {
-            return !request.waits || self.has_room(&state);
+            return !request.waits || self.has_room(&state, request);
         };
         line.wish.send_modify(|wish| {
             (wish.since, wish.max_silence) = (Moment::now(), request.max_silence);
@@ -117,7 +122,7 @@ impl Queue {
                 line.wish.send_modify(|wish| wish.token = token);
                 return request.place.cloned();
             }
-            if !self.has_room(&state) {
+            if !self.has_room(&state, request) {
                 return None;
             }
             let Some(place) = request.place else {
@@ -169,11 +174,18 @@ impl Queue {
         &self.0.table.server.connector().0
     }
 
-    fn has_room(&self, state: &State) -> bool {
+    fn has_room(&self, state: &State, request: &AcquireRequest<'_>) -> bool {
+        let long = state.lines.iter().filter(|it| it.is_long).count();
+        let free = self.0.connections.available_permits();
+        let has_free = match request.wait_kind {
+            WaitKind::Candidate => return false,
+            WaitKind::Long if long >= MAX_CONNECTIONS => return false,
+            _ => free.saturating_add(long) > MAX_CONNECTIONS,
+        };
         let at_limit = *self.login().at_limit.borrow();
         let may_log_in = state.failed.is_none_or(|at| at.elapsed() > PACE)
             && at_limit.is_none_or(|at| at.elapsed() > FURTHER_LASTS);
-        !state.idle.is_empty() || may_log_in && self.0.connections.available_permits() > 0
+        !state.idle.is_empty() || may_log_in && has_free
     }
 
     fn start_line(
@@ -218,6 +230,7 @@ impl Queue {
         state.lines.push(LineHandle {
             place: place.clone(),
             started: Moment::now(),
+            is_long: request.wait_kind == WaitKind::Long,
             claim: OnceLock::new(),
             holder: None,
             wish,

@@ -15,8 +15,14 @@ pub(crate) enum Effect {
     Write,
 }
 
-/// The error of a request to `place`.
-pub(crate) fn failed(place: &str, error: &Error, effect: Effect) -> BackendError {
+/// The error of a request to `place`. If a write `is_repeated`, by us or by the client, the error
+/// describes only its last copy, and an earlier one may still be applied.
+pub(crate) fn failed(
+    place: &str,
+    error: &Error,
+    effect: Effect,
+    is_repeated: bool,
+) -> BackendError {
     let (cause, is_refusal) = cause(error);
     let (kind, advice) = match error {
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => (
@@ -32,6 +38,12 @@ pub(crate) fn failed(place: &str, error: &Error, effect: Effect) -> BackendError
         // The client repeats requests, so even after a refused connection a copy may be applied.
         _ if effect == Effect::Write => (BackendErrorKind::Unknown, ""),
         _ => (BackendErrorKind::Transient, ""),
+    };
+    // object_store tells of its retries only in the text.
+    let is_retry = error.to_string().contains(" retries, max_retries: ");
+    let kind = match effect {
+        Effect::Write if is_retry || is_repeated => BackendErrorKind::Unknown,
+        _ => kind,
     };
     let mut sources = successors(error.source(), |&error| error.source());
     // rustls reports through I/O errors, and is no dependency with the application's client.

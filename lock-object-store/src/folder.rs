@@ -232,12 +232,12 @@ impl Folder {
             Ok(written) => Ok(Some(written.into())),
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(None),
             Err(Error::NotFound { .. }) if is_swap => Ok(None),
-            Err(error) => Err(failed(&self.place, &error, effect)),
+            Err(error) => Err(failed(&self.place, &error, effect, repeats.start > 0)),
         }
     }
 
     fn not_applied(&self, error: &Error) -> BackendError {
-        failed(&self.place, error, Effect::None)
+        failed(&self.place, error, Effect::None, false)
     }
 }
 

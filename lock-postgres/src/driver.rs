@@ -13,8 +13,8 @@ use crate::statement::{Argument, Text};
 /// Gets the messages that a connection listens to: the sender's process, and the payload.
 pub(crate) type OnMessage = Box<dyn FnMut(i64, &str) + Send>;
 
-/// The time after which another login starts beside one that hangs, unless the URL has a
-/// `connect_timeout`.
+/// Outside the calls for a lock, another login starts after this time beside one that hangs, unless
+/// the URL has a `connect_timeout`.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long opening a connection may take, unless the URL has a `connect_timeout`. A server that

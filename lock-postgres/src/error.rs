@@ -63,6 +63,12 @@ impl Failure {
         matches!(self, Self::Refused(refusal) if !is_understood(refusal))
     }
 
+    /// Whether the session's role may have been dropped. The server keeps such a session open. It
+    /// hides the table if the role has lost its permission for the schema.
+    pub(crate) fn blames_user(&self) -> bool {
+        self.has_code(code::INSUFFICIENT_PRIVILEGE) || self.has_code(code::UNDEFINED_TABLE)
+    }
+
     /// Whether another transaction has locked or changed the row or the table. Nothing was changed.
     pub(crate) fn is_conflict(&self) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.is_conflict())
@@ -111,7 +117,9 @@ impl Refusal {
             return row_is_locked();
         }
         let message = &self.message;
-        let error = BackendError::new(self.remedy(), message);
+        let is_denied = self.code == code::INSUFFICIENT_PRIVILEGE;
+        let error = BackendError::new(self.remedy(), message)
+            .with_cause(is_denied.then_some(BackendErrorCause::Permission));
         let error = match self.code.as_str() {
             code::UNDEFINED_TABLE => missing_table(message),
             code::INSUFFICIENT_PRIVILEGE if message.ends_with(" fencelock") => {

@@ -1,6 +1,8 @@
 //! Wake-ups from one stream that names the keys of all writes.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::mem;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -8,17 +10,34 @@ use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{Backoff, Subscribers, lock};
 use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
 use tokio::sync::watch;
+use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use crate::kit::REQUEST_LIMIT;
+
+/// A stream for more keys has no filter.
+const MAX_FILTER: usize = 1000;
 
 /// A store's stream of changes, for [`FeedWakeups`].
 pub trait ChangeFeed: Debug + Send + Sync + 'static {
     /// An open stream. Dropping it closes the stream.
     type Stream: Send;
 
+    /// Whether the store implements [`open_for`](Self::open_for). The future of any method may
+    /// then be dropped. Default: `false`.
+    const FILTERS: bool = false;
+
     /// Opens a stream that reports every later write. This needs a time limit of its own.
     fn open(&self) -> impl Future<Output = Result<Self::Stream, BackendError>> + Send;
+
+    /// Like [`open`](Self::open), for a stream that needs to report only the writes of `keys`.
+    fn open_for(
+        &self,
+        keys: Vec<String>,
+    ) -> impl Future<Output = Result<Self::Stream, BackendError>> + Send {
+        drop(keys);
+        self.open()
+    }
 
     /// Returns the key of the next write, or `None` after a few seconds without one. Fails if the
     /// stream has ended or is silent.
@@ -33,6 +52,10 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
 ///
 /// When the stream fails, the task opens the next one after a [`Backoff`]. It wakes all subscribers
 /// after each failure and when the next stream is open, because they may have missed a write.
+///
+/// If the feed [filters](ChangeFeed::FILTERS), the task narrows its stream to the keys in use once
+/// in each [`REQUEST_LIMIT`]. A subscription to another key starts a stream without a filter. So
+/// any number of short waits causes at most two new streams in that time.
 #[derive(Debug)]
 pub struct FeedWakeups<F>(Arc<Shared<F>>);
 
@@ -47,7 +70,12 @@ struct Shared<F> {
 #[derive(Debug)]
 struct Task {
     status: watch::Receiver<Status>,
+    abort: AbortHandle,
     last_subscription: Moment,
+    /// The keys of the subscriptions since the filter was last chosen.
+    recent: BTreeSet<String>,
+    /// `None` if the stream reports all keys.
+    filter: Option<BTreeSet<String>>,
 }
 
 /// Whether a stream is open, or why not. `None` until the attempt to open it has ended.
@@ -64,23 +92,31 @@ impl<F: ChangeFeed> FeedWakeups<F> {
         }))
     }
 
-    /// Joins the task, or starts it.
-    fn status(&self) -> watch::Receiver<Status> {
+    /// Joins the task if its stream reports `key`, or starts another one.
+    fn status(&self, key: &str) -> watch::Receiver<Status> {
         let mut task = lock(&self.0.task);
-        let running = task.take().map(|task| task.status);
-        // The sender of a task that has panicked is gone.
-        let running = running.filter(|status| status.has_changed().is_ok());
-        let status = running.unwrap_or_else(|| {
+        let unfit = task.take_if(|task| {
+            // The sender of a task that has panicked is gone.
+            task.status.has_changed().is_err()
+                || task.filter.as_ref().is_some_and(|keys| !keys.contains(key))
+        });
+        let has_gap = unfit.inspect(|task| task.abort.abort()).is_some();
+        let task = task.get_or_insert_with(|| {
             let (sender, status) = watch::channel(None);
-            let runtime = self.0.runtime.handle();
-            runtime.spawn(Arc::clone(&self.0).run(sender));
-            status
+            let run = Arc::clone(&self.0).run(sender, has_gap);
+            Task {
+                status,
+                abort: self.0.runtime.handle().spawn(run).abort_handle(),
+                last_subscription: Moment::now(),
+                recent: BTreeSet::new(),
+                filter: None,
+            }
         });
-        *task = Some(Task {
-            status: status.clone(),
-            last_subscription: Moment::now(),
-        });
-        status
+        task.last_subscription = Moment::now();
+        if F::FILTERS && task.recent.len() <= MAX_FILTER {
+            task.recent.insert(key.to_owned());
+        }
+        task.status.clone()
     }
 }
 
@@ -93,7 +129,7 @@ impl<F: ChangeFeed> Wakeups for FeedWakeups<F> {
     ) -> Result<Box<dyn Wakeup>, BackendError> {
         // First, so that the task cannot end in between.
         let subscription = self.0.subscribers.subscribe([key.as_str()], ());
-        let mut status = self.status();
+        let mut status = self.status(key.as_str());
         let opened = status.wait_for(Option::is_some).await;
         let opened = opened.ok().and_then(|status| status.clone());
         opened
@@ -107,20 +143,31 @@ impl<F: ChangeFeed> Wakeups for FeedWakeups<F> {
 }
 
 impl<F: ChangeFeed> Shared<F> {
-    async fn run(self: Arc<Self>, status: watch::Sender<Status>) {
-        let (mut backoff, mut has_gap) = (Backoff::default(), false);
-        while self.is_needed() {
-            let opened = self.feed.open().await;
+    async fn run(self: Arc<Self>, status: watch::Sender<Status>, mut has_gap: bool) {
+        let mut backoff = Backoff::default();
+        'streams: while self.is_needed() {
+            let filter = lock(&self.task).as_ref().and_then(|it| it.filter.clone());
+            let opened = match filter {
+                Some(keys) => self.feed.open_for(Vec::from_iter(keys)).await,
+                None => self.feed.open().await,
+            };
             status.send_replace(Some(opened.as_ref().map(|_| ()).map_err(Clone::clone)));
             if let Ok(mut stream) = opened {
-                if has_gap {
+                if mem::replace(&mut has_gap, true) {
                     self.subscribers.wake_all();
                 }
                 let since = Moment::now();
+                let mut narrowed = since;
                 while let Ok(key) = self.feed.next(&mut stream).await {
                     key.inspect(|key| self.subscribers.wake(key));
                     if !self.is_needed() {
                         return;
+                    }
+                    if F::FILTERS && narrowed.elapsed() >= REQUEST_LIMIT {
+                        narrowed = Moment::now();
+                        if self.narrow() {
+                            continue 'streams;
+                        }
                     }
                 }
                 status.send_replace(None);
@@ -132,6 +179,16 @@ impl<F: ChangeFeed> Shared<F> {
             self.subscribers.wake_all();
             sleep(backoff.next_pause()).await;
         }
+    }
+
+    /// Sets the filter to the keys in use. Returns whether it has changed.
+    fn narrow(&self) -> bool {
+        lock(&self.task).as_mut().is_some_and(|task| {
+            let mut keys = mem::take(&mut task.recent);
+            keys.extend(self.subscribers.keys());
+            let filter = (keys.len() <= MAX_FILTER).then_some(keys);
+            mem::replace(&mut task.filter, filter) != task.filter
+        })
     }
 
     /// Whether the task goes on. If not, the next subscription starts another one.

@@ -16,7 +16,8 @@ use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, W
 /// 1. A read returns the newest version, never one from a cache.
 /// 2. A write compares the version and replaces the record in one atomic step.
 /// 3. The store timestamps each write with its own clock, no earlier than the call.
-/// 4. An error says whether a write may have been applied ([`BackendErrorKind`]). No error contains
+/// 4. An error says whether any copy of a write may be applied, now or later
+///    ([`BackendErrorKind`]). So a write that fails after a retry is unknown. No error contains
 ///    the text of a record, because an owner in it is enough to release its lock.
 /// 5. The future of a method may be dropped at any point.
 /// 6. A key never has the same version twice, not even after its record was deleted. Otherwise an
@@ -37,7 +38,7 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// With `None`, the record must not exist.
     ///
     /// Returns `Ok(None)` if the store refuses. A client that repeats requests may also answer so
-    /// after its first copy was applied.
+    /// after its first copy was applied, and so may a batch that was applied in part.
     async fn write(
         &self,
         key: &LockKey,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::stream::BoxStream;
-use lock_core::backend::kit::{Congestion, LoginPauses, LoginTimeout};
+use lock_core::backend::kit::{LoginPauses, LoginTimeout};
 use lock_redis_core::{
     Address, ChannelKind, Client, Connection as _, DEFAULT_CONNECT_TIMEOUT,
     DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Endpoint, Event,
@@ -142,7 +142,6 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
         login_timeout: LoginTimeout::growing(DEFAULT_CONNECT_TIMEOUT),
         login_pauses: LoginPauses::default(),
-        congestion: Congestion::default(),
         connection_wait: DEFAULT_CONNECTION_WAIT,
         response_timeout: DEFAULT_RESPONSE_TIMEOUT,
         probe_timeout: DEFAULT_PROBE_TIMEOUT,

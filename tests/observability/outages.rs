@@ -131,3 +131,18 @@ async fn a_repeated_release_reports_no_loss() {
     let text = log.text();
     assert_eq!(text.matches("outcome=\"released\"").count(), 2, "{text}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shortening_that_ends_the_renewals_is_reported() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, store) = (Log::default(), Scripted::honest());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let guard = Locks::new(store.clone()).lock("k").acquire().await.unwrap();
+    guard.renew_for(TTL / 2).await.unwrap();
+    assert!(warnings(&log).is_empty());
+    store
+        .on(Op::Renew)
+        .next(Effect::LoseReply(BackendError::unknown("cut")));
+    guard.renew_for(TTL / 3).await.unwrap();
+    assert!(matches!(&warnings(&log)[..], [line] if line.contains("no longer renewed")));
+}

@@ -97,18 +97,6 @@ fn lose_connections(stage: &Stage, ttl: u32) -> Output {
     tool.output()
 }
 
-/// The command has about half a second to spare, for a few steps. So a failure counts unless the
-/// machine has stalled for a fifth of that. `src/run.rs` tests the times with a virtual clock.
-#[test]
-fn one_lost_connection_does_not_end_a_command_with_a_short_ttl() {
-    let stage = Stage::new();
-    let ping = || drop(stage.server.cli(&["PING"]));
-    let (output, stall) = stall::measure_blocking(|| lose_connections(&stage, 3), ping);
-    if output.status.code() != Some(5) {
-        stall::fail_unless_stalled(stall, SECOND / 10, format!("{output:?}"));
-    }
-}
-
 #[test]
 fn one_lost_connection_does_not_end_the_command() {
     let stage = Stage::new();

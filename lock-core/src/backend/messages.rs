@@ -36,6 +36,8 @@ pub struct AcquireRequest<'a> {
     /// Whether the caller waits if the lock is busy. Only then may it get a place in the store's
     /// queue.
     pub waits: bool,
+    /// How long the caller may wait, for a store in which a place occupies a connection.
+    pub wait_kind: WaitKind,
     /// How long the store keeps the waiter's place, and its turn, without a further attempt. It is
     /// 3 s, or up to 30 s for a high-latency waiter. For that, [`Busy::recheck`] is at most a
     /// second.
@@ -46,6 +48,18 @@ pub struct AcquireRequest<'a> {
     pub park_for: Option<Duration>,
     /// How long the caller waits for the answer, if that is known. It drops the call then.
     pub patience: Option<Duration>,
+}
+
+/// How long a caller may wait for a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WaitKind {
+    /// At most a minute.
+    Short,
+    /// More than a minute, or without a time limit.
+    Long,
+    /// For as long as another process leads. A candidate needs no FIFO order.
+    Candidate,
 }
 
 /// The default of [`AcquireRequest::max_silence`].
@@ -71,6 +85,7 @@ impl<'a> AcquireRequest<'a> {
             from: None,
             at_most: 1,
             waits: true,
+            wait_kind: WaitKind::Short,
             max_silence: USUAL_SILENCE,
             park_for: None,
             patience: None,

@@ -19,6 +19,7 @@ pub use self::capabilities::Capabilities;
 use self::force::LockDetails;
 pub use self::messages::{
     AcquireRequest, Attempt, Busy, Grant, Ownership, Place, Renew, RenewRequest, UNLIMITED,
+    WaitKind,
 };
 pub(crate) use self::messages::{MAX_SILENCE, USUAL_SILENCE};
 pub use self::role::Role;
@@ -93,6 +94,13 @@ pub mod threaded;
 ///    `errors::a_value_that_is_not_a_lock_is_a_conflict`. An entry in the store's lock layout that
 ///    another program wrote is busy. The store's own tests check that, because no conformance case
 ///    knows the layout.
+///
+/// For requests that arrive late, lock-core and [`Quorum`](crate::Quorum) need only two things:
+///
+/// - A ttl counts from some instant between the call and its effect. It need not be the arrival.
+/// - An answer holds for every copy of its request. After "not applied", no copy may ever take
+///   effect, so the failure of a retry is unknown. After a confirmed [`Renew::Exactly`], no copy of
+///   it may undo a later renewal, unless the backend declares [`Capabilities::resends`].
 ///
 /// Clients may see the end of an entry at different times, but none before its ttl. Until a write
 /// removes the entry, a client that has not seen the end may still renew it. That gives no second

@@ -132,6 +132,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
             (request.ttl, request.tokens, request.at_most, request.waits);
         let (max_silence, park_for, patience) =
             (request.max_silence, request.park_for, request.patience);
+        let wait_kind = request.wait_kind;
         self.call(move |backend| {
             backend.try_acquire(AcquireRequest {
                 key: &key,
@@ -142,6 +143,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
                 from: from.as_ref(),
                 at_most,
                 waits,
+                wait_kind,
                 max_silence,
                 park_for,
                 patience,

@@ -5,6 +5,7 @@
 //! belong to the wait queue and not to one caller. A place that is dropped is given up in the
 //! background, because it would delay the waiters of other processes.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use crate::backend::{MAX_SILENCE, Place, USUAL_SILENCE, Wakeup};
 use crate::engine::client::{Budget, StoreClient};
 use crate::engine::shutdown::{Call, InFlight};
 use crate::runtime::clock::Moment;
+use crate::runtime::task::AbortOnDrop;
 use crate::types::key::LockKey;
 
 /// What the head of a wait queue has at the store. The next head inherits it, so that there is one
@@ -37,10 +39,30 @@ pub(crate) struct StoreSession {
 pub(crate) enum Subscription {
     #[default]
     NotTried,
+    /// A task waits for a slow confirmation, and the waiter polls meanwhile.
+    Pending(AbortOnDrop<Self>),
     /// The store refused or did not answer, at that moment.
     Failed(Moment),
     /// With the place in the store's queue for which it was made.
     Active(Box<dyn Wakeup>, Option<Place>),
+}
+
+impl Subscription {
+    /// Waits for a wake-up, if the waiter `listens`. A late confirmation counts as one, because the
+    /// lock may have been released just before it.
+    pub(crate) async fn woken(&mut self, listens: bool) {
+        match self {
+            Self::Active(wakeup, _) if listens => return wakeup.notified().await,
+            Self::Pending(task) => {
+                *self = task.await.unwrap_or_default();
+                if matches!(self, Self::Active(..)) {
+                    return;
+                }
+            }
+            _ => {}
+        }
+        pending().await
+    }
 }
 
 /// A place in the store's queue. Dropping it gives the place up.
@@ -100,7 +122,10 @@ impl StoreSession {
     /// one, and the subscription was for the old one.
     pub(crate) fn granted(&mut self) {
         self.forget_place();
-        if matches!(&self.subscription, Subscription::Active(_, Some(_))) {
+        if matches!(
+            &self.subscription,
+            Subscription::Active(_, Some(_)) | Subscription::Pending(_)
+        ) {
             self.subscription = Subscription::NotTried;
         }
     }

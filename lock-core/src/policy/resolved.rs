@@ -11,7 +11,7 @@ use crate::types::owner::check_label;
 const MAX_OP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest [`Timeouts::extended`], and the longest timeout of a renewal.
-const MAX_EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const MAX_EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a request for a lock may take.
 #[derive(Debug, Clone, Copy)]
@@ -20,6 +20,8 @@ pub(crate) struct Timeouts {
     pub(crate) usual: Duration,
     /// The timeout on a slow store, for an attempt, release or read that is repeated if it fails.
     pub(crate) extended: Duration,
+    /// The timeout of a renewal.
+    pub(crate) renewal: Duration,
 }
 
 /// Valid options in a compact form, because each held lock stores them.
@@ -113,7 +115,12 @@ impl ResolvedOptions {
         } else {
             usual
         };
-        Timeouts { usual, extended }
+        let renewal = self.renewal_timeout(self.ttl());
+        Timeouts {
+            usual,
+            extended,
+            renewal,
+        }
     }
 
     /// The timeout of a renewal of an entry that lasts `ttl`: 45 % of the time from the renewal's

@@ -1,8 +1,9 @@
 //! The requests to shorten an entry that one member has not answered.
 //!
 //! A majority is enough to shorten a lock, so the request to another member may arrive after the
-//! holder has extended the lock again. Until that member has answered the shortening, it does not
-//! count for a renewal with a longer ttl.
+//! holder has extended the lock again. Its ttl may even count from the time at which it was sent.
+//! So until that member has answered the shortening, it counts for no renewal that can raise the
+//! deadline. It counts only for another shortening with at most the same ttl, such as a retry.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -80,7 +81,7 @@ impl Shortenings {
             open.count = open.count.saturating_add(1);
             open.shortest = open.shortest.min(renewal.ttl);
         }
-        open.shortest < renewal.ttl
+        !shortens || open.shortest < renewal.ttl
     }
 
     fn answered(&self, shortening: &RenewRequest<'_>) {

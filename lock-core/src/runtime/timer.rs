@@ -21,6 +21,7 @@ use crate::runtime::clock::{Moment, Reading};
 thread_local! {
     static IS_LAST_POLL: Cell<bool> = const { Cell::new(false) };
     static REQUEST_LIMIT: Cell<Option<Duration>> = const { Cell::new(None) };
+    static RENEWAL_TIMEOUT: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
 /// Whether the current runtime has a time driver.
@@ -136,6 +137,22 @@ pub(crate) fn is_last_poll() -> bool {
 /// The limit of the [`request_timeout`] that polls the current future.
 pub(crate) fn request_limit() -> Option<Duration> {
     REQUEST_LIMIT.get()
+}
+
+/// Runs a `call` for a lock whose renewals have this `timeout`. The kit paces its logins by that.
+pub(crate) fn with_renewal_timeout<F: Future + Unpin>(
+    timeout: Option<Duration>,
+    mut call: F,
+) -> impl Future<Output = F::Output> + Unpin {
+    poll_fn(move |context| {
+        let _restore = Restore::set(&RENEWAL_TIMEOUT, timeout);
+        Pin::new(&mut call).poll(context)
+    })
+}
+
+/// The timeout of the [`with_renewal_timeout`] that polls the current future.
+pub(crate) fn renewal_timeout() -> Option<Duration> {
+    RENEWAL_TIMEOUT.get()
 }
 
 /// Gives a variable of the thread its former value, also if the backend panics.

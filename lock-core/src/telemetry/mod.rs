@@ -278,6 +278,17 @@ pub(crate) fn store_works_again() {
     });
 }
 
+/// The deadline of a held lock is capped, because a shortening may still reach the store.
+pub(crate) fn renewals_end() {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::warn!(
+            target: "fencelock",
+            "a lock is no longer renewed, because a request to shorten it may still arrive"
+        );
+    });
+}
+
 /// A waiter cannot subscribe, and polls.
 pub(crate) fn wakeups_fail(error: &BackendError) {
     catch_panic(|| {

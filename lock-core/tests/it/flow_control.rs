@@ -191,3 +191,42 @@ async fn the_releases_that_wait_for_a_slot_do_not_pile_up_in_a_long_outage() {
         .num_alive_tasks();
     assert!(tasks < 3_000, "{tasks}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiters_regain_their_pace_after_a_slow_phase_of_a_store_with_jitter() {
+    fastrand::seed(1);
+    let backend = Scripted::honest();
+    let locks = locks(&backend).with_retry(every(SECOND / 4).wait_forever());
+    backend
+        .on(Op::Subscribe)
+        .always(Effect::FailBefore(refused()));
+    let start = |index| {
+        let key = format!("k{index}");
+        backend.steal(&key, HOUR);
+        let usual = Effect::DelayAfter(fastrand::u32(80..160) * MS);
+        backend
+            .on(Op::Acquire)
+            .of(&key)
+            .next(Effect::DelayAfter(SECOND))
+            .always(usual);
+        waiter(&locks.lock(key))
+    };
+    let _waiters = Vec::from_iter((0..400).map(start));
+    sleep(10 * SECOND).await;
+    let before = count(&backend, Op::Acquire);
+    sleep(2 * SECOND).await;
+    let attempts = count(&backend, Op::Acquire) - before;
+    assert!(attempts >= 4 * 400, "{attempts}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_subscription_ends_the_pause_of_its_waiter() {
+    let backend = Scripted::honest();
+    backend.on(Op::Subscribe).next(Effect::DelayBefore(SECOND));
+    let guard = lock(&backend).acquire().await.unwrap();
+    let waiting = waiter(&lock(&backend).with_retry(every(TTL)));
+    sleep(SECOND / 4).await;
+    drop(guard);
+    sleep(SECOND).await;
+    assert!(waiting.is_finished());
+}

@@ -23,6 +23,7 @@ mod cancel;
 mod capacity;
 mod common;
 mod computing;
+mod connections;
 mod election;
 mod endings;
 mod errors;

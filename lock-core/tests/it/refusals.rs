@@ -151,3 +151,17 @@ async fn a_job_outlasts_a_refusal_that_begins_after_its_grant() {
     backend.on(Op::Inspect).clear();
     assert!(waiting.await.unwrap().unwrap().is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_that_is_dropped_in_a_long_outage_is_released_soon_after_it() {
+    let backend = Scripted::honest();
+    let guard = lock(&backend).with_ttl(HOUR).acquire().await.unwrap();
+    backend
+        .on(Op::Release)
+        .always(Effect::FailBefore(refused()));
+    drop(guard);
+    sleep(520 * SECOND).await;
+    backend.on(Op::Release).always(Effect::Honest);
+    sleep(30 * SECOND).await;
+    assert!(is_free(&backend));
+}

@@ -156,3 +156,17 @@ async fn renewals_that_take_a_whole_interval_do_not_starve_an_update() {
         guard.extend(SECOND).await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shortened_entry_outlasts_a_refused_renewal() {
+    let backend = Scripted::honest();
+    let guard = lock(&backend)
+        .with_ttl(600 * SECOND)
+        .acquire()
+        .await
+        .unwrap();
+    guard.renew_for(5 * SECOND).await.unwrap();
+    backend.on(Op::Renew).next(Effect::FailBefore(refused()));
+    sleep(10 * SECOND).await;
+    guard.check().unwrap();
+}

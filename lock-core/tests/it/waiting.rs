@@ -357,15 +357,13 @@ async fn without_a_subscription_a_waiter_polls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscription_that_hangs_delays_the_next_poll_by_its_timeout() {
+async fn a_subscription_that_hangs_delays_no_poll_for_long_and_is_repeated() {
     let backend = with_wakeups();
     backend.on(Op::Subscribe).always(Effect::HangBefore);
     let policy = RetryPolicy::every(100 * MS).give_up_after(29 * SECOND);
     timed_out(&backend, policy).await;
     let seconds = |times: Vec<Duration>| times.iter().map(Duration::as_secs).collect::<Vec<_>>();
-    let mut delays = seconds(gaps(&backend));
-    delays.retain(|delay| *delay > 0);
-    assert_eq!(delays, [2, 6, 6]);
+    assert!(gaps(&backend).iter().all(|gap| *gap < OP / 2));
     assert_eq!(seconds(times(&backend, Op::Subscribe)), [0, 7, 18]);
 }
 

@@ -322,7 +322,7 @@ impl Connect for Connector {
     }
 
     fn hedge_after(&self) -> Option<Duration> {
-        (self.login_timeout.get() > CONNECT_TIMEOUT).then_some(CONNECT_TIMEOUT)
+        Some(CONNECT_TIMEOUT)
     }
 }
 

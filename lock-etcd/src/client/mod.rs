@@ -93,7 +93,10 @@ impl Client {
         loop {
             let open = self.0.get().await?;
             let pending = self.0.pending_reply(&open, Moment::now());
-            let answer = Box::pin(call(Arc::clone(&open))).await;
+            let answer = pending
+                .unless_replaced(Box::pin(call(Arc::clone(&open))))
+                .await;
+            let answer = answer.unwrap_or_else(|error| Err(Status::cancelled(error.summary())));
             match &answer {
                 Err(status) if error::is_unknown(status) => pending.fail(),
                 _ => pending.finish(),

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use lock_core::{BackendError, LockBackend as _};
 use lock_etcd::EtcdBackend;
-use lock_testkit::deployment::{Deployment, Password};
+use lock_testkit::deployment::{Deployment, Password, User, UserChange};
 use lock_testkit::deployment_cases;
 use lock_testkit::server::{EtcdCluster, EtcdServer};
 
@@ -89,6 +89,31 @@ impl Deployment for WithUsers {
     async fn misconfigured_clients(&self, ports: &[u16]) -> Vec<(EtcdBackend, &'static str)> {
         let client = EtcdBackend::connect_lazy(url("app:wrong@", ports));
         vec![(client.unwrap(), "password")]
+    }
+
+    async fn change_user(&self, name: &str, change: UserChange) {
+        let user = |arguments: &[&str]| {
+            self.0
+                .cli(&[&["--user=root:root", "user"], arguments].concat())
+        };
+        match change {
+            UserChange::Create => {
+                user(&["add", &format!("{name}:{name}")]);
+                user(&["grant-role", name, "locks"])
+            }
+            UserChange::Revoke => user(&["revoke-role", name, "locks"]),
+            UserChange::Drop => user(&["delete", name]),
+        };
+    }
+
+    async fn client_with_user(
+        &self,
+        ports: &[u16],
+        user: User,
+    ) -> Result<EtcdBackend, BackendError> {
+        let builder =
+            EtcdBackend::builder(url("app@", ports)).with_credentials(move || user.credentials());
+        builder.connect().await
     }
 
     async fn set_password(&self, password: &str) {
@@ -190,7 +215,7 @@ mod one_member {
 }
 
 mod with_users {
-    super::deployment_cases!(super::WithUsers: passwords, refusals, misconfiguration);
+    super::deployment_cases!(super::WithUsers: passwords, refusals, misconfiguration, users);
 }
 
 mod restored {

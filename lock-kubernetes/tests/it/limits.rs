@@ -132,3 +132,19 @@ async fn a_refused_request_is_not_repeated_before_its_retry_after() {
     }
     assert_eq!(sent.load(Ordering::Relaxed), 3);
 }
+
+/// That client may have sent the write before, and have got 503 from a gateway.
+#[tokio::test(start_paused = true)]
+async fn a_refused_write_of_the_applications_client_is_unknown() {
+    let serve = |(), request: http::Request<Vec<u8>>| async move {
+        let status = if request.method() == "GET" { 200 } else { 403 };
+        let lease = Full::<Bytes>::from(r#"{"metadata": {"resourceVersion": "1"}}"#);
+        http::Response::builder().status(status).body(lease)
+    };
+    let locks = patient(KubernetesBackend::new("shop", (), serve).unwrap());
+    let error = locks.lock("k").try_acquire().await.unwrap_err();
+    assert!(
+        matches!(error, lock_core::LockError::Unknown { .. }),
+        "{error}"
+    );
+}

@@ -6,12 +6,12 @@ use std::sync::Mutex;
 
 use lock_core::BackendError;
 use lock_mongodb::MongodbBackend;
-use lock_testkit::deployment::{Deployment, Password};
+use lock_testkit::deployment::{Deployment, Password, User, UserChange};
 use lock_testkit::deployment_cases;
 use lock_testkit::server::{MongodbReplicaSet, MongodbServer};
 use mongodb::bson::doc;
 
-use crate::support::{SET, new_name, start_set, url_through};
+use crate::support::{SECURE, SET, new_name, start_set, url_through};
 
 deployment_cases!(
     Primary: connections, late_copies, distance, slowness, passwords, refusals, capacity, silence,
@@ -148,4 +148,52 @@ impl Deployment for Discovered {
 
 mod discovered {
     lock_testkit::deployment_cases!(super::Discovered: addresses, failover, demotion, restore);
+}
+
+/// A standalone server that checks permissions.
+struct Secure;
+
+impl Deployment for Secure {
+    type Backend = MongodbBackend;
+
+    fn is_here() -> bool {
+        MongodbServer::is_here()
+    }
+
+    async fn start() -> Self {
+        Self
+    }
+
+    fn ports(&self) -> Vec<u16> {
+        vec![SECURE.port()]
+    }
+
+    async fn client(&self, ports: &[u16]) -> Result<MongodbBackend, BackendError> {
+        MongodbBackend::connect(url_through(&SECURE, ports[0])).await
+    }
+
+    async fn change_user(&self, name: &str, change: UserChange) {
+        let command = match change {
+            UserChange::Create => doc! { "createUser": name, "pwd": name, "roles": ["readWrite"] },
+            UserChange::Revoke => doc! { "updateUser": name, "roles": [] },
+            UserChange::Drop => doc! { "dropUser": name },
+        };
+        SECURE.run("shop", command);
+    }
+
+    async fn client_with_user(
+        &self,
+        ports: &[u16],
+        user: User,
+    ) -> Result<MongodbBackend, BackendError> {
+        let builder = MongodbBackend::builder(url_through(&SECURE, ports[0]));
+        builder
+            .with_credentials(move || user.credentials())
+            .connect()
+            .await
+    }
+}
+
+mod secure {
+    super::deployment_cases!(super::Secure: users);
 }

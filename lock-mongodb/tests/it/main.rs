@@ -11,6 +11,7 @@ mod collection;
 mod conformance;
 mod deployment;
 mod failover;
+mod members;
 mod requests;
 mod security;
 mod support;

@@ -10,7 +10,7 @@ use lock_testkit::eventually;
 use lock_testkit::server::MongodbServer;
 use lock_testkit::tcp_proxy::TcpProxy;
 use mongodb::bson::{Document, doc};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::support::{SECOND, SECURE, SET, locks, needs_server, new_name, start_set, url_through};
 
@@ -159,4 +159,53 @@ async fn many_subscriptions_share_one_change_stream() {
         woken.await.unwrap();
     }
     assert!(proxy.connections() - before <= 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_subscription_hears_only_of_its_keys() {
+    needs_server!();
+    let proxy = TcpProxy::start(SET.members[0].port());
+    let backend = MongodbBackend::connect(url_through(&SET.members[0], proxy.port())).await;
+    let (wakeups, other) = (backend.unwrap().wakeups().unwrap(), locks(SET.url()).await);
+    let take = async |name: String| other.lock(name).acquire().await.unwrap();
+    let (mut subscriptions, limit) = (Vec::new(), 60 * SECOND);
+    // The second key is outside the filter for the first.
+    for name in [new_name(), new_name()] {
+        let key = LockKey::new(&name).unwrap();
+        let mut subscription = wakeups.subscribe(&key, None).await.unwrap();
+        let _ = timeout(SECOND, subscription.notified()).await;
+        let guard = take(name).await;
+        timeout(5 * SECOND, subscription.notified()).await.unwrap();
+        // The narrower stream wakes all subscribers.
+        let _ = timeout(limit / 3, subscription.notified()).await;
+        let before = proxy.bytes_from_server();
+        let _unrelated = join_all((0..300).map(|_| take(new_name()))).await;
+        guard.release().await.unwrap();
+        timeout(limit, subscription.notified()).await.unwrap();
+        let bytes = proxy.bytes_from_server() - before;
+        assert!(bytes < 20_000, "{bytes}");
+        subscriptions.push(subscription);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_of_atlas_and_a_required_api_version_are_permanent_and_named() {
+    needs_server!();
+    let server = MongodbServer::start();
+    server.run("shop", doc! { "create": "fencelock" });
+    let lock = locks(server.url() + "&appName=failing").await.lock("k");
+    fail(&server, "update", doc! { "errorCode": 8000 });
+    let error = lock.try_acquire().await.unwrap_err();
+    assert!(
+        !error.is_retryable() && error.to_string().contains("quota"),
+        "{error}"
+    );
+
+    server.run(
+        "admin",
+        doc! { "setParameter": 1, "requireApiVersion": true },
+    );
+    let error = MongodbBackend::connect(server.url()).await.unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+    assert!(error.to_string().contains("requireApiVersion"), "{error}");
 }

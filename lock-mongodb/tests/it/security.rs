@@ -109,3 +109,26 @@ async fn a_function_gives_the_login_for_a_url_without_one_or_only_the_password()
         lock.try_acquire().await.unwrap().release().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_permission_says_that_the_url_names_no_database() {
+    needs_server!();
+    let locks = locks(SECURE.url().replace("/shop?", "/?authSource=shop&")).await;
+    let error = locks.lock("k").try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("names no database"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_after_the_idle_limit_needs_no_login() {
+    needs_server!();
+    let name = new_name();
+    SECURE.run(
+        "shop",
+        doc! { "createUser": &name, "pwd": "secret", "roles": ["readWrite"] },
+    );
+    let url = SECURE.url().replace("app:", &format!("{name}:")) + "&maxIdleTimeMS=10000";
+    let guard = locks(url).await.lock(&name).acquire().await.unwrap();
+    SECURE.run("shop", doc! { "updateUser": &name, "pwd": "other" });
+    tokio::time::sleep(12 * SECOND).await;
+    guard.extend(SECOND).await.unwrap();
+}

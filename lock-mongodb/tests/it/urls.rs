@@ -23,7 +23,7 @@ fn the_urls_of_applications_name_hosts_a_database_and_a_collection() {
         ),
         (
             "mongodb://[::1]:1/shop?w=0&socketTimeoutMS=5&minPoolSize=100\
-             &compressors=zstd&timeoutMS=5",
+             &compressors=zlib&zlibCompressionLevel=1&timeoutMS=5",
             "[::1]:1/shop.fencelock",
         ),
         (
@@ -62,5 +62,17 @@ fn an_invalid_url_gets_advice_and_no_part_of_it_is_repeated() {
             text.contains(advice) && !text.contains("secret"),
             "{url}: {text}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_huge_file_for_tls_is_refused() {
+    let directory = lock_testkit::server::Directory::new();
+    let path = directory.path().join("huge");
+    std::fs::write(&path, vec![0; 5 << 20]).unwrap();
+    for option in ["tlsCAFile", "tlsCertificateKeyFile"] {
+        let url = format!("mongodb://127.0.0.1:1/shop?{option}={}", path.display());
+        let error = MongodbBackend::connect(url).await.unwrap_err().to_string();
+        assert!(error.contains(option) && error.contains("4 MiB"), "{error}");
     }
 }

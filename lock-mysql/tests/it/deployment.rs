@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use lock_core::{BackendError, Owner};
 use lock_mysql::MysqlBackend;
-use lock_testkit::deployment::{Deployment, Password};
+use lock_testkit::deployment::{Deployment, Password, User, UserChange};
 use lock_testkit::deployment_cases;
 use lock_testkit::server::MysqlServer;
 use lock_testkit::tcp_proxy::TcpProxy;
@@ -16,7 +16,7 @@ use crate::support::{SHARED, start, url};
 
 deployment_cases!(
     OneServer: connections, late_copies, distance, slowness, passwords, refusals, capacity, silence,
-    broken_node, misconfiguration
+    broken_node, misconfiguration, users
 );
 
 /// The shared server, and the name of a user for this case.
@@ -51,6 +51,26 @@ impl Deployment for OneServer {
     /// A connection has one statement at a time. The error is 4999.
     fn unknown_error(_: &[u8]) -> Vec<u8> {
         b"\x0f\0\0\x01\xff\x87\x13#HY000broken".to_vec()
+    }
+
+    async fn change_user(&self, name: &str, change: UserChange) {
+        SHARED.sql(&match change {
+            UserChange::Create => format!(
+                "CREATE USER {name} IDENTIFIED BY '{name}'; GRANT ALL ON shop.fencelock TO {name}"
+            ),
+            UserChange::Revoke => format!("REVOKE SELECT, INSERT ON shop.fencelock FROM {name}"),
+            UserChange::Drop => format!("DROP USER {name}"),
+        });
+    }
+
+    async fn client_with_user(
+        &self,
+        ports: &[u16],
+        user: User,
+    ) -> Result<MysqlBackend, BackendError> {
+        let builder =
+            MysqlBackend::builder(url(ports[0])).with_credentials(move || user.credentials());
+        builder.connect().await
     }
 
     async fn set_password(&self, password: &str) {

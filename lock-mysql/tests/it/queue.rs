@@ -287,3 +287,36 @@ async fn a_waiter_that_gives_up_frees_its_connection_and_its_place() {
     }
     until_queued(&server, 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn candidates_run_no_long_statement_and_take_over() {
+    let server = start();
+    let port = server.port();
+    let guard = client(port).await.lock("k").acquire().await.unwrap();
+    let candidate = async || client(port).await.election("k").spawn();
+    let candidates = [candidate().await, candidate().await];
+    for _ in 0..10 {
+        sleep(SECOND / 4).await;
+        assert_eq!(sessions(&server, "state = 'User lock'"), 0);
+    }
+    guard.release().await.unwrap();
+    let leaders = || candidates.iter().filter(|it| it.is_leader()).count();
+    eventually("one candidate leads", async || leaders() == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_wait_gets_a_place_beside_five_long_ones() {
+    let server = start();
+    let (holder, locks) = (client(server.port()).await, client(server.port()).await);
+    let mut held = Vec::new();
+    for name in ["a", "b", "c", "d", "e", "k"] {
+        let guard = holder.lock(name).acquire().await.unwrap();
+        let wait = SECOND * if name == "k" { 60 } else { 600 };
+        held.push((guard, wait_for(&locks.clone().with_wait(wait), name)));
+        let is_free = format!(
+            "SELECT IS_FREE_LOCK({})",
+            TURN.replace("/k'", &format!("/{name}'"))
+        );
+        eventually("the waiter is queued", async || server.sql(&is_free) == "0").await;
+    }
+}

@@ -27,6 +27,8 @@ struct Link {
     loses_answers: bool,
     /// How many copies of each conditional write get a reset connection in place of their answer.
     resets: Arc<Mutex<usize>>,
+    /// The answers to the next conditional writes, from the last to the first.
+    statuses: Arc<Mutex<Vec<u16>>>,
     /// How many copies of each text have arrived.
     copies: Arc<Mutex<HashMap<String, usize>>>,
 }
@@ -75,7 +77,9 @@ impl HttpService for Link {
             if old.is_some() { 200 } else { 404 }
         } else {
             counts.1 += 1;
-            if is_conditional && expected != old.as_deref() {
+            if let Some(status) = self.statuses.lock().unwrap().pop_if(|_| is_conditional) {
+                status
+            } else if is_conditional && expected != old.as_deref() {
                 412
             } else {
                 objects.insert(path.to_owned(), body.clone());
@@ -176,5 +180,22 @@ async fn an_hour_of_waiting_costs_less_than_an_hour_of_holding() {
         // A write costs 12.5 times as much as a read.
         let cost = |(reads, writes)| 2 * reads + 25 * writes;
         assert!(ttl > 30 || cost(standby) < cost(holder));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_write_is_unknown_if_an_earlier_copy_may_still_arrive() {
+    for (statuses, resets, is_unknown) in [
+        (vec![403], 0, false),
+        (vec![403, 503], 0, true),
+        (vec![403, 403], 1, true),
+    ] {
+        let link = Link::default();
+        let lock = link.locks().await.lock("k");
+        *link.statuses.lock().unwrap() = statuses;
+        *link.resets.lock().unwrap() = resets;
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(error.to_string().contains("403"), "{error}");
+        assert_eq!(matches!(error, LockError::Unknown { .. }), is_unknown);
     }
 }

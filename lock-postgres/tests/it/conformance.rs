@@ -5,7 +5,7 @@ use std::future::ready;
 
 use lock_core::BackendError;
 use lock_postgres::PostgresBackend;
-use lock_testkit::deployment::{Deployment, Password};
+use lock_testkit::deployment::{Deployment, Password, User, UserChange};
 use lock_testkit::deployment_cases;
 use lock_testkit::server::PostgresServer;
 
@@ -90,6 +90,24 @@ impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
         self.0[0].switch_over_to(&self.0[1]);
     }
 
+    async fn change_user(&self, name: &str, change: UserChange) {
+        self.0[0].sql(&match change {
+            UserChange::Create => format!("CREATE USER {name}; GRANT ALL ON fencelock TO {name}"),
+            UserChange::Revoke => format!("DROP OWNED BY {name}"),
+            UserChange::Drop => format!("DROP OWNED BY {name}; DROP ROLE {name}"),
+        });
+    }
+
+    async fn client_with_user(
+        &self,
+        ports: &[u16],
+        user: User,
+    ) -> Result<PostgresBackend, BackendError> {
+        let builder = PostgresBackend::builder(url("app", ports))
+            .with_credentials(move || user.credentials());
+        builder.connect().await
+    }
+
     async fn set_password(&self, password: &str) {
         self.0[0].set_password("app", password);
     }
@@ -108,7 +126,7 @@ impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
 mod one_server {
     super::deployment_cases!(
         super::Servers<false>: connections, addresses, passwords, late_copies, distance, slowness,
-        refusals, capacity, silence, latency, broken_node, restore, misconfiguration
+        refusals, capacity, silence, latency, broken_node, restore, misconfiguration, users
     );
 }
 
@@ -137,4 +155,24 @@ async fn a_refused_password_of_a_user_with_a_colon_goes_to_no_other_host() {
     let url = url("a%3Ab:wrong", &[server.port(), other.port()]) + "?connect_timeout=600";
     PostgresBackend::connect(url).await.unwrap_err();
     assert_eq!(other.connections(), 0);
+}
+
+/// The server then reports a missing table, and not a missing permission.
+#[tokio::test]
+async fn a_dropped_user_is_replaced_if_the_table_has_its_own_schema() {
+    let server = PostgresServer::start();
+    server.sql("CREATE SCHEMA shop; ALTER ROLE ALL SET search_path = shop");
+    server.sql(PostgresBackend::TABLE);
+    let create = || {
+        server.sql(
+            "CREATE USER app; GRANT USAGE ON SCHEMA shop TO app; GRANT ALL ON fencelock TO app",
+        )
+    };
+    create();
+    let backend = PostgresBackend::connect(url("app", &[server.port()])).await;
+    let lock = lock_core::Locks::new(backend.unwrap()).lock("k");
+    lock.run(async |_| ()).await.unwrap();
+    server.sql("DROP OWNED BY app; DROP ROLE app");
+    create();
+    lock.run(async |_| ()).await.unwrap();
 }

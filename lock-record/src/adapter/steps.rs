@@ -83,7 +83,7 @@ impl<S: RecordStore> RecordBackend<S> {
         let send = |owners: Vec<Owner>| async move {
             let steps =
                 |state: &mut LockState<_>, _| Ok(join(owners.iter().map(|it| state.release(it))));
-            self.run(key, Purpose::Entries(&owners), steps).await
+            self.run(key, Purpose::Releases(&owners), steps).await
         };
         self.ready
             .releases

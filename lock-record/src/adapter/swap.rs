@@ -26,8 +26,9 @@ const MAX_PAUSE_ROUNDS: u32 = 8;
 #[derive(Clone, Copy)]
 pub(super) enum Purpose<'a> {
     Attempt,
-    /// Renewals, releases or hand-overs of the entries of these owners.
+    /// Renewals or hand-overs of the entries of these owners.
     Entries(&'a [Owner]),
+    Releases(&'a [Owner]),
     Inspection,
     Force,
 }
@@ -76,16 +77,22 @@ impl<S: RecordStore> RecordBackend<S> {
             if let Some(index) = refused.writes.iter().position(|own| ids.contains(&own.id)) {
                 return Ok(refused.answers.swap_remove(index));
             }
-            // Later writes can push an id out of the record. Repeating a force would then hit the
-            // next holder. The force was not applied if an entry that it removes is still there.
-            // The other requests are idempotent.
+            // Later writes can push an id out of the record. A repeated force would then hit the
+            // next holder, and a repeated release would report a loss. Neither was applied if an
+            // entry that it removes is still there. The other requests take their step again.
             let may_be_applied = last_base.as_ref().is_some_and(|id| !ids.contains(id))
                 && !view.owners().any(|owner| removed.contains(owner));
-            if may_be_applied && matches!(purpose, Purpose::Force) {
-                break;
+            match purpose {
+                Purpose::Force if may_be_applied => break,
+                // With fewer ids, none was pushed out: the record was deleted, and the lock lost.
+                Purpose::Releases(_) if may_be_applied && ids.len() >= WRITES_KEPT => break,
+                _ => {}
             }
             let is_new = view.version.is_none() && matches!(purpose, Purpose::Attempt);
-            let is_own = matches!(purpose, Purpose::Entries(owners) if view.has_written(owners));
+            let is_own = match purpose {
+                Purpose::Entries(owners) | Purpose::Releases(owners) => view.has_written(owners),
+                _ => false,
+            };
             if is_new || !is_own && self.margin.is_some_and(|margin| view.needs_clock(margin)) {
                 self.clock.refresh(&self.store, None).await?;
             } else if matches!(purpose, Purpose::Attempt) {
@@ -156,7 +163,7 @@ impl<S: RecordStore> RecordBackend<S> {
         let view = lock(&self.views).get(key).cloned()?;
         let is_likely = match purpose {
             Purpose::Attempt => view.span.answered.elapsed() < SAMPLE_LASTS,
-            Purpose::Entries(_) => true,
+            Purpose::Entries(_) | Purpose::Releases(_) => true,
             Purpose::Inspection | Purpose::Force => false,
         };
         (is_likely && view.is_good_guess()).then_some(view)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::backend::BackendErrorCause::Permission;
 use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{AbortOnDrop, Connect, Open, Reconnecting};
 use lock_core::{BackendError, BackendErrorKind, Moment};
@@ -15,7 +16,8 @@ pub const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs `request` with the client of `pool`, on `runtime`, so that it goes on while the caller's
 /// runtime is blocked. If requests get no answer or an unknown error, the client is replaced with
-/// all its connections. Otherwise each silent connection would cost an operation timeout.
+/// all its connections. Otherwise each silent connection would cost an operation timeout. It is
+/// also replaced after an error with the cause [`Permission`], because its user may be dropped.
 ///
 /// # Errors
 ///
@@ -37,11 +39,15 @@ where
     let pending = pool.pending_reply(&client, sent);
     let task = AbortOnDrop(runtime.handle().spawn(request(Arc::clone(&client))));
     let panicked = |_| Err(BackendError::unknown("the store's client has panicked"));
-    let answer = task.await.unwrap_or_else(panicked);
+    let answer = pending
+        .unless_replaced(task)
+        .await?
+        .unwrap_or_else(panicked);
     match &answer {
         // The end of the request's own time limit is no reply.
         Err(_) if sent.elapsed() >= REQUEST_LIMIT => drop(pending),
         Err(error) if error.kind() != BackendErrorKind::Permanent => pending.fail(),
+        Err(error) if error.known_cause() == Some(Permission) => pending.deny(),
         _ => pending.finish(),
     }
     answer

@@ -14,6 +14,7 @@ mod conformance;
 mod example;
 mod feed;
 mod format;
+mod harsh;
 mod jobs;
 mod planted;
 mod renewals;

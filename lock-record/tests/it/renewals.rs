@@ -37,7 +37,7 @@ async fn a_refused_shortening_that_arrives_late_does_not_undo_a_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shortening_that_stalls_in_one_member_of_a_quorum_does_not_undo_renewals() {
+async fn a_shortening_that_stalls_in_one_member_of_a_quorum_takes_its_vote_away() {
     let sims = [1, 2, 3].map(|seed| Sim::new(USUAL, seed));
     let process = || {
         let members = sims.each_ref().map(|sim| Faulty::around(sim.backend(0)));
@@ -55,11 +55,10 @@ async fn a_shortening_that_stalls_in_one_member_of_a_quorum_does_not_undo_renewa
         let unreachable = Effect::FailBefore(BackendError::transient("no route"));
         members[1].on(op).always(unreachable);
     }
-    for _ in 0..5 {
-        sleep(3 * SECOND).await;
-        guard.renew_for(9 * SECOND).await.unwrap();
-    }
-    sleep(2 * SECOND).await;
+    // On etcd, for example, a renewal does not stop the shortening.
+    sleep(3 * SECOND).await;
+    guard.renew_for(9 * SECOND).await.unwrap_err();
+    assert!(guard.remaining() < 6 * SECOND);
     assert_excludes(&guard, process().0).await;
 }
 

@@ -1,15 +1,11 @@
 //! Opening one connection to a server whose host is known.
 
 use futures_util::stream::BoxStream;
-use lock_core::backend::kit::keep_hedging;
 
 use crate::connect::addresses::connect_to_any;
 use crate::connect::endpoint::Endpoint;
 use crate::driver::{ChannelKind, Client, Event};
 use crate::errors::failure::Failure;
-
-/// How many logins run at once: one a second, for the default connect timeout.
-const MAX_LOGINS: usize = 10;
 
 /// A connection for subscriptions, and what comes over it.
 pub(crate) type Subscription<C> = (<C as Client>::Subscriber, BoxStream<'static, Event>);
@@ -21,17 +17,15 @@ pub(crate) async fn connect<C: Client>(
     endpoint: &Endpoint<C::Settings>,
 ) -> Result<Connected<C>, Failure> {
     let open = |server: Endpoint<_>| async move { C::connect(&server).await };
-    let is_hedged = endpoint.connection_wait < endpoint.connect_timeout;
-    open_any(endpoint, if is_hedged { MAX_LOGINS } else { 1 }, open).await
+    open_any(endpoint, open).await
 }
 
-/// Its login is not hedged: the server may be overloaded, and waiters poll until it has ended.
 pub(crate) async fn subscriber<C: Client>(
     endpoint: &Endpoint<C::Settings>,
     channels: ChannelKind,
 ) -> Result<Subscription<C>, Failure> {
     let open = |server: Endpoint<_>| async move { C::subscriber(&server, channels).await };
-    let (subscription, _) = open_any(endpoint, 1, open).await?;
+    let (subscription, _) = open_any(endpoint, open).await?;
     Ok(subscription)
 }
 
@@ -39,7 +33,6 @@ pub(crate) async fn subscriber<C: Client>(
 /// closes the connection as some proxies do. Also returns the address and the protocol.
 async fn open_any<S: Clone, T, F>(
     endpoint: &Endpoint<S>,
-    logins: usize,
     open: impl Fn(Endpoint<S>) -> F,
 ) -> Result<(T, Endpoint<S>), Failure>
 where
@@ -57,9 +50,7 @@ where
             opened => opened.map(|connection| (connection, server)),
         }
     };
-    let pause = endpoint.connection_wait;
-    // Each login looks the name up again.
-    let opened = keep_hedging(pause, logins, || connect_to_any(endpoint, open_one)).await;
+    let opened = connect_to_any(endpoint, open_one).await;
     if endpoint.credentials.is_some() {
         opened.map_err(Failure::with_new_credentials)
     } else {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lock_core::__plaintext_password::is_local;
 use lock_core::BackendError;
-use lock_core::backend::kit::{Congestion, CredentialsSource, LoginPauses, LoginTimeout, Resolver};
+use lock_core::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Resolver};
 
 use crate::errors::failure::{Failure, FailureKind};
 
@@ -46,8 +46,6 @@ pub struct Endpoint<S> {
     pub login_timeout: LoginTimeout,
     /// Spaces the logins with a setting that cannot work.
     pub login_pauses: LoginPauses,
-    /// Keeps the logins of all runtimes from being hedged while replies are slow.
-    pub congestion: Congestion,
     /// How long a request waits for a connection that is being opened.
     pub connection_wait: Duration,
     /// How long a reply may take.

@@ -4,11 +4,12 @@
 //! A request that finds its connection closed or logged out is sent again over a new one, if
 //! [`may_be_repeated`] allows that.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use lock_core::backend::kit::{self, Congestion, Connect, Open, Reconnecting};
+use lock_core::backend::kit::{self, Connect, Logins, Open, Reconnecting};
 use lock_core::{BackendError, Moment};
 use tokio::runtime::Handle;
 
@@ -106,8 +107,11 @@ impl<C: Client> Connect for Server<C> {
         !session.has_switched()
     }
 
-    fn congestion(&self) -> Congestion {
-        self.endpoint().congestion.clone()
+    fn hedge_after(&self) -> Option<Duration> {
+        let endpoint = self.endpoint();
+        // A function for credentials may be slow, and each login calls it.
+        (endpoint.connection_wait < endpoint.connect_timeout)
+            .then(|| endpoint.request_wait().min(Logins::PACE))
     }
 }
 
@@ -192,7 +196,7 @@ impl<C: Client> ManagedConnection<C> {
         };
         let pending = PendingReply::new(self, open, None);
         let after_pause = pending.after_pause;
-        let mut result = open.unless_switched(open.connection.send(command).await);
+        let mut result = pending.wait(pin!(open.connection.send(command))).await;
         pending.finish(result.as_ref().err());
         if let Err(lost) = &result
             && may_be_repeated(&[command], lost, after_pause)
@@ -218,7 +222,8 @@ impl<C: Client> ManagedConnection<C> {
     ) -> Result<Arc<OpenConnection<C>>, Failure> {
         let pending = PendingReply::new(self, open, None);
         // Every user has the right to this command, unlike `PING`.
-        let result = open.connection.send(&["TYPE", key]).await;
+        let command = ["TYPE", key];
+        let result = pending.wait(pin!(open.connection.send(&command))).await;
         pending.finish(result.as_ref().err());
         self.open().await.map_err(|error| not_sent(&error))
     }
@@ -254,7 +259,7 @@ impl<C: Client> ManagedConnection<C> {
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
         let open = pending.open;
-        let result = open.unless_switched(open.connection.send_all(commands).await);
+        let result = pending.wait(pin!(open.connection.send_all(commands))).await;
         let is_unknown =
             |reply: &Result<_, _>| reply.as_ref().is_err_and(Failure::is_unknown_error);
         pending.finish(match &result {
@@ -346,6 +351,18 @@ impl<'a, C: Client> PendingReply<'a, C> {
             reply: Some(managed.0.pending_reply(open, since)),
             is_answered,
         }
+    }
+
+    /// Waits for `reply`, unless the connection is silent and gets its successor first.
+    async fn wait<T>(
+        &self,
+        reply: impl Future<Output = Result<T, Failure>> + Unpin,
+    ) -> Result<T, Failure> {
+        let replaced = |error: BackendError| Failure::new(FailureKind::Timeout, error.summary());
+        self.open.unless_switched(match &self.reply {
+            Some(pending) => pending.unless_replaced(reply).await.map_err(replaced)?,
+            None => reply.await,
+        })
     }
 
     fn finish(mut self, failure: Option<&Failure>) {

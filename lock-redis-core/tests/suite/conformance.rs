@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Mutex;
 
-use lock_testkit::deployment::{self, Password};
+use lock_testkit::deployment::{self, Password, User, UserChange};
 use lock_testkit::deployment_cases;
 
 use crate::suite::support::fixture::{Deployed, Deployment, Networked, url_at};
@@ -85,6 +85,26 @@ impl<const RESP: u8> deployment::Deployment for Defaults<RESP> {
         self.0.lock().unwrap().restart();
     }
 
+    async fn change_user(&self, name: &str, change: UserChange) {
+        let server = self.0.lock().unwrap();
+        match change {
+            UserChange::Create => {
+                server.add_user(name, name, "~* &* +@all");
+            }
+            UserChange::Revoke => {
+                server.cli(&["ACL", "SETUSER", name, "resetkeys"]);
+            }
+            UserChange::Drop => {
+                server.cli(&["ACL", "DELUSER", name]);
+            }
+        }
+    }
+
+    async fn client_with_user(&self, ports: &[u16], user: User) -> Result<Backend, BackendError> {
+        let builder = Self::builder(ports).with_credentials(move || user.credentials());
+        builder.connect().await
+    }
+
     async fn set_password(&self, password: &str) {
         self.0
             .lock()
@@ -109,7 +129,7 @@ mod resp2 {
 mod resp3 {
     super::deployment_cases!(
         super::Defaults<3>: connections, passwords, slowness, refusals, capacity, silence, latency,
-        broken_node, restore, misconfiguration
+        broken_node, restore, misconfiguration, users
     );
 }
 

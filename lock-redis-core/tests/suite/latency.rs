@@ -56,31 +56,6 @@ async fn a_slow_login_for_subscriptions_is_not_hedged() {
     assert_eq!(proxy.connections(), 1);
 }
 
-/// Each runtime has its own connection, as the renewal thread has.
-#[tokio::test]
-async fn a_login_is_not_hedged_after_a_slow_reply_on_another_runtime() {
-    let server = RedisServer::start();
-    let proxy = TcpProxy::start(server.port());
-    let url = format!("redis://{}", proxy.address());
-    let backend = Backend::builder(url).connect_lazy().unwrap();
-    let (k, other) = (key("k"), backend.clone());
-    for delay in [Duration::ZERO, 600 * MS] {
-        proxy.set_delay(delay);
-        eventually("a reply", async || backend.inspect(&k).await.is_ok()).await;
-    }
-    proxy.set_handshake_time(600 * SECOND);
-    let before = proxy.connections();
-    let ask = async move {
-        let (answer, ()) = tokio::join!(other.inspect(&k), tokio::time::sleep(3 * SECOND));
-        answer.unwrap_err();
-    };
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let thread = std::thread::spawn(move || runtime.enable_all().build().unwrap().block_on(ask));
-    eventually("the end of the request", async || thread.is_finished()).await;
-    thread.join().unwrap();
-    assert_eq!(proxy.connections() - before, 1);
-}
-
 /// A waiter loses its turn while it logs in and subscribes, which takes many round trips.
 #[tokio::test]
 async fn short_waits_keep_their_subscription_and_its_connection() {

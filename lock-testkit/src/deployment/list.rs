@@ -117,6 +117,12 @@ macro_rules! __deployment_topic {
             a_wrong_setting_fails_at_once_and_is_rarely_tried_again
         }
     };
+    ([$($callback:tt)+] users) => {
+        $($callback)+! { users:
+            a_holder_and_a_candidate_outlast_three_dropped_users
+            a_missing_permission_causes_few_logins
+        }
+    };
     ([$($callback:tt)+] $other:ident) => {
         compile_error!(concat!(
             "`", stringify!($other), "` is not a topic: see `lock_testkit::deployment`"
@@ -174,6 +180,7 @@ static NAMED_TOPICS: &[&[Case]] = &[
     __deployment_topic!([list] broken_node),
     __deployment_topic!([list] restore),
     __deployment_topic!([list] misconfiguration),
+    __deployment_topic!([list] users),
 ];
 
 /// One deployment case. It prints itself as `topic::name`.

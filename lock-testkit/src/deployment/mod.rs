@@ -52,6 +52,7 @@
 //! | [`restore`] | [`Deployment::back_up`], [`Deployment::restore`] and [`Deployment::lazy_client`] |
 //! | [`misconfiguration`] | [`Deployment::misconfigured_clients`] |
 //! | [`passwords`], [`refusals`] | [`Deployment::set_password`] and [`Deployment::client_with_password`] |
+//! | [`users`] | [`Deployment::change_user`] and [`Deployment::client_with_user`] |
 //!
 //! A store can have several deployments, such as one server for most topics, and a primary with a
 //! standby for `addresses` and `failover`. A case that needs a capability which the backend does
@@ -83,9 +84,11 @@ mod servers;
 pub mod silence;
 pub mod slowness;
 mod steps;
+pub mod users;
 
 pub use list::Case;
 pub use servers::Servers;
+pub use users::{User, UserChange};
 
 /// The servers of a store, on ports of 127.0.0.1. Each case starts its own, and drops them at the
 /// end.
@@ -197,6 +200,22 @@ pub trait Deployment: Sized + Send + Sync + 'static {
         async {
             panic!("implement `Deployment::client_with_password`, or remove the topic `passwords`")
         }
+    }
+
+    /// Changes the user `name` on the server. Its password is its name.
+    fn change_user(&self, name: &str, change: UserChange) -> impl Future<Output = ()> + Send {
+        let _ = (name, change);
+        async { panic!("implement `Deployment::change_user`, or remove the topic `users`") }
+    }
+
+    /// Like [`client`](Self::client), for a client that calls [`User::credentials`] for each login.
+    fn client_with_user(
+        &self,
+        ports: &[u16],
+        user: User,
+    ) -> impl Future<Output = Result<Self::Backend, BackendError>> + Send {
+        let _ = (ports, user);
+        async { panic!("implement `Deployment::client_with_user`, or remove the topic `users`") }
     }
 }
 

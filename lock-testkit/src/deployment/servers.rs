@@ -8,7 +8,7 @@ use lock_core::{BackendError, BackendErrorKind, LockBackend, Moment};
 use tokio::time::{sleep, timeout};
 
 use super::steps::RECOVERY;
-use super::{Deployment, Password};
+use super::{Deployment, Password, User, UserChange};
 use crate::cases::steps::MILLISECOND;
 use crate::erased::Client;
 use crate::tcp_proxy::TcpProxy;
@@ -108,6 +108,8 @@ pub(super) trait Hooks: Send + Sync {
     async fn restore(&self);
     async fn demote(&self);
     async fn set_password(&self, password: &str);
+    async fn change_user(&self, name: &str, change: UserChange);
+    async fn client_with_user(&self, user: User) -> Result<Arc<dyn LockBackend>, BackendError>;
 }
 
 #[async_trait]
@@ -173,5 +175,16 @@ impl<D: Deployment> Hooks for D {
 
     async fn set_password(&self, password: &str) {
         Deployment::set_password(self, password).await;
+    }
+
+    async fn change_user(&self, name: &str, change: UserChange) {
+        Deployment::change_user(self, name, change).await;
+    }
+
+    async fn client_with_user(&self, user: User) -> Result<Arc<dyn LockBackend>, BackendError> {
+        let ports = Deployment::ports(self);
+        Ok(Arc::new(
+            Deployment::client_with_user(self, &ports, user).await?,
+        ))
     }
 }

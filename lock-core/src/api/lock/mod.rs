@@ -289,7 +289,9 @@ impl DistributedLock {
         let mut helper = self.clone();
         (helper.key, helper.period) = (self.key.__helper(kind).ok_or_else(too_long)?, None);
         // A helper can have another ttl, and with it other defaults.
-        let Timeouts { usual, extended } = own.timeouts();
+        let Timeouts {
+            usual, extended, ..
+        } = own.timeouts();
         if usual == extended {
             options = options.with_op_timeout(usual);
         }

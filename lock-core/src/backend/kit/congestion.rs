@@ -8,13 +8,13 @@ use super::lock;
 use crate::runtime::clock::Moment;
 
 /// At this latency, a login takes longer than any store's pause between hedged logins.
-pub(super) const SLOW_REPLY: Duration = Duration::from_secs(1);
+const SLOW_REPLY: Duration = Duration::from_secs(1);
 
 /// How long a slow reply counts: the pause until the next renewal, its timeout and its retry.
 const LASTS: Duration = Duration::from_secs(30);
 
-/// Remembers whether the last reply of a server was slow. Logins are not hedged then, because each
-/// one would delay the renewals further. Clones share what they know.
+/// Remembers whether the last reply of a server was slow. A store that hedges by itself runs only
+/// one login then, because each would delay the renewals further. Clones share what they know.
 ///
 /// A missing reply does not count: the connection may be dead, and then hedging saves locks.
 #[derive(Debug, Clone, Default)]
@@ -22,13 +22,14 @@ pub struct Congestion(Arc<LastReply>);
 
 #[derive(Debug, Default)]
 struct LastReply {
-    /// Whether `slow_at` is set. A quick reply reads only this.
+    /// Whether `slow_at` is set. It lets a quick reply skip the mutex.
     was_slow: AtomicBool,
     slow_at: Mutex<Option<Moment>>,
 }
 
 impl Congestion {
-    pub(super) fn note_reply(&self, is_slow: bool) {
+    pub(super) fn note_reply(&self, latency: Duration) {
+        let is_slow = latency >= SLOW_REPLY;
         if is_slow || self.0.was_slow.load(Ordering::Relaxed) {
             let mut slow_at = lock(&self.0.slow_at);
             *slow_at = is_slow.then(Moment::now);

@@ -40,7 +40,7 @@ pub async fn hedged<T, E, F: Future<Output = Result<T, E>>>(
     max_attempts: usize,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
-    hedge(pause, max_attempts, WhenFull::Wait, attempt).await
+    hedge(has_capacity, pause, max_attempts, WhenFull::Wait, attempt).await
 }
 
 /// Like [`hedged`], but attempts go on starting until the first one ends, with at most `at_once` at
@@ -61,12 +61,26 @@ pub async fn keep_hedging<T, E, F: Future<Output = Result<T, E>>>(
     at_once: usize,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
+    hedge_while(has_capacity, pause, at_once, attempt).await
+}
+
+fn has_capacity() -> bool {
+    CONGESTION.try_with(Congestion::is_present) != Ok(true)
+}
+
+/// Like [`keep_hedging`]. Only the first attempt runs while `may_hedge` is false.
+pub(super) async fn hedge_while<T, E, F: Future<Output = Result<T, E>>>(
+    may_hedge: impl Fn() -> bool,
+    pause: Duration,
+    at_once: usize,
+    attempt: impl Fn() -> F,
+) -> Result<T, E> {
     let when_full = if at_once > 1 {
         WhenFull::Replace
     } else {
         WhenFull::Wait
     };
-    hedge(pause, at_once, when_full, attempt).await
+    hedge(may_hedge, pause, at_once, when_full, attempt).await
 }
 
 /// What happens after a pause if no further attempt may run.
@@ -77,6 +91,7 @@ enum WhenFull {
 }
 
 async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
+    may_hedge: impl Fn() -> bool,
     pause: Duration,
     at_once: usize,
     when_full: WhenFull,
@@ -85,7 +100,7 @@ async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
     let mut attempts = Vec::new();
     loop {
         let is_first = attempts.is_empty();
-        if !is_first && CONGESTION.try_with(Congestion::is_present) == Ok(true) {
+        if !is_first && !may_hedge() {
             attempts.truncate(1);
         } else {
             let next = attempt();
@@ -150,8 +165,8 @@ mod tests {
         };
         let logins = keep_hedging(Duration::from_secs(2), 5, login);
         let mut logins = std::pin::pin!(minding(congestion.clone(), logins));
-        for (is_slow, expected) in [(false, 3), (true, 1), (false, 3)] {
-            congestion.note_reply(is_slow);
+        for (latency, expected) in [(0, 3), (1, 1), (0, 3)] {
+            congestion.note_reply(Duration::from_secs(latency));
             timer::timeout(Duration::from_millis(4500), &mut logins).await;
             assert_eq!(Arc::strong_count(running), 1 + expected);
         }

@@ -15,47 +15,18 @@ const MAX_SILENCE: Duration = Duration::from_millis(500);
 /// firewall has forgotten it. Neither client libraries nor TCP notice that in time.
 ///
 /// A request counts only if its caller gives up. The connection is lost if that request has waited
-/// for half a second, or for as long as opening took if that is longer. The connection is also lost
-/// after two such requests in a row, with no reply between them.
+/// for half a second, or after two such requests with no reply between them.
 ///
-/// [`Reconnecting`](super::Reconnecting) does this for its connections.
-#[derive(Debug)]
+/// This is for a connection of the application, which cannot get a successor beside it.
+#[derive(Debug, Default)]
 pub struct Silence {
-    limit: Duration,
-    /// Whether `given_up` is set. A reply reads only this.
+    /// Whether `given_up` is set. It lets a reply skip the mutex.
     has_begun: AtomicBool,
     /// When the first caller gave up since the last reply.
     given_up: Mutex<Option<Moment>>,
 }
 
-impl Default for Silence {
-    fn default() -> Self {
-        Self::after_opening(Duration::ZERO)
-    }
-}
-
 impl Silence {
-    /// For a connection that took `opening` to open. A single request may wait as long: the server
-    /// may be distant, and the caller may have spent most of its time on waiting for the
-    /// connection.
-    pub(super) fn after_opening(opening: Duration) -> Self {
-        Self {
-            limit: opening.max(MAX_SILENCE),
-            has_begun: AtomicBool::new(false),
-            given_up: Mutex::new(None),
-        }
-    }
-
-    /// How long a single request may stay unanswered.
-    pub(super) const fn limit(&self) -> Duration {
-        self.limit
-    }
-
-    /// The time since the first caller gave up, if there was no reply since.
-    pub(super) fn duration(&self) -> Duration {
-        lock(&self.given_up).map_or(Duration::ZERO, |first| first.elapsed())
-    }
-
     /// Notes a reply.
     pub fn end(&self) {
         if self.has_begun.load(Ordering::Relaxed) {
@@ -73,7 +44,7 @@ impl Silence {
         self.has_begun.store(true, Ordering::Relaxed);
         let is_second = given_up.is_some_and(|first| sent.until(&first).is_zero());
         given_up.get_or_insert(now);
-        is_second || sent.until(&now) >= self.limit
+        is_second || sent.until(&now) >= MAX_SILENCE
     }
 }
 
@@ -111,13 +82,5 @@ mod tests {
         for _ in 0..10 {
             assert!(!silence.continues(&sent));
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_request_may_wait_as_long_as_opening_took() {
-        let silence = Silence::after_opening(30 * SHORT);
-        assert!(!gives_up(&silence, 29 * SHORT).await);
-        silence.end();
-        assert!(gives_up(&silence, 30 * SHORT).await);
     }
 }

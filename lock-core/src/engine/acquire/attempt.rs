@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::Acquirer;
-use crate::backend::{AcquireRequest, Attempt, Grant, Place};
+use crate::backend::{AcquireRequest, Attempt, Grant, Place, WaitKind};
 use crate::engine::client::{Budget, InFlightCall, Outcome, Slot};
 use crate::engine::lease::{Context, Lease, NewLease, QueueHead, Schedule};
 use crate::engine::queue::AttemptFailure;
@@ -68,6 +68,7 @@ struct PendingAttempt {
     /// Whether the caller waits if the lock is busy. If not, it does not use the place that its
     /// queue may have: the next waiter needs it.
     waits: bool,
+    wait_kind: WaitKind,
     /// How long the lease may linger after its release.
     linger: Duration,
     sent: Moment,
@@ -100,7 +101,9 @@ impl Acquirer<'_> {
             Purpose::Wait { since, slot, .. } => (None, Some(since), slot),
         };
         let timeout = self.begin_attempt(head.as_ref(), now, repeats_since);
-        let budget = Budget::since(now, timeout).in_slot(slot);
+        let budget = Budget::since(now, timeout)
+            .for_lock(self.resolved.timeouts())
+            .in_slot(slot);
         let attempt = PendingAttempt {
             context: Arc::clone(self.context),
             schedule: Arc::clone(&self.schedule),
@@ -110,6 +113,7 @@ impl Acquirer<'_> {
             from,
             at_most: self.at_most,
             waits,
+            wait_kind: self.wait_kind(),
             linger,
             sent: now,
         };
@@ -127,7 +131,9 @@ impl Acquirer<'_> {
         let Some(start) = repeats_since.filter(|_| self.context.store.is_slow()) else {
             return self.resolved.op_timeout();
         };
-        let Timeouts { usual, extended } = self.resolved.timeouts();
+        let Timeouts {
+            usual, extended, ..
+        } = self.resolved.timeouts();
         let wait = self.options.retry().wait_limit().unwrap_or(Duration::MAX);
         let left = wait.saturating_sub(start.until(&now));
         let timeout = extended.min(left.saturating_add(usual));
@@ -286,6 +292,7 @@ impl PendingAttempt {
             .with_from(self.from.as_ref())
             .with_at_most(self.at_most);
         (request.waits, request.park_for) = (self.waits, park_for.filter(|_| self.waits));
+        request.wait_kind = self.wait_kind;
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
         self.context.store.acquire(request, budget)
     }

@@ -6,9 +6,11 @@
 
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::Acquirer;
@@ -18,6 +20,8 @@ use crate::engine::lease::QueueHead;
 use crate::engine::subscription::{StoreSession, Subscription};
 use crate::policy::MIN_DELAY;
 use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::duration::divide;
+use crate::runtime::task::AbortOnDrop;
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::LockError;
@@ -96,30 +100,44 @@ impl<'a> Sleeper<'a> {
             Subscription::Failed(when) if when.elapsed() > RESUBSCRIBE_AFTER => {}
             // A store that changes the place each time must not cause a busy loop.
             Subscription::Active(_, tried) if *tried != place => min_delay(since).await,
-            Subscription::Failed(..) | Subscription::Active(..) => return Ok(false),
+            _ => return Ok(false),
         }
         self.wait_for_slot(false).await?;
         let budget = Budget::of(self.begin_request());
-        let outcome = self
-            .store()
-            .subscribe(self.acquirer.key, place.as_ref(), budget)
-            .await;
-        self.session().subscription = match outcome {
-            Some(Outcome::Answered(wakeup)) => {
-                if has_failed {
-                    telemetry::wakeups_work_again();
+        let (store, key) = (
+            Arc::clone(&self.acquirer.context.store),
+            self.acquirer.key.clone(),
+        );
+        let end_of_wait = self.end_of_wait;
+        let mut call = Box::pin(async move {
+            match store.subscribe(&key, place.as_ref(), budget).await {
+                Some(Outcome::Answered(wakeup)) => {
+                    if has_failed {
+                        telemetry::wakeups_work_again();
+                    }
+                    return Subscription::Active(wakeup, place);
                 }
-                Subscription::Active(wakeup, place)
-            }
-            Some(Outcome::NotApplied(error) | Outcome::Unknown(error))
-                if !has_failed && !self.time_left().is_zero() =>
-            {
-                telemetry::wakeups_fail(&error);
-                Subscription::Failed(Moment::now())
+                Some(Outcome::NotApplied(error) | Outcome::Unknown(error))
+                    if !has_failed && !end_of_wait.left(&Moment::now()).is_zero() =>
+                {
+                    telemetry::wakeups_fail(&error);
+                }
+                _ => {}
             }
             // The delays of the retry policy are used instead.
-            _ => Subscription::Failed(Moment::now()),
+            Subscription::Failed(Moment::now())
+        });
+        // On a slow store, polling beside the subscription would add load.
+        let patience = if self.needs_slot {
+            Duration::MAX
+        } else {
+            // A distant waiter needs a login, and must listen before it enters the queue.
+            let login = self.session().round_trip.saturating_mul(8);
+            divide(self.acquirer.resolved.op_timeout(), 4).saturating_add(login)
         };
+        let answer = timer::timeout(patience, &mut call).await;
+        let in_task = || Subscription::Pending(AbortOnDrop(Handle::current().spawn(call)));
+        self.session().subscription = answer.unwrap_or_else(in_task);
         Ok(self.has_wakeups())
     }
 
@@ -183,10 +201,7 @@ impl<'a> Sleeper<'a> {
         future: F,
     ) -> Result<Awake<F::Output>, LockError> {
         let (store, key) = (self.store(), self.acquirer.key);
-        let woken = match &mut self.session().subscription {
-            Subscription::Active(wakeup, _) if listens => Either::Left(wakeup.notified()),
-            _ => Either::Right(pending()),
-        };
+        let woken = pin!(self.session().subscription.woken(listens));
         let first = pin!(store.unless_closed(select(woken, future)));
         let first = timer::timeout(limit, first).await.flatten();
         store.check_open(key)?;

@@ -13,6 +13,7 @@ use super::attempt::FailedAttempt;
 use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
 use super::pause::{Situation, WakeReason};
 use super::sleep::Sleeper;
+use crate::backend::WaitKind;
 use crate::engine::client::{Refusal, Slot, StoreClient, needs_slot};
 use crate::engine::lease::{QueueHead, QueuedWaiter};
 use crate::engine::queue::{AttemptFailure, Turn};
@@ -35,9 +36,18 @@ const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 /// A store's preferred pause grows to this part of the time waited, and at most of the ttl.
 const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
 
-/// A wait that may last longer than this logs the failures of the store. A shorter one soon returns
-/// the error to its caller.
-const LONGEST_SILENT_WAIT: Duration = Duration::from_secs(60);
+/// The longest [`WaitKind::Short`].
+const SHORT_WAIT: Duration = Duration::from_secs(60);
+
+impl Acquirer<'_> {
+    pub(super) fn wait_kind(&self) -> WaitKind {
+        match self.options.retry().wait_limit() {
+            Some(limit) if limit <= SHORT_WAIT => WaitKind::Short,
+            _ if self.options.is_candidate() => WaitKind::Candidate,
+            _ => WaitKind::Long,
+        }
+    }
+}
 
 /// The state of one wait, from the first attempt to the last.
 pub(super) struct RetryLoop<'a> {
@@ -265,7 +275,8 @@ impl<'a> RetryLoop<'a> {
 
     /// Tells the log whether the store works, after an attempt that will be repeated.
     fn report(&mut self, failure: &AttemptFailure) {
-        let is_long = self.time_limit.is_none_or(|it| it > LONGEST_SILENT_WAIT);
+        // A short wait soon returns the error to its caller.
+        let is_long = self.acquirer.wait_kind() != WaitKind::Short;
         match failure {
             AttemptFailure::Error(error) if is_long => self.outage.failed(error),
             AttemptFailure::Error(_) => {}

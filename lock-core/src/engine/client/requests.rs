@@ -38,6 +38,7 @@ use crate::types::owner::Owner;
 pub(crate) struct Budget {
     since: Moment,
     timeout: Duration,
+    renewal_timeout: Option<Duration>,
     slot: Option<Slot>,
 }
 
@@ -52,8 +53,15 @@ impl Budget {
         Self {
             since,
             timeout,
+            renewal_timeout: None,
             slot: None,
         }
+    }
+
+    /// A login for this request is paced as one for the renewals of its lock.
+    pub(crate) const fn for_lock(mut self, timeouts: Timeouts) -> Self {
+        self.renewal_timeout = Some(timeouts.renewal);
+        self
     }
 
     /// The request frees `slot` when it ends.
@@ -87,9 +95,10 @@ impl StoreClient {
     pub(crate) async fn renew(
         &self,
         mut requests: Vec<RenewRequest<'_>>,
-        budget: Budget,
+        mut budget: Budget,
     ) -> Vec<Outcome<Ownership>> {
         let timeout = budget.timeout;
+        budget.renewal_timeout.get_or_insert(timeout);
         for request in &mut requests {
             request.patience = Some(timeout);
         }
@@ -195,7 +204,7 @@ impl StoreClient {
             let wait = timer::timeout(time_to_spare, Box::pin(self.slot(timeouts)));
             slot = wait.await.flatten();
         }
-        ReadBudget(Budget::of(timeout).in_slot(slot))
+        ReadBudget(Budget::of(timeout).for_lock(timeouts).in_slot(slot))
     }
 
     /// Reads the holder of `key`.
@@ -262,15 +271,18 @@ impl StoreClient {
         Budget {
             since,
             timeout,
+            renewal_timeout,
             slot,
         }: Budget,
     ) -> impl Future<Output = Outcome<T>> {
+        let call = timer::with_renewal_timeout(renewal_timeout, call);
         timer::request_timeout(Some(since), timeout, call).map(move |result| {
             let latency = since.elapsed();
             self.slowness.record(latency);
             if let Some(slot) = slot {
                 let is_answered = matches!(result, Some(Ok(_)));
-                self.window.leave(slot, is_answered.then_some(latency));
+                self.window
+                    .leave(slot, is_answered.then_some(latency), timeout);
             }
             let result = result.unwrap_or_else(|| Err(BackendError::no_answer(name, timeout)));
             Outcome::of(result, self.capabilities.resends)

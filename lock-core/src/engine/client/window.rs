@@ -19,8 +19,8 @@
 //!
 //! A store can be slow because it is full, or because it is far away. A distant store has room, and
 //! a small window would only delay its callers. The two differ in how their latency responds to
-//! load, which TCP Vegas uses too. The window grows while callers wait for it and answers come as
-//! quickly as the quickest one. It shrinks with each slower answer and each failure.
+//! load, which TCP Vegas uses too. The window grows while callers wait for it and answers come
+//! about as quickly as the quickest one. It shrinks with each slower answer and each failure.
 //!
 //! A mix of cheap and expensive requests makes the window stay small. That is the safe mistake.
 
@@ -109,11 +109,13 @@ impl Window {
 
     /// Frees the slot of a request that has ended, and adapts the size. `latency` is `None` after a
     /// failure.
-    pub(super) fn leave(&self, Slot(slot): Slot, latency: Option<Duration>) {
+    pub(super) fn leave(&self, Slot(slot): Slot, latency: Option<Duration>, timeout: Duration) {
         let mut state = lock(&self.state);
         let base = state.base_latency.min(latency.unwrap_or(Duration::MAX));
         state.base_latency = base;
-        let has_room = latency.is_some_and(|it| it <= base.saturating_add(divide(base, 4)));
+        // Jitter is no sign of load, and a queue this short endangers no request.
+        let tolerance = divide(base, 4).max(divide(timeout, 100));
+        let has_room = latency.is_some_and(|it| it <= base.saturating_add(tolerance));
         if has_room && self.slots.available_permits() == 0 {
             state.size = state.size.saturating_add(1);
             // Adding a permit runs the waker of the next caller.

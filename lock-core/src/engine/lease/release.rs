@@ -154,7 +154,8 @@ impl Lease {
         &self,
         now: Moment,
     ) -> impl Future<Output = Result<Released, LockError>> {
-        let (store, budget) = (self.store(), Budget::since(now, self.options.op_timeout()));
+        let (store, timeouts) = (self.store(), self.options.timeouts());
+        let budget = Budget::since(now, timeouts.usual).for_lock(timeouts);
         store
             .release(&self.key, &self.owner, budget)
             .map(|outcome| {

@@ -223,7 +223,8 @@ impl Lease {
             // deadline came first, it could only schedule a check at exactly that time.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
                 // If answers take a whole interval, updates can only go out in this gap.
-                self.schedule_renewal_after(&mut state, now, self.min_retry_pause());
+                let gap = self.min_retry_pause(&state);
+                self.schedule_renewal_after(&mut state, now, gap);
             }
             return false;
         }
@@ -261,16 +262,17 @@ impl Lease {
         let interval = self.options.renewal_interval(ttl).unwrap_or(Duration::MAX);
         let remaining = state.remaining(&self.options, now);
         let pause = divide(remaining, 8).min(divide(interval, 4));
-        pause.max(self.min_retry_pause())
+        pause.max(self.min_retry_pause(state))
     }
 
-    fn min_retry_pause(&self) -> Duration {
-        RETRY_PAUSE.max(divide(self.options.ttl(), 100))
+    /// An entry that was shortened has less time for its retries.
+    fn min_retry_pause(&self, state: &StateGuard<'_>) -> Duration {
+        RETRY_PAUSE.max(divide(state.validity.ttl().min(self.options.ttl()), 100))
     }
 
     fn schedule_retry(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment, pause: Duration) {
         // The slack lets renewals that failed in one batch be retried in one batch.
-        let slack = divide(pause, 4).min(pause.saturating_sub(self.min_retry_pause()));
+        let slack = divide(pause, 4).min(pause.saturating_sub(self.min_retry_pause(state)));
         self.schedule_at(state, now, pause, slack);
     }
 }

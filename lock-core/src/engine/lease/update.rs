@@ -26,6 +26,7 @@ use crate::policy::{MIN_TTL, check_ttl};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
 use crate::runtime::timer;
+use crate::telemetry;
 use crate::types::error::{BackendError, LockError};
 
 /// The end that an update gives the entry, and how long it may try.
@@ -132,7 +133,12 @@ impl Lease {
         };
         let call = async move {
             let _permit = permit;
-            lease.send_update(update).await
+            let was_capped = lease.state().validity.is_capped();
+            let answer = lease.send_update(update).await;
+            if !was_capped && lease.state().validity.is_capped() && lease.check_held().is_ok() {
+                telemetry::renewals_end();
+            }
+            answer
         };
         let task = match &thread {
             Some(thread) => thread.runtime.spawn(call),

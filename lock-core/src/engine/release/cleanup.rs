@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use crate::backend::Ownership;
 use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient, needs_slot};
 use crate::engine::release::limiter::ReleaseLimiter;
-use crate::policy::Timeouts;
+use crate::policy::{MAX_EXTENDED_TIMEOUT, Timeouts};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
@@ -204,7 +204,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
         while !last.is_answered() && !pause.is_zero() {
             self.pause(pause).await;
             last = self.release().await;
-            pause = pause.saturating_mul(2).min(self.time_left());
+            pause = self.next_pause(pause);
         }
         if !last.is_answered() {
             self.store.losses.left_to_expire(&self.key);
@@ -230,7 +230,7 @@ impl<T> BackgroundRelease<T> {
                 pause = self.timeouts.usual;
                 continue;
             }
-            pause = pause.saturating_mul(2).min(self.time_left());
+            pause = self.next_pause(pause);
             if last.is_answered() || pause.is_zero() {
                 break;
             }
@@ -249,6 +249,12 @@ impl<T> BackgroundRelease<T> {
             }
         };
         store.unless_closed(pin!(watch)).await;
+    }
+
+    /// The pauses double up to half a minute, so that the lock is free soon after a long outage.
+    fn next_pause(&self, pause: Duration) -> Duration {
+        let longest = MAX_EXTENDED_TIMEOUT.saturating_mul(3);
+        pause.saturating_mul(2).min(longest).min(self.time_left())
     }
 
     /// Waits before the next release. After a long outage the pauses are longer than a shutdown
@@ -305,7 +311,7 @@ impl<T> BackgroundRelease<T> {
             return Ending::Gone;
         }
         let timeout = self.store.adaptive_timeout(self.timeouts);
-        let budget = Budget::of(timeout).in_slot(slot);
+        let budget = Budget::of(timeout).for_lock(self.timeouts).in_slot(slot);
         let release = pin!(self.store.release(&self.key, &self.owner, budget));
         let outcome = permit.run(timeout, release).await;
         self.took = start.elapsed();

@@ -75,6 +75,8 @@ pub enum BackendErrorCause {
     /// The key holds a value that looks like data, and that an unconditional forced release
     /// would delete.
     Data,
+    /// The user lacks a permission, or the server has dropped the user.
+    Permission,
 }
 
 impl BackendError {

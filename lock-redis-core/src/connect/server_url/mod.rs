@@ -7,7 +7,7 @@ mod tls_parameters;
 use std::borrow::Cow;
 
 use lock_core::BackendError;
-use lock_core::backend::kit::{Congestion, LoginPauses};
+use lock_core::backend::kit::LoginPauses;
 use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};
 
@@ -149,7 +149,6 @@ pub(crate) fn parse<S: Clone>(
         connect_timeout: settings.connect_timeout,
         login_timeout: settings.login_timeout(),
         login_pauses: LoginPauses::default(),
-        congestion: Congestion::default(),
         connection_wait: settings.connection_wait,
         response_timeout: settings.response_timeout,
         probe_timeout: settings.probe_timeout,

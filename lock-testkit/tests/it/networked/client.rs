@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lock_core::backend::kit::LoginPauses;
 use lock_core::{BackendError, BackendErrorKind, Moment};
-use lock_testkit::deployment::Password;
+use lock_testkit::deployment::{Password, User};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio::time::{sleep, timeout};
@@ -62,6 +62,8 @@ pub(super) struct Client {
     /// Whether the next login may have another password.
     has_password_source: bool,
     pauses: LoginPauses,
+    /// When the server has last refused a permission.
+    denied: Arc<Mutex<Option<Moment>>>,
     wire: Arc<AsyncMutex<Option<Wire>>>,
     pub(super) last_request: Arc<Mutex<Moment>>,
 }
@@ -97,13 +99,28 @@ impl Client {
             has_unfinished_login: Arc::default(),
             password: Arc::new(move || password.as_ref().map_or(first.clone(), Password::get)),
             wire: Arc::default(),
+            denied: Arc::default(),
             last_request: Arc::new(Mutex::new(Moment::now())),
         }
     }
 
+    pub(super) fn with_user(mut self, user: User) -> Self {
+        self.password = Arc::new(move || user.credentials().into_inner().unwrap().1);
+        self
+    }
+
     async fn open(&self) -> Result<Wire, BackendError> {
+        // Each concurrent request logs in, so the next one in the same pause is refused.
+        let is_pausing = self.denied.lock().unwrap().as_mut().is_some_and(|last| {
+            let is_recent = last.elapsed() < 2 * LIMIT;
+            if !is_recent {
+                *last = Moment::now();
+            }
+            is_recent
+        });
         match self.flaw {
             LogsInForEachCall => self.log_in().await,
+            _ if is_pausing => Err(BackendError::transient("denied")),
             _ => self.pauses.run("tiny", self.log_in()).await,
         }
     }
@@ -213,6 +230,7 @@ impl Client {
             CallsUnansweredRequestsUnapplied => BackendError::transient("no answer"),
             _ => BackendError::unknown("no answer"),
         })?;
+        *self.denied.lock().unwrap() = (answer == "denied").then(Moment::now);
         let wire = place.take();
         *slot = wire.filter(|_| answer == "ok" || self.flaw == StaysAtADemotedServer);
         match answer.as_str() {

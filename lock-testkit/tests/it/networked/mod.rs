@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use lock_core::BackendError;
-use lock_testkit::deployment::{Case, Deployment, Password};
+use lock_testkit::deployment::{Case, Deployment, Password, User, UserChange};
 
 use crate::broken::Flaw;
 use client::{Client, ClientFlaw};
@@ -73,6 +73,18 @@ impl Deployment for Tiny {
         self.store.primary.store(1, Ordering::SeqCst);
     }
 
+    async fn change_user(&self, name: &str, change: UserChange) {
+        let mut users = self.store.users.lock().unwrap();
+        match change {
+            UserChange::Drop => users.remove(name),
+            _ => users.insert(name.to_owned(), change == UserChange::Create),
+        };
+    }
+
+    async fn client_with_user(&self, ports: &[u16], user: User) -> Result<Client, BackendError> {
+        Ok(Client::lazy(&self.store, ports, None, self.flaw).with_user(user))
+    }
+
     async fn set_password(&self, password: &str) {
         password.clone_into(&mut self.store.password.lock().unwrap());
     }
@@ -89,7 +101,8 @@ impl Deployment for Tiny {
 mod no_flaw {
     lock_testkit::deployment_cases!(
         super::Tiny: connections, addresses, failover, passwords, late_copies, distance, slowness,
-        refusals, capacity, silence, latency, demotion, broken_node, restore, misconfiguration
+        refusals, capacity, silence, latency, demotion, broken_node, restore, misconfiguration,
+        users
     );
 }
 
@@ -206,4 +219,8 @@ rejections! {
     a_login_for_each_call: Nothing LogsInForEachCall,
         "misconfiguration::a_wrong_setting_fails_at_once_and_is_rarely_tried_again",
         "the pauses must double";
+    keeping_the_session_of_a_dropped_user: Nothing StaysAtADemotedServer,
+        "users::a_holder_and_a_candidate_outlast_three_dropped_users", "the lock is renewed";
+    a_login_after_each_refusal: Nothing LogsInForEachCall,
+        "users::a_missing_permission_causes_few_logins", "logins in";
 }

@@ -5,10 +5,11 @@
 //! | Request | Answer |
 //! |---|---|
 //! | `login PASSWORD` | `ok`, `refused`, or `read-only` from a server that is not the primary |
-//! | `run NUMBER TEXT` | `ok` after the job with this number has run, or `read-only` |
+//! | `run NUMBER TEXT` | `ok` after the job with this number has run, `read-only`, or `denied` |
 //! | `force NUMBER TEXT` | `ok` after the job has run. A server that is not the primary runs it on data of its own |
 //! | `listen` | `wake` after each job that may free a lock, and `ok` or `read-only` in between |
 
+use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -33,6 +34,8 @@ pub(super) struct Store {
     pub(super) jobs: Mutex<Vec<Job>>,
     pub(super) primary: AtomicUsize,
     pub(super) password: Mutex<String>,
+    /// For each further user, whether it has its permissions.
+    pub(super) users: Mutex<HashMap<String, bool>>,
     /// The releases at each server.
     releases: [watch::Sender<()>; 2],
 }
@@ -46,6 +49,7 @@ impl Store {
             jobs: Mutex::default(),
             primary: AtomicUsize::new(0),
             password: Mutex::default(),
+            users: Mutex::default(),
             releases: Default::default(),
         })
     }
@@ -67,10 +71,17 @@ impl Store {
             true => "ok",
             false => "read-only",
         };
+        let (mut user, may) = (None, |name: &str| {
+            self.users.lock().unwrap().get(name).copied()
+        });
         loop {
             let line = wire.receive().await?;
             let mut answer = role();
             match line.split(' ').collect::<Vec<_>>()[..] {
+                ["login", name] if may(name).is_some() => user = Some(name.to_owned()),
+                ["run", ..] if user.as_deref().is_some_and(|it| may(it) != Some(true)) => {
+                    answer = "denied";
+                }
                 ["login", password] if password != *self.password.lock().unwrap() => {
                     answer = "refused";
                 }

@@ -12,6 +12,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::lock;
+use crate::runtime::timer;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
 
@@ -152,8 +153,10 @@ where
             (new, is_full.then(|| by_group.remove(&group)).flatten())
         };
         let sender = || {
-            let store = store.clone();
-            move |requests| send(store, group, requests)
+            let (store, timeout) = (store.clone(), timer::renewal_timeout());
+            move |requests| {
+                timer::with_renewal_timeout(timeout, Box::pin(send(store, group, requests)))
+            }
         };
         if let Some(full) = full {
             // The store works on it while other tasks are still joining the next one.

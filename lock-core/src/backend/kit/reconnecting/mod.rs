@@ -1,42 +1,27 @@
 //! A connection that is opened when it is needed, and replaced when it is of no use any more.
-//!
-//! A connection without replies may be dead, or its server may be slow. Then a login, with its
-//! several round trips, is slower still. So a silent connection is only *suspect*: another one is
-//! opened beside it, and requests use the suspect one if that takes long.
-//!
-//! A suspect connection is closed when its successor is open. Without a successor, it is closed
-//! only when it counts as dead, and requests then wait for the login. One stall of the server must
-//! not have this effect: the connection may be the only one that the client can get in time.
+//! [`Health`] makes the decisions.
 
 use std::fmt::{self, Display};
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
-use super::backoff::Backoff;
-use super::congestion::{Congestion, SLOW_REPLY};
-use super::hedging::{keep_hedging, minding};
-use super::lock;
-use super::per_runtime::current_runtime;
-use super::silence::Silence;
+use self::health::Health;
+pub use self::pending::PendingReply;
+use super::hedging::{hedge_while, minding};
+use super::{Congestion, current_runtime, lock};
 use crate::runtime::clock::Moment;
 use crate::runtime::threads::SharedRuntime;
 use crate::runtime::timer;
 use crate::types::error::BackendError;
 
-/// A request that is given up after this time is overdue. A suspect connection is dead after two
-/// overdue requests in a row. Requests that were in flight together count as one, because one stall
-/// delays them all.
-const OVERDUE_AFTER: Duration = Duration::from_secs(5);
-
-/// It is also dead if callers with shorter timeouts have got no reply for this long.
-const LONGEST_SUSPICION: Duration = Duration::from_secs(30);
+mod health;
+mod pending;
 
 /// How many attempts to open one connection run at the same time.
 const MAX_LOGINS: usize = 5;
@@ -54,17 +39,17 @@ pub trait Connect: Display + Send + Sync + 'static {
     /// former primary. Called before each request, under a mutex, so it does no I/O.
     fn is_usable(&self, connection: &Self::Connection) -> bool;
 
-    /// The time after which another attempt to connect starts beside one that may hang, up to five
-    /// at once. The first success counts, or the error of the first attempt. Default: `None`, for a
-    /// single attempt.
+    /// With `Some`, another attempt to connect starts beside one that may hang, up to five at once.
+    /// The first success counts, or the error of the first attempt. Default: `None`, for a single
+    /// attempt.
     ///
-    /// After a reply that took a second or more, only the first attempt runs, because the server
-    /// may be overloaded. That ends with a quicker reply, or after 30 s.
+    /// In a call for a lock, the time between two attempts follows from its ttl. Otherwise it is
+    /// this time, or up to twice that after a slow reply. It is at least half a second.
     fn hedge_after(&self) -> Option<Duration> {
         None
     }
 
-    /// Where slow replies are noted. A store with several connections to a server shares it.
+    /// Where slow replies are noted, for a store that hedges inside `connect`.
     #[doc(hidden)]
     fn congestion(&self) -> Congestion {
         Congestion::default()
@@ -91,7 +76,7 @@ pub trait Connect: Display + Send + Sync + 'static {
 ///     let client = connection.get().await?;
 ///     // If this future is dropped before the reply, the connection may count as silent.
 ///     let pending = connection.pending_reply(&client, Moment::now());
-///     let reply = client.send(request).await;
+///     let reply = pending.unless_replaced(client.send(request)).await?;
 ///     pending.finish();
 ///     if matches!(reply, Ok(Reply::NotThePrimary) | Err(_)) {
 ///         connection.discard(&client);
@@ -106,27 +91,16 @@ struct Slot<C: Connect> {
     /// `None` for the runtime of the caller.
     runtime: Option<SharedRuntime>,
     congestion: Congestion,
+    /// Notified when a silent connection gets its successor.
+    replaced: Notify,
     state: Mutex<State<C::Connection>>,
 }
 
 struct State<T> {
     open: Option<Arc<Open<T>>>,
-    /// The task that opens the next connection.
-    opening: Option<Opening<T>>,
-    /// When a request began to wait for `opening` in place of a suspect connection.
-    replacing_since: Option<Moment>,
-    /// Grows while each connection is replaced soon after it was opened.
-    backoff: Backoff,
-}
-
-impl<T> State<T> {
-    fn next_min_age(&mut self) -> Duration {
-        let last = self.open.as_ref();
-        if last.is_none_or(|last| last.opened.elapsed() >= OVERDUE_AFTER) {
-            self.backoff.reset();
-        }
-        self.backoff.next_pause()
-    }
+    health: Health,
+    /// The task that opens the next connection, and its start.
+    opening: Option<(Opening<T>, Moment)>,
 }
 
 /// The result of the task that opens a connection. Several requests can wait for it.
@@ -136,30 +110,6 @@ type Opening<T> = watch::Receiver<Option<Result<Arc<Open<T>>, BackendError>>>;
 #[derive(Debug)]
 pub struct Open<T> {
     connection: T,
-    opened: Moment,
-    /// Before this age, no error replaces the connection.
-    min_age: Duration,
-    silence: Silence,
-    is_suspect: AtomicBool,
-    /// When the first overdue request since the last reply was given up.
-    first_overdue: Mutex<Option<Moment>>,
-}
-
-impl<T> Open<T> {
-    fn is_suspect(&self) -> bool {
-        self.is_suspect.load(Ordering::Relaxed)
-    }
-
-    /// Notes that a request which was `sent` at this moment is given up. Returns whether it is the
-    /// second overdue one in a row.
-    fn is_overdue_again(&self, sent: &Moment) -> bool {
-        let now = Moment::now();
-        if sent.until(&now) < OVERDUE_AFTER {
-            return false;
-        }
-        let first = *lock(&self.first_overdue).get_or_insert(now);
-        sent.until(&first).is_zero()
-    }
 }
 
 impl<T> Deref for Open<T> {
@@ -188,11 +138,11 @@ impl<C: Connect> Reconnecting<C> {
             congestion: connector.congestion(),
             connector,
             runtime,
+            replaced: Notify::new(),
             state: Mutex::new(State {
                 open: None,
                 opening: None,
-                replacing_since: None,
-                backoff: Backoff::default(),
+                health: Health::default(),
             }),
         }))
     }
@@ -203,18 +153,10 @@ impl<C: Connect> Reconnecting<C> {
         &self.0.connector
     }
 
-    /// The connection, if one is open, usable and not silent.
+    /// The connection, if one is open, usable and not suspect.
     #[must_use]
     pub fn current(&self) -> Option<Arc<Open<C::Connection>>> {
-        self.usable(&lock(&self.0.state))
-            .filter(|open| !open.is_suspect())
-    }
-
-    fn usable(&self, state: &State<C::Connection>) -> Option<Arc<Open<C::Connection>>> {
-        state
-            .open
-            .clone()
-            .filter(|open| self.0.connector.is_usable(open))
+        self.0.healthy(&lock(&self.0.state))
     }
 
     /// The open connection, or a new one. If a silent connection cannot be replaced quickly, it is
@@ -254,32 +196,18 @@ impl<C: Connect> Reconnecting<C> {
     }
 
     async fn opened(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
-        let opening = self.join_opening()?;
-        if let Some(grace) = self.time_to_replace() {
+        let (opening, grace) = self.join_opening()?;
+        let suspect = || self.0.usable(&lock(&self.0.state));
+        if suspect().is_some() && !grace.is_zero() {
             match timer::timeout(grace, pin!(self.result_of(opening.clone()))).await {
                 Some(result) if result.is_ok() || timer::is_last_poll() => return result,
                 _ => {}
             }
-            if let Some(suspect) = self.usable(&lock(&self.0.state)) {
-                return Ok(suspect);
-            }
         }
-        self.result_of(opening).await
-    }
-
-    /// How much longer requests wait for the successor of a suspect connection, if there is one.
-    ///
-    /// They wait for about as long as the last login took. If that would make a request overdue,
-    /// they do not wait at all: a renewal would have no time left for the connection that may work.
-    fn time_to_replace(&self) -> Option<Duration> {
-        let (now, mut state) = (Moment::now(), lock(&self.0.state));
-        let suspect = self.usable(&state).filter(|open| open.is_suspect())?;
-        let login = suspect.silence.limit();
-        if login >= OVERDUE_AFTER {
-            return Some(Duration::ZERO);
+        match suspect() {
+            Some(open) => Ok(open),
+            None => self.result_of(opening).await,
         }
-        let since = state.replacing_since.get_or_insert(now);
-        Some(login.saturating_sub(since.until(&now)))
     }
 
     async fn result_of(
@@ -303,30 +231,35 @@ impl<C: Connect> Reconnecting<C> {
         .await
     }
 
-    /// Joins the task that opens a connection, or starts one.
-    fn join_opening(&self) -> Result<Opening<C::Connection>, BackendError> {
+    /// Joins the task that opens a connection, or starts one. Also returns the grace that is left.
+    fn join_opening(&self) -> Result<(Opening<C::Connection>, Duration), BackendError> {
         let runtime = match &self.0.runtime {
             Some(runtime) => runtime.handle().clone(),
             None => current_runtime()?,
         };
+        let hedge_after = self.0.connector.hedge_after();
+        let timeout = timer::renewal_timeout()
+            .unwrap_or_else(|| hedge_after.unwrap_or(Duration::MAX).saturating_mul(2));
         let mut state = lock(&self.0.state);
+        let (pace, grace) = (state.health.pace(timeout), state.health.grace(timeout));
         // Another task has opened it since the caller looked.
-        if let Some(open) = self.usable(&state).filter(|open| !open.is_suspect()) {
-            return Ok(watch::channel(Some(Ok(open))).1);
+        if let Some(open) = self.0.healthy(&state) {
+            return Ok((watch::channel(Some(Ok(open))).1, grace));
         }
         // If the task was dropped unfinished, its sender is gone.
-        if let Some(opening) = state.opening.as_ref().filter(|it| it.has_changed().is_ok()) {
-            return Ok(opening.clone());
+        if let Some((opening, start)) = &state.opening
+            && opening.has_changed().is_ok()
+        {
+            return Ok((opening.clone(), grace.saturating_sub(start.elapsed())));
         }
+        state.health.login_started();
         let (sender, opening) = watch::channel(None);
-        (state.opening, state.replacing_since) = (Some(opening.clone()), None);
+        state.opening = Some((opening.clone(), Moment::now()));
         let old = state.open.take_if(|open| !self.0.connector.is_usable(open));
-        drop(state);
-        drop(old);
-        let slot = Arc::clone(&self.0);
-        let task = async move { sender.send_replace(Some(slot.open().await)) };
-        runtime.spawn(minding(self.0.congestion.clone(), task));
-        Ok(opening)
+        drop((state, old));
+        let (slot, pace) = (Arc::clone(&self.0), hedge_after.and(Some(pace)));
+        runtime.spawn(async move { sender.send_replace(Some(slot.open(pace).await)) });
+        Ok((opening, grace))
     }
 
     /// Makes the next request open a new connection, unless `open` was replaced already.
@@ -351,30 +284,38 @@ impl<C: Connect> Reconnecting<C> {
 }
 
 impl<C: Connect> Slot<C> {
-    async fn open(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
-        let result = match self.connector.hedge_after() {
-            Some(pause) => keep_hedging(pause, MAX_LOGINS, || self.connect()).await,
-            None => self.connect().await,
+    fn usable(&self, state: &State<C::Connection>) -> Option<Arc<Open<C::Connection>>> {
+        let open = state.open.as_ref();
+        open.filter(|open| self.connector.is_usable(open)).cloned()
+    }
+
+    fn healthy(&self, state: &State<C::Connection>) -> Option<Arc<Open<C::Connection>>> {
+        self.usable(state).filter(|_| !state.health.is_suspect())
+    }
+
+    /// The first login runs to its end, also if the old connection answers again. MySQL blocks a
+    /// host after many logins that were broken off.
+    async fn open(&self, pace: Option<Duration>) -> Result<Arc<Open<C::Connection>>, BackendError> {
+        let login = || minding(self.congestion.clone(), self.connector.connect());
+        let is_needed = || self.healthy(&lock(&self.state)).is_none();
+        let result = match pace {
+            Some(pace) => hedge_while(is_needed, pace, MAX_LOGINS, login).await,
+            None => login().await,
         };
         let mut state = lock(&self.state);
         state.opening = None;
-        let old = result.clone().map(|open| state.open.replace(open));
-        drop(state);
-        drop(old);
-        result
-    }
-
-    async fn connect(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
-        let start = Moment::now();
-        let connection = self.connector.connect().await?;
-        Ok(Arc::new(Open {
-            connection,
-            opened: Moment::now(),
-            min_age: lock(&self.state).next_min_age(),
-            silence: Silence::after_opening(start.elapsed()),
-            is_suspect: AtomicBool::new(false),
-            first_overdue: Mutex::new(None),
-        }))
+        let connection = result.inspect_err(|_| state.health.login_failed())?;
+        let (open, was_silent) = (
+            Arc::new(Open { connection }),
+            state.health.has_gone_silent(),
+        );
+        let old = state.open.replace(Arc::clone(&open));
+        state.health.opened();
+        drop((state, old));
+        if was_silent {
+            self.replaced.notify_waiters();
+        }
+        Ok(open)
     }
 }
 
@@ -387,67 +328,6 @@ impl<C: Connect> Clone for Reconnecting<C> {
 impl<C: Connect> fmt::Debug for Reconnecting<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Reconnecting({})", self.0.connector)
-    }
-}
-
-/// A request that has no reply yet: see [`Reconnecting::pending_reply`].
-#[must_use = "dropping it counts the request as unanswered"]
-pub struct PendingReply<'a, C: Connect> {
-    reconnecting: &'a Reconnecting<C>,
-    open: &'a Arc<Open<C::Connection>>,
-    sent: Moment,
-}
-
-impl<C: Connect> PendingReply<'_, C> {
-    /// The server has replied, perhaps with an error, or the connection has ended.
-    pub fn finish(self) {
-        self.open.silence.end();
-        if self.open.is_suspect() {
-            self.open.is_suspect.store(false, Ordering::Relaxed);
-            *lock(&self.open.first_overdue) = None;
-        }
-        // A connection that has ended after a wait shows an outage, and no congestion.
-        let is_slow = self.sent.elapsed() >= SLOW_REPLY && self.reconnecting.current().is_some();
-        self.reconnecting.0.congestion.note_reply(is_slow);
-        self.ignore();
-    }
-
-    /// The server has replied with an error that the store does not know. It may be broken, while
-    /// its address leads to another server by now. So the next request opens a successor.
-    ///
-    /// If the successors fail too, each stays for the pause of a [`Backoff`]. Otherwise a server
-    /// that fails everywhere would get a login for each request.
-    pub fn fail(self) {
-        self.open.silence.end();
-        if self.open.opened.elapsed() >= self.open.min_age {
-            self.open.is_suspect.store(true, Ordering::Relaxed);
-        }
-        self.ignore();
-    }
-
-    /// The missing reply says nothing about the connection, for example because the caller has got
-    /// its answer from another server.
-    pub const fn ignore(self) {
-        std::mem::forget(self);
-    }
-}
-
-impl<C: Connect> Drop for PendingReply<'_, C> {
-    fn drop(&mut self) {
-        let open = self.open;
-        if !open.silence.continues(&self.sent) {
-            return;
-        }
-        open.is_suspect.store(true, Ordering::Relaxed);
-        if open.is_overdue_again(&self.sent) || open.silence.duration() >= LONGEST_SUSPICION {
-            self.reconnecting.discard(open);
-        }
-    }
-}
-
-impl<C: Connect> fmt::Debug for PendingReply<'_, C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PendingReply({})", self.reconnecting.0.connector)
     }
 }
 

@@ -25,6 +25,7 @@ enum Mistake {
 
 /// A request on the network.
 struct Request {
+    at: Moment,
     ttl: Duration,
     how: Renew,
     /// `None` after the client has its outcome.
@@ -52,6 +53,7 @@ impl World {
             .choice([Renew::AtLeast, Renew::AtLeast, Renew::Exactly])
             .unwrap();
         self.requests.push(Request {
+            at: now,
             ttl,
             how,
             sent: Some(self.validity.sending(now, ttl, how)),
@@ -71,9 +73,15 @@ impl World {
             return;
         }
         request.answer.get_or_insert(Ownership::Held);
+        // A store may count the ttl from any time between the sending and the arrival.
+        let end = self
+            .rng
+            .choice([request.at, now])
+            .unwrap()
+            .after(request.ttl);
         self.entry_end = match request.how {
-            Renew::AtLeast => self.entry_end.later(now.after(request.ttl)),
-            Renew::Exactly => now.after(request.ttl),
+            Renew::AtLeast => self.entry_end.later(end),
+            Renew::Exactly => end,
         };
     }
 

@@ -1,6 +1,7 @@
 //! A server that serves one message at a time, also those of a login.
 
 use super::*;
+use crate::backend::kit::keep_hedging;
 
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(9);
 const SERVICE_TIME: Duration = Duration::from_millis(3500);
@@ -64,6 +65,7 @@ async fn renew(connection: &Reconnecting<BusyServer>) -> bool {
         connection.connector().send().await;
         pending.finish();
     };
+    let renewal = timer::with_renewal_timeout(Some(RENEWAL_TIMEOUT), Box::pin(renewal));
     timeout(RENEWAL_TIMEOUT, renewal).await.is_ok()
 }
 

@@ -19,8 +19,6 @@ struct Server {
     refuses: AtomicBool,
     /// Whether a login that begins now never ends.
     hangs: AtomicBool,
-    /// Whether a login takes 18 s: six round trips of 3 s.
-    is_distant: AtomicBool,
     /// The connections up to this one are closed.
     closed: AtomicU32,
 }
@@ -39,8 +37,7 @@ impl Connect for Server {
         if self.hangs.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
-        let is_distant = self.is_distant.load(Ordering::SeqCst);
-        sleep(if is_distant { 18 * SECOND } else { OPENING }).await;
+        sleep(OPENING).await;
         if self.refuses.load(Ordering::SeqCst) {
             return Err(BackendError::transient("refused"));
         }
@@ -96,16 +93,19 @@ async fn a_connection_that_is_closed_or_discarded_is_replaced_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_request_that_is_dropped_unfinished_makes_a_connection_silent() {
+async fn only_a_request_that_is_dropped_after_a_silence_makes_a_connection_silent() {
     let connection = Reconnecting::new(Server::default());
     let open = connection.get().await.unwrap();
-    let [slow, ignored, unanswered] =
+    let [slow, ignored, overtaken] =
         [(); 3].map(|()| connection.pending_reply(&open, Moment::now()));
-    sleep(10 * OPENING).await;
+    sleep(2 * OPENING).await;
     slow.finish();
+    sleep(OPENING).await;
+    drop(overtaken);
     ignored.ignore();
-    assert_eq!(number(&connection).await, 1);
-    drop(unanswered);
+    reply_after(&connection, OPENING, || ()).await;
+    // As the rest of a short timeout after a login.
+    assert_eq!(give_up(&connection, 3 * OPENING).await, 1);
     assert_eq!(number(&connection).await, 2);
 }
 
@@ -149,7 +149,7 @@ async fn give_up(connection: &Reconnecting<Server>, time: Duration) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_connection_is_used_until_it_is_replaced_or_dead() {
+async fn a_silent_connection_is_used_until_it_is_replaced() {
     let connection = Reconnecting::new(Server::default());
     give_up(&connection, 2 * SECOND).await;
     connection.connector().hangs.store(true, Ordering::SeqCst);
@@ -158,12 +158,24 @@ async fn a_silent_connection_is_used_until_it_is_replaced_or_dead() {
     assert!(connection.current().is_none());
     connection.pending_reply(&open, Moment::now()).finish();
     assert!(connection.current().is_some(), "a reply ends the suspicion");
-    for _ in 0..2 {
-        assert_eq!(give_up(&connection, OVERDUE_AFTER).await, 1);
-    }
-    timeout(60 * SECOND, connection.get()).await.unwrap_err();
+    assert_eq!(logins_within(&connection, 20 * SECOND).await, 0);
+    assert_eq!(give_up(&connection, 60 * SECOND).await, 1);
+    let pending = connection.pending_reply(&open, Moment::now());
     connection.connector().hangs.store(false, Ordering::SeqCst);
-    timeout(4 * SECOND, number(&connection)).await.unwrap();
+    let reply = pending.unless_replaced(sleep(4 * SECOND)).await;
+    assert!(reply.unwrap_err().may_have_been_applied());
+    assert_ne!(number(&connection).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_outlasts_the_replacement_of_a_connection_that_has_never_answered() {
+    let connection = only_connection().await;
+    give_up(&connection, SECOND).await;
+    let open = connection.get().await.unwrap();
+    connection.connector().hangs.store(false, Ordering::SeqCst);
+    let pending = connection.pending_reply(&open, Moment::now());
+    pending.unless_replaced(sleep(4 * SECOND)).await.unwrap();
+    assert_ne!(number(&connection).await, 1);
 }
 
 /// An open connection to a server at which all further logins hang.
@@ -172,45 +184,6 @@ async fn only_connection() -> Reconnecting<Server> {
     connection.get().await.unwrap();
     connection.connector().hangs.store(true, Ordering::SeqCst);
     connection
-}
-
-#[tokio::test(start_paused = true)]
-async fn one_stall_does_not_close_the_only_connection() {
-    let connection = only_connection().await;
-    for _ in 0..3 {
-        give_up(&connection, 2 * SECOND).await;
-        tokio::join!(
-            give_up(&connection, 6 * SECOND),
-            give_up(&connection, 9 * SECOND)
-        );
-        let open = timeout(SECOND, connection.get()).await;
-        let open = open.expect("the connection is closed").unwrap();
-        connection.pending_reply(&open, Moment::now()).finish();
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn short_requests_close_a_dead_connection_too() {
-    let (connection, start) = (only_connection().await, Moment::now());
-    let request = || timeout(3 * SECOND, give_up(&connection, 2 * SECOND));
-    while request().await.is_ok() {
-        assert!(start.elapsed() < LONGEST_SUSPICION + 3 * SECOND);
-    }
-    assert!(start.elapsed() > LONGEST_SUSPICION);
-}
-
-#[tokio::test(start_paused = true)]
-async fn requests_use_a_suspect_connection_at_once_if_logins_are_slow() {
-    let connection = Reconnecting::new(Server::default());
-    let is_distant = &connection.connector().is_distant;
-    is_distant.store(true, Ordering::SeqCst);
-    for _ in 0..2 {
-        give_up(&connection, 2 * SECOND).await;
-    }
-    assert!(connection.current().is_none());
-    assert_eq!(timeout(OPENING, number(&connection)).await, Ok(1));
-    sleep(19 * SECOND).await;
-    assert_ne!(number(&connection).await, 1, "it is not replaced");
 }
 
 #[tokio::test(start_paused = true)]
@@ -240,9 +213,9 @@ async fn logins_within(connection: &Reconnecting<Server>, time: Duration) -> u32
 }
 
 #[tokio::test(start_paused = true)]
-async fn logins_are_hedged_unless_the_last_reply_was_slow() {
-    let (quick, slow) = (9 * OPENING, SECOND);
-    for (replies, logins) in [([quick, quick], 4), ([quick, slow], 1), ([slow, quick], 4)] {
+async fn a_slow_reply_slows_the_hedging_down() {
+    let (quick, slow) = (OPENING, 4 * SECOND);
+    for (replies, logins) in [([quick, quick], 4), ([quick, slow], 2), ([slow, quick], 4)] {
         let connection = only_connection().await;
         for time in replies {
             reply_after(&connection, time, || ()).await;
@@ -250,15 +223,6 @@ async fn logins_are_hedged_unless_the_last_reply_was_slow() {
         give_up(&connection, 9 * SECOND).await;
         assert_eq!(logins_within(&connection, 10 * SECOND).await, logins);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_slow_reply_counts_for_30_s() {
-    let connection = only_connection().await;
-    reply_after(&connection, SECOND, || ()).await;
-    give_up(&connection, SECOND).await;
-    assert_eq!(logins_within(&connection, 28 * SECOND).await, 1);
-    assert_eq!(logins_within(&connection, 3 * SECOND).await, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -281,7 +245,7 @@ async fn a_login_that_is_refused_does_not_end_an_earlier_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_errors_replace_a_connection_at_once_and_then_with_backoff() {
+async fn unknown_errors_replace_a_connection_at_once_and_then_once_a_second() {
     let connection = Reconnecting::new(Server::default());
     let fail_for = async |tenths| {
         for _ in 0..tenths {
@@ -293,5 +257,5 @@ async fn unknown_errors_replace_a_connection_at_once_and_then_with_backoff() {
     };
     assert_eq!(fail_for(2).await, 2);
     let before = fail_for(100).await;
-    assert!((5..=10).contains(&(fail_for(100).await - before)));
+    assert!((5..=12).contains(&(fail_for(100).await - before)));
 }

@@ -1,0 +1,146 @@
+//! When a connection is replaced, and how logins are paced.
+//!
+//! The invariant: **a connection that may work is not closed before its successor is open,** unless
+//! it seems to be the reason why there is none. A connection without replies may be dead, or its
+//! server may be slow. Then a login, with its several round trips, is slower still.
+//!
+//! [`Health`] has no clock, mutex or I/O. `timeout` is always that of the lock's renewals, so the
+//! times follow from the ttl. `tests/it/connections` judges these rules by simulation:
+//!
+//! 1. A connection is *suspect* if a caller gives up after a silence. It is also suspect after an
+//!    unknown error or a refused permission, at a limited rate. The next request starts a login.
+//! 2. Another login starts beside a slow one at the [`pace`](Health::pace).
+//! 3. Requests wait for the successor for a short [`grace`](Health::grace), and then use the
+//!    suspect connection. If that has gone silent, they fail as soon as the successor opens.
+//! 4. A reply ends the suspicion and the hedging. It does not cure a refused permission.
+//! 5. A connection is closed after a long silence and a failed login, because it may occupy the
+//!    last slot of the server.
+//!
+//! A timer cannot tell a hung login from an overloaded server, so no rule tries to.
+
+use std::time::Duration;
+
+use crate::policy::MAX_EXTENDED_TIMEOUT;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::duration::divide;
+
+/// The time that a login to a healthy server may take.
+const QUICK_LOGIN: Duration = Duration::from_millis(500);
+
+/// What is known about a connection and its server.
+#[derive(Default)]
+pub(super) struct Health {
+    /// Reset by each reply.
+    doubts: Doubts,
+    /// Whether a refused permission asks for a login that has not ended yet.
+    is_denied: bool,
+    last_reply: Option<Moment>,
+    /// How long the last reply took.
+    latency: Duration,
+    /// Before this time, no error makes a connection suspect.
+    next_error: Option<Deadline>,
+    /// A leaky bucket for the logins after refused permissions: the time at which it is empty.
+    denials: Option<Deadline>,
+}
+
+#[derive(Default)]
+struct Doubts {
+    /// Since when a reply is missing, once a caller has given up.
+    unanswered: Option<Moment>,
+    is_silent: bool,
+    has_unknown_error: bool,
+    login: Login,
+}
+
+/// A login that began before the last reply says nothing against the connection.
+#[derive(Default, PartialEq)]
+enum Login {
+    #[default]
+    None,
+    Started,
+    Failed,
+}
+
+impl Health {
+    pub(super) const fn is_suspect(&self) -> bool {
+        self.doubts.is_silent || self.doubts.has_unknown_error || self.is_denied
+    }
+
+    /// Whether the connection has answered before, and has stopped. If a new connection is silent
+    /// too, the server is probably slow, and failing its requests would let none of them finish.
+    pub(super) const fn has_gone_silent(&self) -> bool {
+        self.doubts.is_silent && self.last_reply.is_some()
+    }
+
+    pub(super) fn login_started(&mut self) {
+        if self.doubts.login == Login::None {
+            self.doubts.login = Login::Started;
+        }
+    }
+
+    pub(super) fn opened(&mut self) {
+        (self.doubts, self.is_denied, self.last_reply) = (Doubts::default(), false, None);
+    }
+
+    /// The next refused permission asks for another login, if the rate allows that.
+    pub(super) fn login_failed(&mut self) {
+        self.is_denied = false;
+        if self.doubts.login == Login::Started {
+            self.doubts.login = Login::Failed;
+        }
+    }
+
+    pub(super) fn replied(&mut self, sent: Moment, now: Moment) {
+        self.doubts = Doubts::default();
+        (self.last_reply, self.latency) = (Some(now), sent.until(&now));
+    }
+
+    /// The reply is an unknown error.
+    pub(super) fn failed(&mut self, now: Moment) {
+        self.doubts.has_unknown_error |= self.error_counts(now);
+    }
+
+    /// The reply is a refused permission. Three logins may follow quickly, and then one in 10 s.
+    pub(super) fn denied(&mut self, sent: Moment, now: Moment) {
+        self.replied(sent, now);
+        let level = self.denials.map_or(Duration::ZERO, |it| it.left(&now));
+        let has_room = level <= MAX_EXTENDED_TIMEOUT.saturating_mul(2);
+        if !self.is_denied && has_room && self.error_counts(now) {
+            self.denials = Some(now.after(level.saturating_add(MAX_EXTENDED_TIMEOUT)));
+            self.is_denied = true;
+        }
+    }
+
+    /// A server that fails everywhere gets one login a second, and not one for each request.
+    fn error_counts(&mut self, now: Moment) -> bool {
+        let counts = self.next_error.is_none_or(|it| it.left(&now).is_zero());
+        if counts {
+            self.next_error = Some(now.after(QUICK_LOGIN.saturating_mul(2)));
+        }
+        counts
+    }
+
+    /// A caller has given up. Returns whether the connection must be closed.
+    pub(super) fn gave_up(&mut self, sent: Moment, now: Moment) -> bool {
+        // A server that answers other requests is only busy. A new pool would add to its load.
+        let later_reply = self.last_reply.filter(|it| !sent.until(it).is_zero());
+        let since = later_reply.unwrap_or(sent);
+        let silence = self.doubts.unanswered.get_or_insert(since).until(&now);
+        // With a ttl of 3 s, a renewal has 0.6 s, and may have spent a part of that on a login.
+        self.doubts.is_silent |= silence >= divide(QUICK_LOGIN, 2).max(self.latency);
+        self.doubts.login == Login::Failed && silence >= MAX_EXTENDED_TIMEOUT
+    }
+
+    /// The time between two hedged logins. Each takes about five round trips, and delays the
+    /// requests of a slow server.
+    pub(super) fn pace(&self, timeout: Duration) -> Duration {
+        let pace = self.latency.saturating_mul(5);
+        pace.clamp(divide(timeout, 2), timeout).max(QUICK_LOGIN)
+    }
+
+    /// For how long after the start of a login requests wait for it.
+    pub(super) fn grace(&self, timeout: Duration) -> Duration {
+        let grace = QUICK_LOGIN.min(divide(timeout, 2));
+        grace.saturating_sub(self.latency)
+    }
+}

@@ -1,0 +1,106 @@
+//! How a store tells the kit what has become of a request.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::{Arc, MutexGuard};
+
+use futures_util::future::{Either, select};
+
+use super::{Connect, Open, Reconnecting, State};
+use crate::runtime::clock::Moment;
+use crate::runtime::mutex::lock;
+use crate::types::error::BackendError;
+
+/// A request that has no reply yet: see [`Reconnecting::pending_reply`].
+#[must_use = "dropping it counts the request as unanswered"]
+pub struct PendingReply<'a, C: Connect> {
+    pub(super) reconnecting: &'a Reconnecting<C>,
+    pub(super) open: &'a Arc<Open<C::Connection>>,
+    pub(super) sent: Moment,
+}
+
+impl<C: Connect> PendingReply<'_, C> {
+    /// Waits for `reply`. Without this, a renewal on a dead connection waits for its whole timeout,
+    /// although a new connection is open.
+    ///
+    /// # Errors
+    ///
+    /// An unknown outcome if the connection has gone silent, and is replaced before the reply.
+    ///
+    /// # Cancel safety
+    ///
+    /// `reply` is dropped.
+    pub async fn unless_replaced<F: Future>(&self, reply: F) -> Result<F::Output, BackendError> {
+        let slot = &self.reconnecting.0;
+        // First, so that no notification is missed.
+        let replaced = slot.replaced.notified();
+        if !lock(&slot.state).health.has_gone_silent() {
+            return Ok(reply.await);
+        }
+        match select(pin!(reply), pin!(replaced)).await {
+            Either::Left((reply, _)) => Ok(reply),
+            Either::Right(_) => Err(BackendError::unknown(
+                "no answer before the silent connection was replaced",
+            )),
+        }
+    }
+
+    /// The server has replied, perhaps with an error, or the connection has ended.
+    pub fn finish(self) {
+        let (slot, now) = (&self.reconnecting.0, Moment::now());
+        // A connection that has ended after a wait shows an outage, and no high latency.
+        if let Some(mut state) = self.state().filter(|_| slot.connector.is_usable(self.open)) {
+            state.health.replied(self.sent, now);
+            slot.congestion.note_reply(self.sent.until(&now));
+        }
+        self.ignore();
+    }
+
+    /// The server has replied with an error that the store does not know. It may be broken, while
+    /// its address leads to another server by now. So the next request opens a successor, at most
+    /// once a second.
+    pub fn fail(self) {
+        if let Some(mut state) = self.state() {
+            state.health.failed(Moment::now());
+        }
+        self.ignore();
+    }
+
+    /// The server has refused a permission. It may have dropped the user of this connection, while
+    /// the application has new credentials by now. So the next request opens a successor, at most
+    /// ten times a minute.
+    pub fn deny(self) {
+        if let Some(mut state) = self.state() {
+            state.health.denied(self.sent, Moment::now());
+        }
+        self.ignore();
+    }
+
+    /// The missing reply says nothing about the connection, for example because the caller has got
+    /// its answer from another server.
+    pub const fn ignore(self) {
+        std::mem::forget(self);
+    }
+
+    /// `None` if the connection of this request was replaced.
+    fn state(&self) -> Option<MutexGuard<'_, State<C::Connection>>> {
+        let state = lock(&self.reconnecting.0.state);
+        Arc::ptr_eq(state.open.as_ref()?, self.open).then_some(state)
+    }
+}
+
+impl<C: Connect> Drop for PendingReply<'_, C> {
+    fn drop(&mut self) {
+        if let Some(mut state) = self.state()
+            && state.health.gave_up(self.sent, Moment::now())
+        {
+            state.open = None;
+        }
+    }
+}
+
+impl<C: Connect> fmt::Debug for PendingReply<'_, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PendingReply({})", self.reconnecting.0.connector)
+    }
+}
