@@ -57,7 +57,7 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
     findings
 }
 
-/// What a failover costs. `None` for a server that is no member of a replica set.
+/// What a failover costs. `None` for a single server.
 async fn of_members(server: &Server) -> Option<Finding> {
     const FROZEN: &str = "a frozen primary is replaced after about 20 s, so give `fencelock run` \
                           a ttl of 60 s";
@@ -72,7 +72,8 @@ async fn of_members(server: &Server) -> Option<Finding> {
         return Some(Finding::new("hosts", Verdict::Warning, text, advice));
     }
     hello
-        .contains_key("setName")
+        .get_array("hosts")
+        .is_ok_and(|it| it.len() > 1)
         .then(|| Finding::passed("hosts", FROZEN))
 }
 

@@ -97,7 +97,9 @@ impl Url {
         ] {
             if let Some(Err(error)) = path.as_ref().map(read_credentials_file) {
                 let error = BackendError::permanent(format!("cannot read {option}: {error}"));
-                return Err(error.with_cause(BackendErrorCause::Tls));
+                return Err(error
+                    .with_advice("name a readable PEM file")
+                    .with_cause(BackendErrorCause::Tls));
             }
         }
         Ok(())

@@ -135,11 +135,14 @@ fn locks_outlast_three_rotations_to_a_new_user() {
 #[test]
 fn a_missing_permission_causes_at_most_ten_logins_a_minute() {
     let missing = (MissingPermission, START, 60.0);
-    for faults in [&[missing][..], &[missing, (LoginsRefused, START, 60.0)]] {
-        for score in library(3.0, 1, faults).with_traffic().scores() {
-            assert!((5..=10).contains(&score.logins), "{score:?}");
-        }
+    for score in library(3.0, 1, &[missing]).with_traffic().scores() {
+        assert!((5..=10).contains(&score.logins), "{score:?}");
     }
+}
+
+#[test]
+fn a_command_outlasts_a_new_user_that_comes_late() {
+    command(12.0, &[(Rotation, START, 0.0), (LoginsRefused, START, 4.0)]).assert_no_loss();
 }
 
 #[test]

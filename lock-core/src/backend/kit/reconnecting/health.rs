@@ -78,11 +78,15 @@ impl Health {
         }
     }
 
-    pub(super) fn opened(&mut self) {
+    pub(super) fn opened(&mut self, now: Moment) {
+        if self.is_denied {
+            let level = self.denial_level(now).saturating_add(MAX_EXTENDED_TIMEOUT);
+            self.denials = Some(now.after(level));
+        }
         (self.doubts, self.is_denied, self.last_reply) = (Doubts::default(), false, None);
     }
 
-    /// The next refused permission asks for another login, if the rate allows that.
+    /// It does not count for `denials`: the new user may not exist yet, and held locks need it.
     pub(super) fn login_failed(&mut self) {
         self.is_denied = false;
         if self.doubts.login == Login::Started {
@@ -103,12 +107,12 @@ impl Health {
     /// The reply is a refused permission. Three logins may follow quickly, and then one in 10 s.
     pub(super) fn denied(&mut self, sent: Moment, now: Moment) {
         self.replied(sent, now);
-        let level = self.denials.map_or(Duration::ZERO, |it| it.left(&now));
-        let has_room = level <= MAX_EXTENDED_TIMEOUT.saturating_mul(2);
-        if !self.is_denied && has_room && self.error_counts(now) {
-            self.denials = Some(now.after(level.saturating_add(MAX_EXTENDED_TIMEOUT)));
-            self.is_denied = true;
-        }
+        let has_room = self.denial_level(now) <= MAX_EXTENDED_TIMEOUT.saturating_mul(2);
+        self.is_denied = self.is_denied || has_room && self.error_counts(now);
+    }
+
+    fn denial_level(&self, now: Moment) -> Duration {
+        self.denials.map_or(Duration::ZERO, |it| it.left(&now))
     }
 
     /// A server that fails everywhere gets one login a second, and not one for each request.

@@ -310,7 +310,7 @@ impl<C: Connect> Slot<C> {
             state.health.has_gone_silent(),
         );
         let old = state.open.replace(Arc::clone(&open));
-        state.health.opened();
+        state.health.opened(Moment::now());
         drop((state, old));
         if was_silent {
             self.replaced.notify_waiters();

@@ -68,7 +68,7 @@ impl<C: Connect> PendingReply<'_, C> {
 
     /// The server has refused a permission. It may have dropped the user of this connection, while
     /// the application has new credentials by now. So the next request opens a successor, at most
-    /// ten times a minute.
+    /// ten times a minute. A login that fails is repeated at most once a second.
     pub fn deny(self) {
         if let Some(mut state) = self.state() {
             state.health.denied(self.sent, Moment::now());
