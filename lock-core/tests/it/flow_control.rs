@@ -211,12 +211,12 @@ async fn waiters_regain_their_pace_after_a_slow_phase_of_a_store_with_jitter() {
             .always(usual);
         waiter(&locks.lock(key))
     };
-    let _waiters = Vec::from_iter((0..400).map(start));
+    let _waiters = Vec::from_iter((0..1000).map(start));
     sleep(10 * SECOND).await;
     let before = count(&backend, Op::Acquire);
     sleep(2 * SECOND).await;
     let attempts = count(&backend, Op::Acquire) - before;
-    assert!(attempts >= 4 * 400, "{attempts}");
+    assert!(attempts >= 4 * 1000, "{attempts}");
 }
 
 #[tokio::test(start_paused = true)]
