@@ -139,7 +139,7 @@ pub(crate) fn request_limit() -> Option<Duration> {
     REQUEST_LIMIT.get()
 }
 
-/// Runs a `call` for a lock whose renewals have this `timeout`. The kit paces its logins by that.
+/// Runs a `call` for a lock. The kit paces its logins by `timeout`, that of the lock's renewals.
 pub(crate) fn with_renewal_timeout<F: Future + Unpin>(
     timeout: Option<Duration>,
     mut call: F,

@@ -51,7 +51,7 @@ pub(super) struct Schedule {
     pub(super) seed: u64,
     pub(super) shape: Shape,
     pub(super) ttl: f64,
-    /// The options of `fencelock run`, whose job is stopped with a third of the ttl left.
+    /// The options of `fencelock run`. The command stops its job with a third of the ttl left.
     pub(super) is_command: bool,
     pub(super) clients: usize,
     /// The locks that each client holds.
