@@ -69,7 +69,7 @@ sample_of_variants() {
 versions() { scripts/test --versions --only="$1"; }
 
 # nemesis STORE: a minute of faults for each test of that store.
-nemesis() { FENCELOCK_NEMESIS_SECONDS=60 scripts/test --gate --only=tools --test gate "stores::$1"; }
+nemesis() { FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60} scripts/test --gate --only=tools --test gate "stores::$1"; }
 
 # `nemesis mysql` runs on MariaDB.
 nemesis_on_mysql() {
@@ -157,7 +157,7 @@ many_locks() { at_full_size many_locks_are_held_at_once; }
 long() {
     at_full_size do_not_overlap the_shortest_ttls a_hundred_waiters dead_waiters_delay while_its_holder_computes \
         answers_of_the_model locks_outlast outlasts_refused_logins suite::scale proxied::network election:: \
-        --skip=twelve_processes
+        pollers:: --skip=twelve_processes
     scripts/test --gate --long --only=lock-postgres --test gate stalls::
 }
 

@@ -67,6 +67,7 @@ impl LockBackend for PostgresBackend {
             .with_merged_renewals(true)
             .with_wakeups(self.listener.is_some())
             .with_order(self.listener.is_some())
+            .with_unqueued_waiters(true)
             .with_shared(true)
             .with_counted(true)
             .with_hand_over(true)

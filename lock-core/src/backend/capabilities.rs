@@ -61,6 +61,10 @@ pub struct Capabilities {
     /// An entry ends only for a client that has watched it for its whole ttl, because the store's
     /// timestamps are not used. A scheduled job then warns that its old notes seem to last.
     pub watched_expiry: bool,
+    /// For a store with [`order`](Self::order): clients without wake-ups poll outside its queue. So
+    /// that they do not starve, a process that keeps taking a lock looks for their claim on the
+    /// next turn once a second, as on a store without a queue.
+    pub unqueued_waiters: bool,
 }
 
 impl Capabilities {
@@ -84,6 +88,7 @@ impl Capabilities {
             pause: None,
             merged_renewals: false,
             watched_expiry: false,
+            unqueued_waiters: false,
         }
     }
 
@@ -196,6 +201,13 @@ impl Capabilities {
     #[must_use]
     pub const fn with_watched_expiry(mut self, watched_expiry: bool) -> Self {
         self.watched_expiry = watched_expiry;
+        self
+    }
+
+    /// Declares whether clients without wake-ups poll outside the store's queue.
+    #[must_use]
+    pub const fn with_unqueued_waiters(mut self, unqueued_waiters: bool) -> Self {
+        self.unqueued_waiters = unqueued_waiters;
         self
     }
 }

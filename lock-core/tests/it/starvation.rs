@@ -91,6 +91,20 @@ async fn a_distant_waiter_is_served_without_wakeups() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_store_with_a_queue_can_ask_for_claims() {
+    let store = Capabilities::new()
+        .with_order(true)
+        .with_unqueued_waiters(true);
+    let backend = Scripted::honest().with_capabilities(store);
+    let _greedy = greedy(&backend, 1, 7 * MS);
+    backend.steal(CLAIM_KEY, 3 * SECOND);
+    sleep(2 * SECOND).await;
+    assert!(!backend.entries().contains_key("k"), "it is left free");
+    sleep(1200 * MS).await;
+    assert!(backend.entries().contains_key("k"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_distant_waiter_is_served_by_a_quorum() {
     for each_way in [2 * MS, 50 * MS, 400 * MS] {
         let stores = [(); 3].map(|()| Scripted::honest());

@@ -7,6 +7,7 @@ use crate::support::*;
 
 mod errors;
 mod jobs;
+mod pollers;
 mod runtime_end;
 mod sets;
 

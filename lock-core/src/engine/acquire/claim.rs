@@ -1,4 +1,4 @@
-//! Claims: how a waiter gets its turn on a store without a queue.
+//! Claims: how a waiter gets its turn without a place in the store's queue.
 //!
 //! A process that releases a lock can take it again before a high-latency waiter's attempt arrives,
 //! each time. Such a store does not tell that process about the waiter. So the waiter does:
@@ -158,6 +158,11 @@ impl ClaimTask {
 }
 
 impl Acquirer<'_> {
+    /// Whether a waiter may be outside the store's queue.
+    pub(super) fn heeds_claims(&self) -> bool {
+        self.context.store.capabilities.unqueued_waiters || !self.context.queues.is_in_order()
+    }
+
     /// Waits while a waiter of another process has a claim, at most for the rest of the wait that
     /// began at `start`. A caller that counts its retries waits for one retry delay at most.
     pub(super) async fn give_way(

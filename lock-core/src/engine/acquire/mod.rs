@@ -232,7 +232,7 @@ impl<'a> Acquirer<'a> {
                     }
                     let is_new_head = ready_at.is_none();
                     let now = ready_at.take().unwrap_or_else(Moment::now);
-                    if !is_new_head || !head.is_claim_check_due(now) {
+                    if !is_new_head || !self.heeds_claims() || !head.is_claim_check_due(now) {
                         let purpose = Purpose::Wait {
                             since: start,
                             slot: retries.slot.take(),

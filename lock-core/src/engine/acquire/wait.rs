@@ -284,14 +284,15 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Claims the next turn after a busy answer, if the store keeps no queue and other processes
-    /// have overtaken the caller. Returns whether they have.
+    /// Claims the next turn after a busy answer, if the caller is in no queue and other processes
+    /// have overtaken it. Returns whether they have.
     fn claim_turn(&mut self, holder: &Holder, has_wakeups: bool) -> bool {
         let acquirer = self.acquirer;
         // The lock would stay free for long while a waiter with longer delays sleeps.
         let delay = acquirer.options.retry().longest_delay();
         let is_prompt = has_wakeups || delay.is_some_and(|delay| delay <= MAX_CLAIMANT_PAUSE);
-        if !is_prompt || acquirer.is_shared() || acquirer.context.queues.is_in_order() {
+        let is_queued = has_wakeups && acquirer.context.queues.is_in_order();
+        if !is_prompt || is_queued || acquirer.is_shared() || !acquirer.heeds_claims() {
             return false;
         }
         self.claimant.record_busy(acquirer, holder)

@@ -120,7 +120,7 @@ impl<H: Holding> QueueHead<H> {
     /// claimed the next turn.
     pub(crate) fn is_claim_check_due(&self, now: Moment) -> bool {
         let slot = &self.slot;
-        if self.is_member || slot.queues.is_in_order() {
+        if self.is_member {
             return false;
         }
         slot.shard()

@@ -253,6 +253,7 @@ impl<C: Client> Backend<C> {
             .with_resends(self.resends)
             .with_any_runtime(matches!(self.transport, Transport::Managed(_)))
             .with_order(self.is_ordered())
+            .with_unqueued_waiters(true)
             .with_shared(self.has_clock())
             .with_counted(self.has_clock())
             .with_role(!self.is_native())
