@@ -79,6 +79,9 @@ pub(crate) trait Connection: Send + Sync {
 /// A connection with a session of its own, which limits its waits for rows.
 #[async_trait]
 pub(crate) trait Direct: Send + Sync {
+    /// Whether the user had the permission for the functions of advisory locks at the login.
+    fn has_advisory_locks(&self) -> bool;
+
     /// Runs a statement that the session keeps, so that the server gets only the arguments.
     async fn run(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure>;
 }

@@ -24,6 +24,9 @@ use crate::statement::{Argument, Preamble, Text, tagged};
 /// How long a dropped connection waits for its last replies. It may be silent.
 const CLOSING: Duration = Duration::from_secs(3);
 
+/// Whether the user may call the functions that a parked attempt needs.
+const HAS_ADVISORY_LOCKS: &str = include_str!("../sql/parts/has_advisory_locks.sql");
+
 /// The messages of the server. The client works while they are read.
 pub(super) type Messages = BoxStream<'static, Result<AsyncMessage, Error>>;
 
@@ -32,6 +35,7 @@ pub(super) struct ClientConnection {
     /// Behind a pooler, the client must not prepare statements: it numbers them, and another
     /// session may have another statement with that number.
     is_direct: bool,
+    has_advisory_locks: bool,
     /// By the hash of their text.
     prepared: Mutex<HashMap<u64, Statement>>,
     /// How often the server has stopped waiting for a synchronous standby.
@@ -60,7 +64,7 @@ impl ClientConnection {
         // than the runs. No plan gains from the values of the arguments. A plan for a small table
         // must not scan it after it has grown. The cost of a forbidden scan would start the JIT.
         let set_up = format!(
-            "SELECT set_config('lock_timeout', '50ms', false), \
+            "SELECT ({HAS_ADVISORY_LOCKS}), set_config('lock_timeout', '50ms', false), \
                set_config('client_min_messages', 'warning', false), \
                set_config('plan_cache_mode', 'force_generic_plan', false), \
                set_config('enable_seqscan', 'off', false), set_config('jit', 'off', false), \
@@ -71,11 +75,14 @@ impl ClientConnection {
         let mut connection = Self {
             client,
             is_direct: false,
+            has_advisory_locks: false,
             prepared: Mutex::default(),
             unreplicated,
             alive,
         };
-        connection.is_direct = !connection.query(&set_up).await?.is_empty();
+        if let Some(row) = connection.query(&set_up).await?.first() {
+            (connection.is_direct, connection.has_advisory_locks) = (true, row.is_true(0));
+        }
         Ok(connection)
     }
 
@@ -168,6 +175,10 @@ impl Connection for ClientConnection {
 
 #[async_trait]
 impl Direct for ClientConnection {
+    fn has_advisory_locks(&self) -> bool {
+        self.has_advisory_locks
+    }
+
     async fn run(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure> {
         let request = self.run_prepared(text, arguments);
         self.replicated(request.map(|it| it.map_err(failure))).await

@@ -28,6 +28,7 @@ mod hosts;
 mod latency;
 mod migration;
 mod neighbours;
+mod parking;
 mod processes;
 mod queue;
 mod renewals;

@@ -10,7 +10,11 @@ use tokio::time::timeout;
 use crate::support::*;
 
 /// Enters the queue of `key` as lock-core does, and stays alive in it.
-async fn enter(backend: &PostgresBackend, key: &LockKey, at_most: u32) -> (Place, Box<dyn Wakeup>) {
+pub(crate) async fn enter(
+    backend: &PostgresBackend,
+    key: &LockKey,
+    at_most: u32,
+) -> (Place, Box<dyn Wakeup>) {
     let me = owner();
     let mut request = AcquireRequest::new(key, &me, TTL).with_at_most(at_most);
     request.max_silence = TTL;

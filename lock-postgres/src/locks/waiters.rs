@@ -1,0 +1,66 @@
+//! The short statements of an exclusive waiter. After a miss, which is `None`, the general
+//! statement must follow. Only that one removes dead waiters, and keeps a place alive.
+
+use std::sync::atomic::Ordering;
+
+use lock_core::{AcquireRequest, FencingToken, Holder};
+
+use super::{Found, Store};
+use crate::connections::Route;
+use crate::driver::Row;
+use crate::error::Failure;
+use crate::statement::Argument::{self, Number};
+use crate::statement::{self, Statement};
+
+impl Store {
+    /// Enters the queue of a busy lock, if this is the first attempt with `place`.
+    pub(super) async fn join(
+        &self,
+        request: &AcquireRequest<'_>,
+        place: i64,
+        channel: u32,
+    ) -> Result<Option<Holder>, Failure> {
+        if self.newest_place.fetch_max(place, Ordering::Relaxed) >= place {
+            return Ok(None);
+        }
+        let arguments = vec![
+            request.key.into(),
+            request.owner.into(),
+            Number(place),
+            request.max_silence.into(),
+            Number(channel.into()),
+        ];
+        let row = self.unless_locked(&statement::JOIN, arguments).await?;
+        Ok(row.map(|row| Found::read(&row).holder().unwrap_or_default()))
+    }
+
+    /// Takes the lock after a wake-up.
+    pub(super) async fn take(
+        &self,
+        request: &AcquireRequest<'_>,
+        place: i64,
+    ) -> Result<Option<FencingToken>, Failure> {
+        let arguments = vec![
+            request.key.into(),
+            request.owner.into(),
+            request.ttl.into(),
+            Number(place),
+        ];
+        if let Some(permit) = self.permit_to_park(request) {
+            return self.park(request, arguments, permit).await;
+        }
+        let row = self.unless_locked(&statement::TAKE, arguments).await?;
+        Ok(row.map(|row| FencingToken::new(row.unsigned(0))))
+    }
+
+    async fn unless_locked(
+        &self,
+        statement: &'static Statement,
+        arguments: Vec<Argument>,
+    ) -> Result<Option<Row>, Failure> {
+        match self.database.run(Route::Any, statement, arguments).await {
+            Err(failure) if failure.is_conflict() => Ok(None),
+            rows => Ok(rows?.pop()),
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! The parked attempt, which waits in the server for the holder's advisory lock: its bell.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+
+use lock_core::{AcquireRequest, Attempt, LockBackend as _, LockError, LockGuard, Owner, Place};
+use lock_postgres::PostgresBackend;
+use lock_postgres::tokio_postgres::Client;
+use lock_testkit::eventually;
+use lock_testkit::server::PostgresServer;
+use lock_testkit::tcp_proxy::TcpProxy;
+use tokio::runtime::Handle;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use crate::queue::enter;
+use crate::support::*;
+
+const TAKE_BELL: &str =
+    "SELECT pg_advisory_lock(hashtextextended(encode(key, 'hex'), token)) FROM fencelock";
+const ADVISORY_LOCKS: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+const PARKED: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
+
+/// With a token ahead of the clock, each turn counts as short, also on a slow machine.
+const SHORTEN_TURNS: &str = "UPDATE fencelock SET token = 9e15";
+
+/// A holder, and a waiter whose attempt stays parked until the test rings the bell.
+struct Parked {
+    server: PostgresServer,
+    backend: PostgresBackend,
+    holder: LockGuard,
+    bell: Client,
+    /// The network of the waiter.
+    proxy: TcpProxy,
+    waiter: JoinHandle<Result<LockGuard, LockError>>,
+}
+
+impl Parked {
+    async fn start() -> Self {
+        let (server, backend) = server_and_client().await;
+        server.sql(
+            "CREATE FUNCTION pg_advisory_xact_lock_shared(int8) RETURNS void SET lock_timeout = 0
+               LANGUAGE sql AS 'SELECT pg_catalog.pg_advisory_xact_lock_shared($1)';
+             ALTER ROLE postgres SET search_path = public, pg_catalog",
+        );
+        let (holder, bell) = (
+            lock(&backend).acquire().await.unwrap(),
+            connect(&server.url()).await,
+        );
+        bell.batch_execute(TAKE_BELL).await.unwrap();
+        let proxy = TcpProxy::start(server.port());
+        let url = format!("postgres://postgres@{}/postgres", proxy.address());
+        let next = lock(&client_of(&url).await).with_label("parked");
+        let waiter = Handle::current().spawn(async move { next.acquire().await });
+        eventually(
+            "the waiter parks after a wake-up for the key `k`",
+            async || {
+                server.sql("NOTIFY fencelock, 'af63e64c8601fd8a'");
+                server.sql(PARKED) == "1"
+            },
+        )
+        .await;
+        Self {
+            server,
+            backend,
+            holder,
+            bell,
+            proxy,
+            waiter,
+        }
+    }
+}
+
+async fn ring(server: &PostgresServer, bell: Client) {
+    drop(bell);
+    until(server, ADVISORY_LOCKS, "0").await;
+}
+
+#[tokio::test]
+async fn a_lost_bell_grants_no_held_lock() {
+    let it = Parked::start().await;
+    ring(&it.server, it.bell).await;
+    let token = it.holder.fencing_token();
+    assert_eq!(
+        it.backend
+            .inspect(&key("k"))
+            .await
+            .unwrap()
+            .unwrap()
+            .fencing,
+        token
+    );
+    it.holder.release().await.unwrap();
+    assert!(it.waiter.await.unwrap().unwrap().fencing_token() > token);
+}
+
+#[tokio::test]
+async fn a_parked_attempt_does_not_pass_a_checked_transaction() {
+    let it = Parked::start().await;
+    let mut client = connect(&it.server.url()).await;
+    let transaction = it
+        .backend
+        .begin_checked(&mut client, &it.holder)
+        .await
+        .unwrap();
+    it.holder.release().await.unwrap();
+    ring(&it.server, it.bell).await;
+    assert_eq!(
+        it.server
+            .sql("SELECT owner IS NULL FROM fencelock WHERE key = 'k'"),
+        "t"
+    );
+    transaction.commit().await.unwrap();
+    assert!(it.waiter.await.unwrap().unwrap().is_held());
+}
+
+#[tokio::test]
+async fn the_grant_of_a_dropped_waiter_is_released() {
+    let it = Parked::start().await;
+    it.waiter.abort();
+    assert!(it.waiter.await.unwrap_err().is_cancelled());
+    let token = it.holder.fencing_token().unwrap().get();
+    it.holder.release().await.unwrap();
+    ring(&it.server, it.bell).await;
+    let state = format!("SELECT token > {token}, owner, waiters FROM fencelock WHERE key = 'k'");
+    until(&it.server, &state, "t||").await;
+}
+
+#[tokio::test]
+async fn a_frozen_or_killed_waiter_blocks_the_lock_for_at_most_its_ttl() {
+    for fault in [TcpProxy::silence, TcpProxy::cut] {
+        let it = Parked::start().await;
+        let nowhere = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        it.proxy.redirect(nowhere.local_addr().unwrap());
+        fault(&it.proxy);
+        it.holder.release().await.unwrap();
+        ring(&it.server, it.bell).await;
+        let holder = it.backend.inspect(&key("k")).await.unwrap().unwrap();
+        assert_eq!(holder.label.as_deref(), Some("parked"));
+        assert!(holder.remaining.unwrap() <= TTL);
+        it.server.sql("UPDATE fencelock SET ends = now()");
+        assert!(Some(take(&it.backend, &key("k"), &owner()).await) > holder.fencing);
+    }
+}
+
+#[tokio::test]
+async fn a_restart_costs_neither_the_holder_its_lock_nor_the_waiter_its_turn() {
+    let mut it = Parked::start().await;
+    it.server.restart();
+    let token = it.holder.fencing_token();
+    eventually("the holder has its lock", async || {
+        matches!(it.backend.inspect(&key("k")).await, Ok(Some(holder)) if holder.fencing == token)
+    }).await;
+    assert!(!it.waiter.is_finished());
+    drop(it.holder);
+    assert!(it.waiter.await.unwrap().unwrap().fencing_token() > token);
+}
+
+/// Sends the attempt that follows a wake-up.
+async fn is_granted(backend: &PostgresBackend, me: &Owner, place: &Place) -> bool {
+    let key = key("k");
+    let mut request = AcquireRequest::new(&key, me, TTL).with_place(Some(place));
+    (request.park_for, request.max_silence) = (Some(50 * MS), TTL);
+    let answer = timeout(60 * SECOND, backend.try_acquire(request)).await;
+    matches!(answer.unwrap().unwrap(), Attempt::Granted(_))
+}
+
+/// Lets `backend` take the lock `k` as the first of two waiters. Returns its owner, and the wait
+/// for the wake-up of the second one.
+async fn take_in_turn(
+    server: &PostgresServer,
+    backend: &PostgresBackend,
+) -> (Owner, Box<dyn lock_core::Wakeup>) {
+    let (k, holder, me) = (key("k"), owner(), owner());
+    take(backend, &k, &holder).await;
+    server.sql(SHORTEN_TURNS);
+    let ((first, _first), (second, wakeup)) =
+        (enter(backend, &k, 1).await, enter(backend, &k, 1).await);
+    backend.release(&k, &holder).await.unwrap();
+    assert!(!is_granted(backend, &me, &second).await, "it has overtaken");
+    assert!(is_granted(backend, &me, &first).await);
+    (me, wakeup)
+}
+
+#[tokio::test]
+async fn a_new_holder_calls_the_next_waiter_and_gives_its_bell_up_in_a_long_hold() {
+    let (server, backend) = server_and_client().await;
+    let (me, mut next) = take_in_turn(&server, &backend).await;
+    timeout(60 * SECOND, next.notified()).await.unwrap();
+    until(&server, ADVISORY_LOCKS, "0").await;
+    backend.release(&key("k"), &me).await.unwrap();
+    timeout(60 * SECOND, next.notified()).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_wait_for_the_bell_of_a_frozen_holder_ends() {
+    let (server, backend) = server_and_client().await;
+    let (k, holder, bell) = (key("k"), owner(), connect(&server.url()).await);
+    take(&backend, &k, &holder).await;
+    bell.batch_execute(TAKE_BELL).await.unwrap();
+    let (place, _wakeup) = enter(&backend, &k, 1).await;
+    assert!(!is_granted(&backend, &owner(), &place).await);
+    backend.release(&k, &holder).await.unwrap();
+    assert!(is_granted(&backend, &owner(), &place).await);
+}
+
+#[tokio::test]
+async fn a_user_that_loses_the_permission_for_advisory_locks_is_served() {
+    let (server, _) = server_and_client().await;
+    server.sql("CREATE USER app; GRANT ALL ON fencelock TO app");
+    let login = async || {
+        PostgresBackend::connect(server.url_for("app", "postgres"))
+            .await
+            .unwrap()
+    };
+    let before = login().await;
+    server.sql("REVOKE ALL ON FUNCTION pg_advisory_xact_lock_shared(int8) FROM public");
+    for backend in [before, login().await] {
+        take_in_turn(&server, &backend).await;
+        assert_eq!(server.sql(ADVISORY_LOCKS), "0");
+        server.sql("DELETE FROM fencelock");
+    }
+}
+
+/// `backend` shares the session of `client`.
+async fn assert_keeps_advisory_lock(
+    server: &PostgresServer,
+    backend: PostgresBackend,
+    client: &Client,
+) {
+    client
+        .batch_execute("SELECT pg_advisory_lock(7)")
+        .await
+        .unwrap();
+    let backend = backend.with_listener(server.url()).unwrap();
+    let (me, _next) = take_in_turn(server, &backend).await;
+    backend.release(&key("k"), &me).await.unwrap();
+    assert_eq!(
+        server.sql("SELECT objid FROM pg_locks WHERE locktype = 'advisory'"),
+        "7"
+    );
+}
+
+#[tokio::test]
+async fn a_client_of_the_application_keeps_its_advisory_lock() {
+    let (server, _) = server_and_client().await;
+    let client = Arc::new(connect(&server.url()).await);
+    let backend = PostgresBackend::from_client(Arc::clone(&client));
+    assert_keeps_advisory_lock(&server, backend, &client).await;
+}
+
+#[tokio::test]
+async fn the_application_keeps_its_advisory_lock_behind_a_pooler() {
+    let (server, _) = server_and_client().await;
+    let pooler = lock_testkit::server::PgBouncer::start(&server);
+    let backend = client_of(&pooler.url()).await;
+    assert_keeps_advisory_lock(&server, backend, &connect(&pooler.url()).await).await;
+}
+
+#[tokio::test]
+async fn maintenance_finishes_beside_waiters_that_take_turns() {
+    let (server, backend) = server_and_client().await;
+    lock(&backend).run(async |_| ()).await.unwrap();
+    server.sql(&format!("{SHORTEN_TURNS}; CREATE TABLE other (n int)"));
+    let (turns, mut waiters) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
+    for _ in 0..4 {
+        let (lock, turns) = (lock(&client_of(&server.url()).await), Arc::clone(&turns));
+        waiters.spawn(async move {
+            loop {
+                let (_guard, before) = (lock.acquire().await.unwrap(), turns.load(SeqCst));
+                sleep(5 * MS).await;
+                assert_eq!(turns.fetch_add(1, SeqCst), before, "two holders");
+            }
+        });
+    }
+    let client = connect(&server.url()).await;
+    for statement in ["VACUUM fencelock", "CREATE INDEX CONCURRENTLY ON other (n)"] {
+        let before = turns.load(SeqCst);
+        eventually("the lock is busy", async || {
+            turns.load(SeqCst) > before + 20
+        })
+        .await;
+        timeout(TTL, client.batch_execute(statement))
+            .await
+            .unwrap()
+            .unwrap();
+    }
+    assert!(waiters.try_join_next().is_none());
+}
