@@ -26,6 +26,8 @@ mod server;
 #[path = "../../../lock-testkit/src/skip.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the servers use it")]
 mod skip;
+#[path = "../../../lock-testkit/src/strict.rs"]
+mod strict;
 
 /// How long connecting and each answer may take. A busy machine may stop a process for seconds.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -43,6 +43,8 @@ mod server;
 #[path = "../../../lock-testkit/src/skip.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the servers use it")]
 mod skip;
+#[path = "../../../lock-testkit/src/strict.rs"]
+mod strict;
 
 use std::time::Duration;
 

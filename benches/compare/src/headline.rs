@@ -57,6 +57,7 @@ const HEADLINES: &[Headline] = &[
             ("redis-dropped", "Redis, 0.5 ms away, our guard is dropped"),
             ("postgres-one", "PostgreSQL"),
             ("postgres-new", "PostgreSQL, new keys"),
+            ("postgres-network", "PostgreSQL, 0.5 ms away"),
             ("mysql-one", "MariaDB"),
             ("mongodb-one", "MongoDB, three members"),
             ("etcd-one", "etcd"),

@@ -283,7 +283,12 @@ impl Part {
                 self.crowd,
             ));
         }
-        running.join_all().await.concat()
+        let grants = running.join_all().await.concat();
+        if self.habit == Habit::Working {
+            // The exits of processes and of their sessions would delay the last waiters.
+            sleep(Duration::from_secs(1)).await;
+        }
+        grants
     }
 }
 

@@ -41,6 +41,20 @@ pub(super) const ENTRIES: &[Entry] = &[
         goals: &[],
     },
     Entry {
+        name: "postgres-network",
+        note: "Each round trip takes 0.5 ms longer, as between two machines.",
+        run: |environment, arguments| {
+            let mut pairs = pairs(environment, arguments, 1, Keys::OneEach, 50, TIME);
+            let (server, name) = postgres();
+            let network = Network::start(server.port());
+            pairs.target = Target::new(url_over(&network, &server));
+            contestants::on_postgres(&mut pairs);
+            let title = format!("{name}, 0.5 ms away: one task, one key");
+            rotate(&title, pairs.runs, arguments.repetitions(20))
+        },
+        goals: &[],
+    },
+    Entry {
         name: "postgres-unlogged",
         note: "The tables are unlogged, which shows the costs besides the disk. \
                Do not keep real locks in such a table.",
@@ -103,6 +117,11 @@ fn postgres() -> (PostgresServer, String) {
     (server, format!("PostgreSQL {version}"))
 }
 
+fn url_over(network: &Network, server: &PostgresServer) -> String {
+    let [near, far] = [server.port(), network.port].map(|port| format!(":{port}/"));
+    server.url().replace(&near, &far)
+}
+
 fn on_postgres(pairs: Pairs<'_>, title: &str, repetitions: usize) -> Outcome {
     let (server, name) = postgres();
     let runs = contestants_on(&server, pairs);
@@ -120,11 +139,10 @@ fn contestants_on<'a>(server: &PostgresServer, mut pairs: Pairs<'a>) -> Vec<Run<
 fn contended_on_postgres(environment: &Environment, arguments: &Arguments) -> Outcome {
     let (server, name) = postgres();
     let network = Network::with_delay(server.port(), Duration::from_millis(1));
-    let [near, far] = [server.port(), network.port].map(|port| format!(":{port}/"));
     let mut contended = Contended {
         environment,
         url: server.url(),
-        far_url: Some(server.url().replace(&near, &far)),
+        far_url: Some(url_over(&network, &server)),
         crowd: Crowd {
             waiters: 16,
             processes: 16,
@@ -141,8 +159,7 @@ fn contended_on_postgres(environment: &Environment, arguments: &Arguments) -> Ou
 fn at_work(environment: &Environment, arguments: &Arguments, processes: usize) -> Outcome {
     let (server, name) = postgres();
     let network = Network::start(server.port());
-    let [near, far] = [server.port(), network.port].map(|port| format!(":{port}/"));
-    let url = server.url().replace(&near, &far);
+    let url = url_over(&network, &server);
     let mut crowd = working(environment, arguments, url, processes);
     contestants::contended_on_postgres(&mut crowd);
     let title = format!("{name}, 0.5 ms away: {processes} processes work under one lock");
