@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use super::release::{ReleasePlan, Successor};
+use super::validity::Validity;
 use super::{Lease, RETRY_PAUSE};
-use crate::backend::{Ownership, Renew, RenewRequest};
-use crate::engine::client::{Budget, InFlightCall, LONGEST_REFUSAL, Outcome};
-use crate::policy::validity;
+use crate::backend::Renew;
+use crate::engine::client::{Budget, InFlightCall, LONGEST_REFUSAL};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
 use crate::runtime::timer;
@@ -22,10 +22,11 @@ use crate::types::released::Released;
 pub(crate) struct ClosedLease {
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
-    /// The entry lasts at least until then. No guard relies on this time.
-    deadline: Deadline,
+    /// A copy that no guard reads, so renewals do not revive the guard that has ended.
+    validity: Validity,
     /// No renewal makes the entry last longer than this.
     limit: Deadline,
+    /// Includes a renewal that has begun after the copy.
     latest_expiry: Deadline,
 }
 
@@ -33,6 +34,9 @@ impl Lease {
     /// Ends the lease for its holder. Fails if it has ended before.
     pub(crate) fn close_for_later(self: &Arc<Self>) -> Result<ClosedLease, LossReason> {
         let deadline = Moment::now().after(self.check()?);
+        // Copied first, because closing lowers the deadline.
+        let mut validity = self.state().validity.handed_off();
+        validity.lower_deadline(deadline);
         let ReleasePlan::Send {
             now,
             successor,
@@ -46,9 +50,9 @@ impl Lease {
         Ok(ClosedLease {
             _successor: successor,
             call,
-            deadline,
-            limit: now.after(allowed.min(LONGEST_REFUSAL.saturating_add(self.options.ttl()))),
+            validity,
             latest_expiry,
+            limit: now.after(allowed.min(LONGEST_REFUSAL.saturating_add(self.options.ttl()))),
         })
     }
 }
@@ -62,29 +66,29 @@ impl ClosedLease {
         let lease = Arc::clone(self.call.get());
         let (store, ttl) = (lease.store(), lease.options.ttl());
         let Some(interval) = lease.options.renewal_interval(ttl) else {
-            return timer::sleep(self.deadline.left(&Moment::now())).await;
+            return timer::sleep(self.validity.remaining(Moment::now())).await;
         };
         loop {
-            let left = self.deadline.left(&Moment::now());
+            let left = self.validity.remaining(Moment::now());
             let due = left.saturating_sub(ttl.saturating_sub(interval));
             timer::sleep(due.max(divide(left, 8)).max(RETRY_PAUSE)).await;
             let sent = Moment::now();
-            let timeout = lease.renewal_timeout().min(self.deadline.left(&sent));
+            let timeout = lease.renewal_timeout().min(self.validity.remaining(sent));
             if timeout.is_zero() {
                 return;
             }
             if store.is_closed() || self.limit.left(&sent) < ttl {
                 continue;
             }
-            if self.latest_expiry.left(&sent) < ttl {
-                self.latest_expiry = sent.after(ttl);
+            let budget = Budget::since(sent, timeout);
+            let sent = self.validity.sending(sent, ttl, Renew::AtLeast);
+            let outcome = store.renew_one(lease.request(&sent), budget).await;
+            if outcome.loss().is_some() {
+                return;
             }
-            let request = RenewRequest::new(&lease.key, &lease.owner, ttl, Renew::AtLeast);
-            match store.renew_one(request, Budget::since(sent, timeout)).await {
-                Outcome::Answered(Ownership::Held) => self.deadline = sent.after(validity(ttl)),
-                Outcome::Answered(_) => return,
-                Outcome::NotApplied(_) | Outcome::Unknown(_) => {}
-            }
+            let resends = store.capabilities.resends;
+            self.validity
+                .answered(sent, &outcome, Moment::now(), resends);
         }
     }
 
@@ -93,7 +97,8 @@ impl ClosedLease {
         let lease = self.call.get();
         let answer = lease.send_release(Moment::now()).await;
         if answer.is_err() {
-            drop(lease.cleanup(&lease.schedule, self.latest_expiry, None));
+            let expiry = self.latest_expiry.later(self.validity.latest_expiry());
+            drop(lease.cleanup(&lease.schedule, expiry, None));
         }
         answer.ok()
     }

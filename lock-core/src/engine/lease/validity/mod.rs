@@ -168,8 +168,8 @@ impl Validity {
         self.deadline = self.deadline.earlier(deadline);
     }
 
-    /// The validity of the next guard of the same entry. The lease must have ended while it was
-    /// [settled](Self::is_settled).
+    /// The validity of the same entry after the end of this lease. Another guard may get it only
+    /// if the lease has ended while it was [settled](Self::is_settled).
     pub(super) fn handed_off(&self) -> Self {
         Self {
             has_ended: false,
