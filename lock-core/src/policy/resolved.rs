@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{GuardPolicy, LocalHandoff, LockOptions, MAX_TTL, MIN_DELAY, MIN_TTL};
-use crate::runtime::duration::{divide, nanos, scale};
+use crate::runtime::duration::{divide, nanos};
 use crate::types::error::LockError;
 use crate::types::owner::check_label;
 
@@ -137,7 +137,7 @@ impl ResolvedOptions {
         } else {
             self.op_timeout()
         };
-        scale(spare, 0.45).min(longest)
+        divide(spare.saturating_mul(9), 20).min(longest)
     }
 
     /// The class of a renewal's `timeout`: 10 s, 5 s, 2.5 s and so on, whichever is the next above.
