@@ -39,7 +39,7 @@
 //!
 //! | Question | Answer |
 //! |---|---|
-//! | Where is a lock renewed? | `engine/lease/renewal.rs` decides when, and applies the answers. `engine/lease/renewal_batch.rs` sends the requests. `engine/schedule/` runs both on the thread of the library (`runtime/threads.rs`), if the store supports that. |
+//! | Where is a lock renewed? | `engine/lease/renewal.rs` decides when, and applies the answers. `engine/lease/renewer.rs` sends the requests. `engine/schedule/` runs both on the thread of the library (`runtime/threads.rs`), if the store supports that. |
 //! | How does a holder learn that its lock is lost? | `engine/lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits for the end. `engine/lease/renewal.rs` ends the lease if the store answers that the entry is gone or has another owner. `api/body.rs` then drops the work of `with`, `run`, `#[locked]` and elections. For a set, `api/lock_set/watch.rs` does that. |
 //! | What happens when a guard is dropped? | `api/guard.rs` calls `Lease::release_in_background` in `engine/lease/release.rs`. It hands the lease off to a waiter of this process (`engine/lease/handoff.rs`), or `engine/release/cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry ends with its ttl. |
 //! | What happens when a runtime ends? | If the store works on any runtime, `engine/schedule/` goes on renewing the locks whose guards live on, and `runtime/spawner.rs` moves unfinished releases to the thread of the library. |
@@ -48,7 +48,7 @@
 //! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `types/error/mod.rs` decides. If it is false, `engine/acquire/wait.rs` gives up at once, unless the store has accepted this client before. In that case it retries an error of the store for up to two minutes (`engine/client/refusal.rs`). For Redis, see `errors/server_error.rs` in `lock-redis-core`. |
 //! | How does a waiter learn that the lock is free? | From the previous holder in the same process: `engine/queue/`. From the store: `engine/acquire/wait.rs` waits for a wake-up, and also tries again on a timer. `engine/subscription.rs` keeps the subscription and the place in the store's queue, which the next waiter of this process inherits. |
 //! | Why does no process starve on a store without a queue? | An overtaken waiter claims the next turn (`engine/acquire/claim.rs`), and a process that takes the lock again and again checks for claims (`engine/fairness/claim_check.rs`). |
-//! | How does a job know that its day is done? | `api/once/` notes each run in a helper entry beside the lock. |
+//! | How does a job know that its day is done? | `jobs/notes/` notes each run in a helper entry beside the lock. |
 //! | How is one attempt sent? | `engine/acquire/attempt.rs` |
 //! | What do all locks on one backend have in common? | `engine/context.rs`: the handle of the store, the wait queues, and a schedule per runtime |
 //! | How does a lock over several stores work? | `quorum/` is a backend made of backends. |
@@ -57,6 +57,8 @@
 //! A folder imports only folders further down:
 //!
 //! ```text
+//! __locked.rs         the functions that `#[locked]` calls
+//! jobs/               jobs that run once for each period of the calendar
 //! api/                the types that applications use
 //! engine/  quorum/    acquiring, waiting, renewing and releasing; a backend made of backends
 //! backend/            the trait that a store implements, and the kit for stores
@@ -86,9 +88,13 @@
 // `--no-deps`, so only our package `quickstart` enables the feature.
 #![cfg_attr(feature = "relative-doc-links", doc(html_root_url = "../"))]
 
+#[doc(hidden)]
+pub mod __locked;
 mod api;
 pub mod backend;
 mod engine;
+#[cfg(feature = "calendar")]
+mod jobs;
 pub mod policy;
 mod quorum;
 mod runtime;
@@ -97,8 +103,6 @@ mod types;
 
 #[cfg(feature = "blocking")]
 pub use api::blocking;
-#[doc(hidden)]
-pub use api::locked as __locked;
 #[cfg(feature = "mock")]
 pub use api::mock;
 #[doc(hidden)]
@@ -116,12 +120,12 @@ pub use api::lock::{DistributedLock, Lock};
 pub use api::lock_set::{LockSet, LockSetGuard};
 pub use api::locks::Locks;
 pub use api::loss_handle::LossHandle;
+pub use api::ticket::Ticket;
 #[cfg(feature = "calendar")]
-pub use api::once::{
+pub use jobs::{
     JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobState, OncePer,
     Per, Period, PeriodGuard,
 };
-pub use api::ticket::Ticket;
 #[doc(inline)]
 pub use policy::{LockOptions, RenewalPolicy, RetryPolicy};
 pub use quorum::Quorum;

@@ -1,5 +1,5 @@
 //! Generates the function that takes the lock, runs the body and releases the lock. The generated
-//! code calls the functions in `api/locked.rs` of `lock-core`.
+//! code calls the functions in `__locked.rs` of `lock-core`.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};

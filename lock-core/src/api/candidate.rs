@@ -18,7 +18,7 @@ use crate::types::error::{LockError, LossReason};
 /// A candidate that takes part in an election in the background. Created by [`Election::spawn`].
 ///
 /// Clones are handles of the same candidate. When the last one is dropped, the candidacy ends, and
-/// a leader resigns in the background. So give a readiness route an [`observer`](Self::observer),
+/// a leader resigns in the background. So give a status route an [`observer`](Self::observer),
 /// and not a clone: an error or an abort of the working task then ends the term too.
 ///
 /// ```
@@ -26,7 +26,7 @@ use crate::types::error::{LockError, LossReason};
 /// # async fn schedule(count: &mut u64) {}
 /// # async fn doc(locks: Locks) -> Result<(), LockError> {
 /// let mut candidate = locks.election("scheduler").spawn();
-/// let observer = candidate.observer(); // for a readiness route: `observer.is_leader()`
+/// let observer = candidate.observer(); // for a status route: `observer.is_leader()`
 ///
 /// let mut count = 0;
 /// while let Some(term) = candidate.next_term().await {
@@ -49,13 +49,15 @@ pub struct Candidate {
 /// Tells whether a [`Candidate`] leads, and does not keep its candidacy alive. Created by
 /// [`Candidate::observer`], and cheap to clone.
 ///
+/// **Warning:** Do not use it for a readiness probe. A standby that is never ready blocks a rolling
+/// update.
+///
 /// ```
 /// # use lock_core::Locks;
 /// # async fn doc(locks: Locks) {
 /// let candidate = locks.election("scheduler").spawn();
 /// let observer = candidate.observer();
-/// // The handler of a readiness route.
-/// let readiness = move || if observer.is_leader() { 200 } else { 503 };
+/// let role = move || if observer.is_leader() { "leader" } else { "standby" };
 /// # }
 /// ```
 #[derive(Clone)]

@@ -17,13 +17,9 @@ pub(crate) mod leader;
 mod listing;
 pub(crate) mod lock;
 pub(crate) mod lock_set;
-#[doc(hidden)]
-pub mod locked;
 pub(crate) mod locks;
 pub(crate) mod loss_handle;
 #[cfg(feature = "mock")]
 pub mod mock;
-#[cfg(feature = "calendar")]
-pub(crate) mod once;
-mod spawn;
+pub(crate) mod spawn;
 pub(crate) mod ticket;

@@ -12,11 +12,14 @@
 //! 3. A guard is valid only until its deadline, which is never after the end of its entry
 //!    (`lease/validity`). That module explains why a late answer cannot give two holders.
 //! 4. The entry is released or passed on only after its guard has ended, or if it never had one
-//!    (`lease/release.rs`, `lease/handoff.rs`, `acquire/attempt.rs`).
+//!    (`lease/release.rs`, `lease/handoff.rs`, `lease/linger.rs`, `release/cleanup.rs`,
+//!    `acquire/attempt.rs`).
 //! 5. A request counts as not applied only if the backend says so (`client/outcome.rs`).
+//! 6. The store's clock does not jump ahead, and runs at most 1 % faster than the holder's
+//!    monotonic clock (`policy::validity`, `runtime/clock.rs`).
 //!
-//! All other modules are about progress: they keep locks held, serve waiters in order, and clean
-//! up. A mistake in them can cost time or a lock, but cannot give a lock two holders.
+//! Any code that releases, shortens or passes on an entry can break rule 3 or 4. Code that only
+//! chooses the time of an attempt or a renewal can cost time or a lock, but gives no second holder.
 //!
 //! # The modules
 //!

@@ -54,15 +54,15 @@ pub trait Lock: Debug + Send + Sync {
 #[derive(Debug, Clone)]
 #[doc(alias = "mutex")]
 pub struct DistributedLock {
-    pub(super) context: Arc<Context>,
-    pub(super) key: LockKey,
+    pub(crate) context: Arc<Context>,
+    pub(crate) key: LockKey,
     /// Why the key is invalid. Every use of the lock returns this error.
     key_error: Option<LockError>,
     options: LockOptions,
     /// How many may hold the lock together with this holder, itself included.
-    pub(super) at_most: u32,
+    pub(crate) at_most: u32,
     /// How long the lock is kept after work that was done, counted from the grant.
-    pub(super) period: Option<Duration>,
+    pub(crate) period: Option<Duration>,
 }
 
 impl DistributedLock {

@@ -9,21 +9,21 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 
 use super::meter::Meter;
-use super::note_writer::NoteWriter;
 use crate::engine::client::StoreClient;
 use crate::engine::lease::closed::ClosedLease;
+use crate::jobs::notes::writer::NoteWriter;
 use crate::runtime::clock::Moment;
 use crate::runtime::spawner::{EndDelay, Job};
 use crate::telemetry;
 use crate::types::error::LockError;
 
-pub(super) struct Success {
-    pub(super) store: Arc<StoreClient>,
+pub(crate) struct Success {
+    pub(crate) store: Arc<StoreClient>,
     /// `None` once the period is used up.
-    pub(super) note: Option<NoteWriter>,
-    pub(super) meter: Meter,
-    pub(super) running: Option<ClosedLease>,
-    pub(super) lock: ClosedLease,
+    pub(crate) note: Option<NoteWriter>,
+    pub(crate) meter: Meter,
+    pub(crate) running: Option<ClosedLease>,
+    pub(crate) lock: ClosedLease,
 }
 
 impl Job for Success {

@@ -2,21 +2,21 @@
 
 use std::time::UNIX_EPOCH;
 
-use super::period::wall_clock;
+use crate::jobs::calendar::period::wall_clock;
 use crate::runtime::clock::Moment;
 use crate::telemetry::{catch_panic, jobs};
 
 /// Reports one outcome: that of the first [`end`](Self::end), or `cancelled` when it is dropped.
 #[derive(Debug)]
-pub(super) struct Meter {
+pub(crate) struct Meter {
     name: Option<&'static str>,
     started: Option<Moment>,
 }
 
 impl Meter {
-    pub(super) const DONE: &str = "done";
+    pub(crate) const DONE: &str = "done";
 
-    pub(super) const fn new(name: Option<&'static str>) -> Self {
+    pub(crate) const fn new(name: Option<&'static str>) -> Self {
         Self {
             name,
             started: None,
@@ -24,14 +24,14 @@ impl Meter {
     }
 
     /// Passes the report on to a run that starts now.
-    pub(super) fn start_run(&mut self) -> Self {
+    pub(crate) fn start_run(&mut self) -> Self {
         Self {
             name: self.name.take(),
             started: Some(Moment::now()),
         }
     }
 
-    pub(super) fn end(&mut self, outcome: &'static str) {
+    pub(crate) fn end(&mut self, outcome: &'static str) {
         let Some(name) = self.name.take() else {
             return;
         };

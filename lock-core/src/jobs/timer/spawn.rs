@@ -8,11 +8,11 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Handle;
 
-use super::OncePer;
-use super::guard::PeriodGuard;
 use super::repeater::Repeater;
 use crate::api::spawn::SendBody;
 use crate::engine::shutdown::InFlight;
+use crate::jobs::once::OncePer;
+use crate::jobs::run::guard::PeriodGuard;
 use crate::telemetry::jobs;
 use crate::types::error::LockError;
 

@@ -4,15 +4,17 @@
 //! `STATE PER NAME TIME [LABEL]`, as in `done day 2027-03-28 2027-03-28T01:00:05Z web-1:4711`. A
 //! job has a fixed number of these keys, because some stores keep a record for each key for ever.
 
+pub(super) mod writer;
+
 use std::error::Error as _;
 use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::period::Period;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
+use crate::jobs::calendar::period::Period;
 use crate::policy::ResolvedOptions;
 use crate::runtime::duration::divide;
 use crate::types::error::LockError;
@@ -22,15 +24,15 @@ use crate::types::owner::MAX_LABEL_BYTES;
 
 /// The keys for periods that are used up. A note lasts into the next period, and a clock may be
 /// early. So a job needs three, and two jobs with different kinds of periods can share a lock.
-pub(super) const USED_UP: &[&str] = &["done1", "done2", "done3", "done4", "done5", "done6"];
+pub(crate) const USED_UP: &[&str] = &["done1", "done2", "done3", "done4", "done5", "done6"];
 /// The keys that a job fills if it has its lock to itself.
-pub(super) const USUALLY_USED_UP: &[&str] = USED_UP.split_at(3).0;
+pub(crate) const USUALLY_USED_UP: &[&str] = USED_UP.split_at(3).0;
 /// How many of the last keys a period that is over may use. The others stay for present periods.
 const FOR_PAST_PERIODS: usize = 4;
 /// The keys for the first failure of this period and of the one before.
-pub(super) const FAILED: &[&str] = &["failed1", "failed2"];
+pub(crate) const FAILED: &[&str] = &["failed1", "failed2"];
 /// The key that a job holds beside its lock while it runs.
-pub(super) const RUNNING: &str = "running";
+pub(crate) const RUNNING: &str = "running";
 /// The key that ends together with a lock that is only kept.
 const KEPT: &str = "kept";
 
@@ -45,7 +47,7 @@ pub enum JobState {
     Running,
     /// The job has succeeded.
     Done,
-    /// The job has started with [`any_result`](super::OncePer::any_result), which uses up its
+    /// The job has started with [`any_result`](crate::OncePer::any_result), which uses up its
     /// period.
     Started,
     /// The job has failed, or has lost its lock. It may run again. A process that dies or panics
@@ -88,7 +90,7 @@ pub struct JobRun {
 }
 
 impl JobRun {
-    pub(super) fn parse(note: &Holder) -> Option<Self> {
+    pub(crate) fn parse(note: &Holder) -> Option<Self> {
         let mut words = note.label.as_deref()?.splitn(5, ' ');
         let state = words.next()?;
         Some(Self {
@@ -107,7 +109,7 @@ impl JobRun {
 }
 
 /// The notes under some keys: whether they have one of a period, and where there is room for it.
-pub(super) enum Found {
+pub(crate) enum Found {
     Noted,
     Room(&'static str),
     NoRoom,
@@ -214,12 +216,12 @@ impl DistributedLock {
             && times.is_some_and(|(note, lock)| note.abs_diff(lock) <= KEPT_TOLERANCE))
     }
 
-    pub(super) fn note(&self, kind: &str) -> Result<Self, LockError> {
+    pub(crate) fn note(&self, kind: &str) -> Result<Self, LockError> {
         self.helper(kind, "the notes of a job")
     }
 
     /// The notes for people to read. Of disputed notes, this is the one that lasts longest.
-    pub(super) async fn read_notes(&self, keys: &[&str]) -> Result<Vec<Option<Holder>>, LockError> {
+    pub(crate) async fn read_notes(&self, keys: &[&str]) -> Result<Vec<Option<Holder>>, LockError> {
         let newest = |answer: Answer| {
             let note = shown_by(&answer)
                 .iter()
@@ -252,7 +254,7 @@ impl DistributedLock {
 
     /// Looks for a note of `period` under `keys`, with the arguments of
     /// [`admit_read`](Self::admit_read). One such note is enough, whatever the other reads return.
-    pub(super) async fn find_note(
+    pub(crate) async fn find_note(
         &self,
         keys: &[&'static str],
         period: &Period,
@@ -283,7 +285,7 @@ impl DistributedLock {
     }
 
     /// Whether one of `keys` shows that `period` is done. A failure of the store gives `false`.
-    pub(super) async fn has_note(
+    pub(crate) async fn has_note(
         &self,
         keys: &[&'static str],
         period: &Period,
@@ -294,13 +296,13 @@ impl DistributedLock {
     }
 
     /// The note of a job that runs now, if there is one.
-    pub(super) async fn running_job(&self, time_to_spare: Duration) -> Option<JobRun> {
+    pub(crate) async fn running_job(&self, time_to_spare: Duration) -> Option<JobRun> {
         let note = self.note(RUNNING).ok()?;
         JobRun::parse(&note.inspect(false, time_to_spare).await.ok()??)
     }
 
     /// Takes the note that `period` is running. It is only for people, so a failure is no error.
-    pub(super) async fn note_as_running(&self, period: &Period) -> Option<LockGuard> {
+    pub(crate) async fn note_as_running(&self, period: &Period) -> Option<LockGuard> {
         let note = self
             .labelled_note(RUNNING, JobState::Running, period)
             .ok()?;
@@ -309,7 +311,7 @@ impl DistributedLock {
         note.with_wait(wait).acquire().await.ok()
     }
 
-    pub(super) fn labelled_note(
+    pub(crate) fn labelled_note(
         &self,
         key: &str,
         state: JobState,

@@ -7,16 +7,16 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use super::event::{JobFailure, JobOutcome};
 use super::meter::Meter;
-use super::note_writer::NoteWriter;
-use super::notes::{FAILED, Found, JobState};
-use super::period::Period;
-use super::recorder::Recorder;
 use super::success::Success;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::engine::shutdown::{Call, InFlight};
+use crate::jobs::calendar::period::Period;
+use crate::jobs::history::event::{JobFailure, JobOutcome};
+use crate::jobs::history::recorder::Recorder;
+use crate::jobs::notes::writer::NoteWriter;
+use crate::jobs::notes::{FAILED, Found, JobState};
 use crate::runtime::clock::Moment;
 use crate::telemetry;
 use crate::types::error::{BackendError, LockError, LossReason};
@@ -42,16 +42,16 @@ use crate::types::error::{BackendError, LockError, LossReason};
 #[derive(Debug)]
 pub struct PeriodGuard {
     /// Released before the lock, so that the next holder can take it.
-    pub(super) running: Option<LockGuard>,
-    pub(super) guard: LockGuard,
-    pub(super) lock: DistributedLock,
-    pub(super) period: Period,
+    pub(crate) running: Option<LockGuard>,
+    pub(crate) guard: LockGuard,
+    pub(crate) lock: DistributedLock,
+    pub(crate) period: Period,
     /// The free key for the note of the success. `None` if the period is used up already.
-    pub(super) room: Option<&'static str>,
-    pub(super) meter: Meter,
-    pub(super) recorder: Recorder,
+    pub(crate) room: Option<&'static str>,
+    pub(crate) meter: Meter,
+    pub(crate) recorder: Recorder,
     /// Holds a shutdown back between the end of the body and the start of [`Success`].
-    pub(super) last_poll: OnceLock<Call<Arc<InFlight>>>,
+    pub(crate) last_poll: OnceLock<Call<Arc<InFlight>>>,
 }
 
 /// The future of [`PeriodGuard::done`] before its first poll. Its drop records the success too.

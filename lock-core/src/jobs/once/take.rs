@@ -3,22 +3,22 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use super::guard::PeriodGuard;
-use super::meter::Meter;
-use super::note_writer::NoteWriter;
-use super::notes::{Found, JobState, RUNNING, USED_UP};
-use super::period::Period;
-use super::recorder::{Recorder, record_skip};
 use super::{OncePer, When};
 use crate::api::guard::LockGuard;
 use crate::engine::client::Refusal;
+use crate::jobs::calendar::period::Period;
+use crate::jobs::history::recorder::{Recorder, record_skip};
+use crate::jobs::notes::writer::NoteWriter;
+use crate::jobs::notes::{Found, JobState, RUNNING, USED_UP};
+use crate::jobs::run::guard::PeriodGuard;
+use crate::jobs::run::meter::Meter;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
 use crate::telemetry::misuse::Misuse;
 use crate::types::error::LockError;
 
 impl OncePer {
-    pub(super) async fn take(&self, waits: bool) -> Result<Option<PeriodGuard>, LockError> {
+    pub(crate) async fn take(&self, waits: bool) -> Result<Option<PeriodGuard>, LockError> {
         let mut meter = Meter::new(self.metric_label);
         let result = self.take_unless_done(waits, &mut meter).await;
         // If the job runs, its guard reports the outcome.
@@ -51,7 +51,7 @@ impl OncePer {
     /// Takes the lock, and returns it with a free key for the note of `period`. Returns `None` if
     /// the period is done. Without a `wait`, it makes one attempt. It reads the notes under
     /// `likely_keys` first, to spare the wait for the lock.
-    pub(super) async fn lock_unless_done(
+    pub(crate) async fn lock_unless_done(
         &self,
         period: &Period,
         wait: Option<Duration>,
@@ -78,7 +78,7 @@ impl OncePer {
 
     /// Reads all notes under the lock, with retries until `end`. Only this reading counts: only the
     /// holder of the lock records a success.
-    pub(super) async fn unless_done(
+    pub(crate) async fn unless_done(
         &self,
         guard: LockGuard,
         period: &Period,
@@ -123,7 +123,7 @@ impl OncePer {
     }
 
     /// Checks everything that can be checked without I/O, and returns the period of this call.
-    pub(super) fn check(&self) -> Result<Period, LockError> {
+    pub(crate) fn check(&self) -> Result<Period, LockError> {
         let lock = &self.lock;
         lock.acquirer()?;
         if lock.at_most != 1 || lock.period.is_some() {
@@ -141,7 +141,7 @@ impl OncePer {
     }
 
     /// The period of a call that starts now.
-    pub(super) fn period(&self) -> Result<Period, LockError> {
+    pub(crate) fn period(&self) -> Result<Period, LockError> {
         match (&self.when, &self.time_zone) {
             (When::Present(per), None) => Period::now(*per),
             (When::Present(per), Some(zone)) => Period::now_in(*per, zone),
@@ -166,7 +166,7 @@ impl OncePer {
 
     /// Begins the run of a period that is still to do. `room` is a free key for its note. Returns
     /// `None` if these steps have taken until after the `latest` start.
-    pub(super) async fn begin(
+    pub(crate) async fn begin(
         &self,
         guard: LockGuard,
         period: Period,

@@ -14,8 +14,6 @@ use std::time::Duration;
 use futures_util::future::{join, select, try_join_all};
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
-use super::notes::{JobRun, JobState, RUNNING, USED_UP};
-use super::period::{Period, wall_clock};
 use super::record::{FAILURE, Record, Records, START, SUCCESS, owner_with};
 use crate::api::lock::DistributedLock;
 use crate::api::locks::SHUTDOWN_LIMIT;
@@ -23,6 +21,8 @@ use crate::backend::kit::Backoff;
 use crate::backend::{AcquireRequest, Attempt, Renew, RenewRequest};
 use crate::engine::client::{Budget, InFlightCall, LONGEST_REFUSAL};
 use crate::engine::lease::Lease;
+use crate::jobs::calendar::period::{Period, wall_clock};
+use crate::jobs::notes::{JobRun, JobState, RUNNING, USED_UP};
 use crate::policy::{MAX_TTL, ResolvedOptions};
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
@@ -38,7 +38,7 @@ const ATTEMPTS: u32 = 3;
 
 /// Records the start of one run, and its end. Dropping it before [`end`](Self::end) records a
 /// panic, a loss or a cancellation.
-pub(super) struct Recorder {
+pub(crate) struct Recorder {
     /// `None` after the end.
     start: Option<(Writer, Record)>,
     started: Moment,
@@ -46,7 +46,7 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn start(lock: &DistributedLock, lease: Arc<Lease>, period: &Period) -> Self {
+    pub(crate) fn start(lock: &DistributedLock, lease: Arc<Lease>, period: &Period) -> Self {
         let (writer, record) = Writer::new(lock, period, JobOutcome::Running);
         lease.spawner().spawn(writer.clone().job(record.clone()));
         Self {
@@ -56,7 +56,7 @@ impl Recorder {
         }
     }
 
-    pub(super) fn end(&mut self, outcome: JobOutcome) {
+    pub(crate) fn end(&mut self, outcome: JobOutcome) {
         let Some((writer, start)) = self.start.take() else {
             return;
         };
@@ -66,7 +66,7 @@ impl Recorder {
     }
 
     /// Why the run has failed, if its lock has ended; otherwise `cause`.
-    pub(super) fn loss_or(&self, cause: JobFailure) -> JobFailure {
+    pub(crate) fn loss_or(&self, cause: JobFailure) -> JobFailure {
         match self.lease.check() {
             Ok(_) if self.lease.store().job_polls.is_closed() && cause != JobFailure::Panic => {
                 JobFailure::Cancelled
@@ -97,7 +97,7 @@ impl std::fmt::Debug for Recorder {
 }
 
 /// Records that a call for `period` has given up, because the lock is busy.
-pub(super) fn record_skip(lock: &DistributedLock, period: &Period) {
+pub(crate) fn record_skip(lock: &DistributedLock, period: &Period) {
     let (writer, record) = Writer::new(lock, period, JobOutcome::Skipped);
     if let Ok(schedule) = lock.context.schedule(lock.key()) {
         schedule.spawner().spawn(writer.job(record));

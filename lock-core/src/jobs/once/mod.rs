@@ -1,47 +1,13 @@
-//! Jobs that run once for each period of the calendar.
-//!
-//! | File | Contents |
-//! |---|---|
-//! | `per.rs`, `period.rs`, `bounds.rs`, `zone.rs` | which period it is |
-//! | `notes.rs`, `note_writer.rs` | what the store keeps about the runs of a job |
-//! | `take.rs` | the steps before a run |
-//! | `guard.rs`, `success.rs` | a run, and its end |
-//! | `repeat.rs`, `spawn.rs` | the calls for a job that repeats itself |
-//! | `repeater.rs`, `start_window.rs`, `unsettled.rs` | its timer, when it may start, and its earlier periods |
-//! | `event.rs`, `record.rs` | the events in a job's history, and their stored format |
-//! | `recorder.rs`, `history.rs` | writing and reading that history |
-//! | `meter.rs` | the metrics of a job |
+//! A job with its options, and the calls that serve one period.
 
-mod bounds;
-mod event;
-mod guard;
-mod history;
-mod meter;
-mod note_writer;
-mod notes;
-mod per;
-mod period;
-mod record;
-mod recorder;
-mod repeat;
-mod repeater;
-mod spawn;
-mod start_window;
-mod success;
 mod take;
-mod unsettled;
-mod zone;
 
 use std::ops::AsyncFnOnce;
 
-pub use self::event::{JobEvent, JobFailure, JobOutcome};
-pub use self::guard::PeriodGuard;
-pub use self::history::JobHistory;
-pub use self::notes::{JobRun, JobState};
-pub use self::per::Per;
-pub use self::period::Period;
-pub use self::spawn::{JobEnd, JobHandle};
-use self::start_window::StartTimes;
+use super::calendar::per::Per;
+use super::calendar::period::Period;
+use super::calendar::start_window::StartTimes;
+use super::run::guard::PeriodGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::GuardPolicy;
 use crate::types::error::LockError;
@@ -82,18 +48,18 @@ use crate::types::error::LockError;
 #[must_use = "call spawn, repeat, with or acquire"]
 #[doc(alias = "cron")]
 pub struct OncePer {
-    lock: DistributedLock,
-    when: When,
-    any_result: bool,
-    metric_label: Option<&'static str>,
-    time_zone: Option<String>,
-    name: Option<String>,
-    start_times: StartTimes,
-    max_retries: u32,
+    pub(super) lock: DistributedLock,
+    pub(super) when: When,
+    pub(super) any_result: bool,
+    pub(super) metric_label: Option<&'static str>,
+    pub(super) time_zone: Option<String>,
+    pub(super) name: Option<String>,
+    pub(super) start_times: StartTimes,
+    pub(super) max_retries: u32,
 }
 
 #[derive(Debug, Clone)]
-enum When {
+pub(super) enum When {
     /// The period in which each call starts.
     Present(Per),
     In(Period),

@@ -9,7 +9,7 @@ use crate::api::lock::DistributedLock;
 use crate::api::lock_set::{LockSet, LockSetGuard};
 use crate::api::locks::Locks;
 #[cfg(feature = "calendar")]
-use crate::api::once::{OncePer, PeriodGuard};
+use crate::jobs::{OncePer, PeriodGuard};
 use crate::types::error::LockError;
 use crate::types::name::{LockName, NameWriter};
 

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-/// A run of a job, or a call that has skipped it. Part of a [`JobHistory`](super::JobHistory).
+/// A run of a job, or a call that has skipped it. Part of a [`JobHistory`](crate::JobHistory).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobEvent {
     /// How it has ended.
     pub outcome: JobOutcome,
-    /// Its period, as a [`Period`](super::Period) prints: `day 2027-03-28`.
+    /// Its period, as a [`Period`](crate::Period) prints: `day 2027-03-28`.
     pub period: String,
     /// When it has ended, by the clock of its machine. Without a known end, when it has started.
     pub time: SystemTime,
@@ -21,7 +21,7 @@ pub struct JobEvent {
 
 impl JobEvent {
     /// When the call has started, as far as that is known.
-    pub(super) fn began(&self) -> SystemTime {
+    pub(crate) fn began(&self) -> SystemTime {
         let began = self.time.checked_sub(self.duration.unwrap_or_default());
         began.unwrap_or(self.time)
     }
@@ -40,7 +40,7 @@ pub enum JobOutcome {
     /// The job has not started, because its lock was busy: with the run of another period, or with
     /// another user of the lock.
     Skipped,
-    /// Version 0.1.2 has started the job with [`any_result`](super::OncePer::any_result), and so
+    /// Version 0.1.2 has started the job with [`any_result`](crate::OncePer::any_result), and so
     /// has recorded no success.
     Started,
 }

@@ -30,13 +30,13 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// ```
 #[derive(Debug, Clone)]
 pub struct Period {
-    pub(super) bounds: Bounds,
+    pub(crate) bounds: Bounds,
     /// When this value was created, on both clocks.
-    pub(super) created: (Moment, Timestamp),
+    pub(crate) created: (Moment, Timestamp),
     /// The time of the calendar from which the rest of the period counts.
     counts_from: Timestamp,
     /// Whether the caller catches up on a period that was over by the wall clock then.
-    pub(super) is_past: bool,
+    pub(crate) is_past: bool,
 }
 
 impl Period {
@@ -96,7 +96,7 @@ impl Period {
 
     /// Another period, as seen at the same moment. Its timers count from its real end, while those
     /// of [`at`](Self::at) would begin anew.
-    pub(super) fn with_bounds(self, bounds: Bounds) -> Self {
+    pub(crate) fn with_bounds(self, bounds: Bounds) -> Self {
         Self { bounds, ..self }
     }
 
@@ -114,12 +114,12 @@ impl Period {
         self.time_until(Duration::ZERO)
     }
 
-    pub(super) fn length(&self) -> Duration {
+    pub(crate) fn length(&self) -> Duration {
         self.bounds.length()
     }
 
     /// How long the history of a job is kept: for two periods, and for at least 30 days.
-    pub(super) fn retention(&self) -> Duration {
+    pub(crate) fn retention(&self) -> Duration {
         DAY.saturating_mul(if self.bounds.per == Per::Month {
             62
         } else {
@@ -129,12 +129,12 @@ impl Period {
 
     /// How much longer a job of this period may start: until half a period after its end. The notes
     /// last longer, which leaves room for clock skew.
-    pub(super) fn time_to_start(&self) -> Duration {
+    pub(crate) fn time_to_start(&self) -> Duration {
         self.time_until(divide(self.length(), 2))
     }
 
     /// How much longer the note of a success lasts: until a whole period after the end.
-    pub(super) fn time_to_remember(&self) -> Duration {
+    pub(crate) fn time_to_remember(&self) -> Duration {
         self.time_until(self.length())
     }
 
@@ -148,7 +148,7 @@ impl Period {
     }
 
     /// The present time, in UTC and whole seconds.
-    pub(super) fn timestamp(&self) -> String {
+    pub(crate) fn timestamp(&self) -> String {
         let (moment, time) = self.created;
         format!("{:.0}", time.checked_add(moment.elapsed()).unwrap_or(time))
     }
@@ -161,7 +161,7 @@ impl fmt::Display for Period {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
-pub(super) fn invalid(error: jiff::Error) -> LockError {
+pub(crate) fn invalid(error: jiff::Error) -> LockError {
     LockError::invalid("time", error.to_string())
 }
 
@@ -170,12 +170,18 @@ pub(super) fn invalid(error: jiff::Error) -> LockError {
     clippy::disallowed_methods,
     reason = "it names a period, and no deadline"
 )]
-pub(super) fn wall_clock() -> SystemTime {
+pub(crate) fn wall_clock() -> SystemTime {
     let mut now = SystemTime::now();
     if cfg!(feature = "test-util") && clock::is_virtual() {
         now = clock::in_virtual_time(now);
     }
     #[cfg(all(test, feature = "mock", feature = "test-util"))]
-    let now = now - super::repeat::tests::CLOCK_BEHIND.get();
+    let now = now - CLOCK_BEHIND.get();
     now
+}
+
+#[cfg(all(test, feature = "mock", feature = "test-util"))]
+thread_local! {
+    /// Sets the wall clock alone. `suspend` also moves the clock of deadlines.
+    pub(crate) static CLOCK_BEHIND: std::cell::Cell<Duration> = Duration::ZERO.into();
 }

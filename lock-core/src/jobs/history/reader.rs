@@ -9,10 +9,10 @@ use std::time::SystemTime;
 use futures_util::future::try_join;
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
-use super::notes::{JobRun, JobState};
 use super::record::{Record, Records, owner_with};
 use crate::api::lock::DistributedLock;
 use crate::engine::client::Budget;
+use crate::jobs::notes::{JobRun, JobState};
 use crate::policy::ResolvedOptions;
 use crate::types::error::LockError;
 use crate::types::holder::Holder;
@@ -142,7 +142,7 @@ impl DistributedLock {
     pub async fn job_history(&self) -> Result<JobHistory, LockError> {
         self.check()?;
         // No job has a key that is too long for notes.
-        if self.note(super::notes::RUNNING).is_err() {
+        if self.note(crate::jobs::notes::RUNNING).is_err() {
             return self.status().await.map(|_| JobHistory::default());
         }
         let read = async || {

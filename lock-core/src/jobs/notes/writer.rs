@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use super::notes::JobState;
-use super::period::Period;
+use super::JobState;
 use crate::api::lock::DistributedLock;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
 use crate::engine::client::{Budget, Outcome, Refusal};
 use crate::engine::release::cleanup::CleanupGuard;
+use crate::jobs::calendar::period::Period;
 use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
@@ -22,7 +22,7 @@ use crate::types::owner::Owner;
 
 /// A note, and how far it is written. Each method may be dropped and called again.
 #[derive(Clone)]
-pub(super) struct NoteWriter {
+pub(crate) struct NoteWriter {
     note: DistributedLock,
     /// The key of the job, for errors.
     job: LockKey,
@@ -36,7 +36,7 @@ pub(super) struct NoteWriter {
 }
 
 impl NoteWriter {
-    pub(super) fn new(
+    pub(crate) fn new(
         job: &DistributedLock,
         key: &str,
         state: JobState,
@@ -57,7 +57,7 @@ impl NoteWriter {
     /// Writes the note, and repeats failed requests until `last_try`. If only the renewal fails,
     /// it goes on in the background, because the note lasts for a day already. A shutdown fails
     /// meanwhile, because a longer period would run again after that day.
-    pub(super) async fn write(&mut self, last_try: Deadline) -> Result<(), LockError> {
+    pub(crate) async fn write(&mut self, last_try: Deadline) -> Result<(), LockError> {
         let _call = self.note.context.store.owned_call();
         match self.repeat_steps(last_try).await {
             Err(error) if self.is_granted => telemetry::not_kept(&error),
@@ -78,7 +78,7 @@ impl NoteWriter {
 
     /// Ends a [`write`](Self::write) that was dropped, without another attempt. Succeeds if the
     /// last one was applied.
-    pub(super) async fn give_up(&mut self) -> Result<(), LockError> {
+    pub(crate) async fn give_up(&mut self) -> Result<(), LockError> {
         if self.is_granted {
             return self.write(Moment::now().after(Duration::ZERO)).await;
         }
@@ -93,7 +93,7 @@ impl NoteWriter {
     }
 
     /// Releases, in the background, an entry that an attempt without an answer may have created.
-    pub(super) fn take_back(&mut self) {
+    pub(crate) fn take_back(&mut self) {
         let (context, key) = (&self.note.context, &self.note.key);
         self.is_granted = false;
         if let (Some(owner), Ok(schedule)) = (self.owner.take(), context.schedule(key)) {

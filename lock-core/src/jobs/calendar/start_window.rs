@@ -18,22 +18,22 @@ use crate::types::error::LockError;
 
 /// The options of a job. Both count from the beginning of a period, on the local clock.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct StartTimes {
-    pub(super) offset: Duration,
+pub(crate) struct StartTimes {
+    pub(crate) offset: Duration,
     /// `None` stands for the end of the period.
-    pub(super) latest: Option<Duration>,
+    pub(crate) latest: Option<Duration>,
 }
 
 /// The window of one period, by one reading of the wall clock.
-pub(super) struct StartWindow {
-    pub(super) period: Period,
-    pub(super) opens: Deadline,
-    pub(super) closes: Deadline,
+pub(crate) struct StartWindow {
+    pub(crate) period: Period,
+    pub(crate) opens: Deadline,
+    pub(crate) closes: Deadline,
 }
 
 impl StartTimes {
     /// The window of the period before `present` if that is still open, and else that of `present`.
-    pub(super) fn window(self, present: Period) -> Result<StartWindow, LockError> {
+    pub(crate) fn window(self, present: Period) -> Result<StartWindow, LockError> {
         self.check(present.bounds.per)?;
         let (moment, now) = present.created;
         let (bounds, range) = self.choose(&present.bounds, now).map_err(invalid)?;

@@ -5,14 +5,14 @@ use std::ops::AsyncFnMut;
 use std::pin::pin;
 use std::time::Duration;
 
-use super::OncePer;
-use super::guard::PeriodGuard;
 use super::repeater::Repeater;
+use crate::jobs::once::OncePer;
+use crate::jobs::run::guard::PeriodGuard;
 use crate::types::error::LockError;
 
 impl OncePer {
     /// Makes a [repeated](Self::spawn) job start this long after the beginning of each period, on
-    /// the local clock. With [`Per::Day`](super::Per::Day) and three hours, it starts at 03:00,
+    /// the local clock. With [`Per::Day`](crate::Per::Day) and three hours, it starts at 03:00,
     /// also on the days on which daylight saving time begins or ends. A week begins on Monday.
     ///
     /// The offset must be shorter than the period, and for a month shorter than 28 days.
@@ -125,20 +125,16 @@ impl OncePer {
 
 #[cfg(test)]
 #[cfg(all(feature = "mock", feature = "test-util"))]
-pub(super) mod tests {
-    use std::cell::{Cell, RefCell};
+mod tests {
+    use std::cell::RefCell;
     use std::sync::Arc;
 
     use super::*;
     use crate::api::mock::NoStore;
-    use crate::api::once::repeater::LONGEST_SLEEP;
+    use crate::jobs::calendar::period::CLOCK_BEHIND;
+    use crate::jobs::timer::repeater::LONGEST_SLEEP;
     use crate::runtime::timer;
     use crate::{Locks, Per};
-
-    thread_local! {
-        /// Sets the wall clock alone. `suspend` also moves the clock of deadlines.
-        pub(crate) static CLOCK_BEHIND: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    }
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_is_set_is_noticed_within_ten_seconds() {

@@ -14,11 +14,11 @@ use super::per::Per;
 
 /// One period in one time zone.
 #[derive(Debug, Clone)]
-pub(super) struct Bounds {
-    pub(super) per: Per,
-    pub(super) name: String,
+pub(crate) struct Bounds {
+    pub(crate) per: Per,
+    pub(crate) name: String,
     start: Timestamp,
-    pub(super) end: Timestamp,
+    pub(crate) end: Timestamp,
     /// `None` for periods of up to an hour, which keep their length when the clock is set.
     local_start: Option<DateTime>,
     zone: TimeZone,
@@ -26,7 +26,7 @@ pub(super) struct Bounds {
 
 impl Bounds {
     /// The period that contains `time`.
-    pub(super) fn around(per: Per, time: Timestamp, zone: TimeZone) -> Result<Self, Error> {
+    pub(crate) fn around(per: Per, time: Timestamp, zone: TimeZone) -> Result<Self, Error> {
         let now = zone.to_datetime(time);
         let (today, minutes) = (now.date(), i64::from(per.minutes()));
         let minute = i64::from(now.hour())
@@ -76,7 +76,7 @@ impl Bounds {
         })
     }
 
-    pub(super) fn previous(&self) -> Result<Self, Error> {
+    pub(crate) fn previous(&self) -> Result<Self, Error> {
         Self::around(
             self.per,
             self.start.checked_sub(1.second())?,
@@ -84,17 +84,17 @@ impl Bounds {
         )
     }
 
-    pub(super) fn next(&self) -> Result<Self, Error> {
+    pub(crate) fn next(&self) -> Result<Self, Error> {
         Self::around(self.per, self.end, self.zone.clone())
     }
 
-    pub(super) fn length(&self) -> Duration {
+    pub(crate) fn length(&self) -> Duration {
         between(self.start, self.end)
     }
 
     /// When the local clock is `offset` past the start. A time that the clock skips comes later by
     /// the length of the jump, and a time that it repeats is the first one.
-    pub(super) fn at_offset(&self, offset: Duration) -> Result<Timestamp, Error> {
+    pub(crate) fn at_offset(&self, offset: Duration) -> Result<Timestamp, Error> {
         match self.local_start {
             Some(start) if !offset.is_zero() => self.zone.to_timestamp(start.checked_add(offset)?),
             _ => self.start.checked_add(offset),
@@ -112,6 +112,6 @@ fn jump_over(zone: &TimeZone, local: DateTime) -> Option<Timestamp> {
 }
 
 /// Zero if `to` is before `from`.
-pub(super) fn between(from: Timestamp, to: Timestamp) -> Duration {
+pub(crate) fn between(from: Timestamp, to: Timestamp) -> Duration {
     Duration::try_from(to.duration_since(from)).unwrap_or_default()
 }

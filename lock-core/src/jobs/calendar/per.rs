@@ -105,7 +105,7 @@ const LENGTHS: [(Per, u16); 20] = [
 
 impl Per {
     /// The length of the shortest period of this kind, on the local clock.
-    pub(super) fn shortest(self) -> Duration {
+    pub(crate) fn shortest(self) -> Duration {
         let minutes = if self == Self::Month {
             28 * 24 * 60
         } else {
@@ -115,7 +115,7 @@ impl Per {
     }
 
     /// 0 for a month.
-    pub(super) fn minutes(self) -> u16 {
+    pub(crate) fn minutes(self) -> u16 {
         LENGTHS
             .iter()
             .find(|(per, _)| *per == self)

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use super::OncePer;
-use super::meter::Meter;
-use super::note_writer::NoteWriter;
-use super::notes::{Found, JobState, USED_UP};
-use super::period::Period;
-use super::success::Success;
 use crate::engine::shutdown::{Call, InFlight};
+use crate::jobs::calendar::period::Period;
+use crate::jobs::notes::writer::NoteWriter;
+use crate::jobs::notes::{Found, JobState, USED_UP};
+use crate::jobs::once::OncePer;
+use crate::jobs::run::meter::Meter;
+use crate::jobs::run::success::Success;
 use crate::runtime::clock::Moment;
 use crate::telemetry::jobs;
 

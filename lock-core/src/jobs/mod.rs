@@ -1,0 +1,48 @@
+//! Jobs that run once for each period of the calendar. They are built from ordinary locks.
+//!
+//! A module imports only modules further down.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `timer` | a job that repeats itself |
+//! | `once` | a job's options, and the steps before a run |
+//! | `run` | a run, its end and its metrics |
+//! | `history` | the records for people, on which no job depends |
+//! | `notes` | the entries that say whether a period is done |
+//! | `calendar` | which period it is, and when a job may start in it |
+
+mod calendar {
+    mod bounds;
+    pub(super) mod per;
+    pub(super) mod period;
+    pub(super) mod start_window;
+    mod zone;
+}
+mod history {
+    pub(super) mod event;
+    pub(super) mod reader;
+    mod record;
+    pub(super) mod recorder;
+}
+mod notes;
+mod once;
+mod run {
+    pub(super) mod guard;
+    pub(super) mod meter;
+    pub(super) mod success;
+}
+mod timer {
+    mod repeat;
+    mod repeater;
+    pub(super) mod spawn;
+    mod unsettled;
+}
+
+pub use self::calendar::per::Per;
+pub use self::calendar::period::Period;
+pub use self::history::event::{JobEvent, JobFailure, JobOutcome};
+pub use self::history::reader::JobHistory;
+pub use self::notes::{JobRun, JobState};
+pub use self::once::OncePer;
+pub use self::run::guard::PeriodGuard;
+pub use self::timer::spawn::{JobEnd, JobHandle};
