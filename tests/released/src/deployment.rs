@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lock_core::force::{ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{BackendError, LockBackend};
-use lock_testkit::deployment::{Case, Deployment, Password, Servers};
+use lock_testkit::deployment::{Case, Deployment, Password, Servers, User, UserChange};
 use lock_testkit::tcp_proxy::{LateCopy, TcpProxy};
 use lock_testkit::wrong_clocks::{WallClock, clients_with_wrong_clocks_never_overlap};
 use lock_testkit::{Fixture, Gap, Honest};
@@ -38,6 +38,8 @@ types! {
     Password: Clone;
     Servers: ;
     TcpProxy: ;
+    User: Clone, Default;
+    UserChange: Copy, Eq;
 }
 
 const _: [u32; 2] = [Network::ROUND_TRIPS, Network::WRITES_PER_RENEWAL];
@@ -94,6 +96,14 @@ fn hooks<D: Deployment>(deployment: &D, ports: &[u16], password: Password) {
     sends::<()>(deployment.restore());
 }
 
+fn users<D: Deployment>(deployment: &D, ports: &[u16], user: User) {
+    for change in [UserChange::Create, UserChange::Revoke, UserChange::Drop] {
+        sends::<()>(deployment.change_user("name", change));
+    }
+    crate::spawns::<Result<(String, String), std::convert::Infallible>>(user.credentials());
+    sends::<Result<D::Backend, BackendError>>(deployment.client_with_user(ports, user));
+}
+
 fn late_copy(proxy: &TcpProxy, needle: impl AsRef<[u8]>) {
     let mut copy: LateCopy = proxy.keep_next(needle);
     sends::<()>(copy.kept());
@@ -117,6 +127,7 @@ fn tools<F: Fixture, B: LockBackend>(
     client: impl AsyncFn(WallClock) -> B,
 ) {
     is::<(bool, Option<Case>)>((F::SLOW, Case::all().next()));
+    lock_testkit::not_applicable(&why);
     lock_testkit::skip(why);
     returns::<()>(clients_with_wrong_clocks_never_overlap(client));
 }
@@ -290,5 +301,9 @@ cases! {
         locks_outlast_slow_answers
         a_stalled_write_does_not_block_its_own_process
         a_held_lock_outlasts_logins_that_hang
+    }
+    users {
+        a_holder_and_a_candidate_outlast_three_dropped_users
+        a_missing_permission_causes_few_logins
     }
 }

@@ -35,6 +35,11 @@ async fn limited() -> Result<(), LockError> {
     Ok(())
 }
 
+#[locked("export", permits = 5)]
+async fn with_permits() -> Result<(), LockError> {
+    Ok(())
+}
+
 #[locked("account:{from}", "account:{to}", guard)]
 async fn several(from: u64, to: u64) -> Result<bool, LockError> {
     let guard: &LockSetGuard = guard;
@@ -93,6 +98,7 @@ mod jobs {
         )*};
     }
     jobs!(each_minute: "minute", hourly: "hour", weekly: "week", monthly: "month");
+    jobs!(a: "hourly", b: "daily", c: "weekly", d: "monthly", e: "1w", f: "7d");
     jobs!(each_quarter_hour: "15m", four_times_a_day: "6h");
 
     fn future() {

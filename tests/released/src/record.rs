@@ -265,3 +265,8 @@ mod kit {
         returns::<Answer<T>>(lock_record::send_over(pool, runtime, other));
     }
 }
+
+fn filtered_feed<F: lock_record::ChangeFeed>(feed: &F, keys: Vec<String>) -> bool {
+    crate::sends::<Result<F::Stream, lock_core::BackendError>>(feed.open_for(keys));
+    F::FILTERS
+}

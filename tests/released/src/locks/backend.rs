@@ -280,3 +280,26 @@ constant! {
 const fn with_patience(it: AcquireRequest<'_>, patience: Option<Duration>) -> AcquireRequest<'_> {
     it.with_patience(patience)
 }
+
+mod waiters {
+    use lock_core::backend::force::LockDetails;
+    use lock_core::backend::{
+        AcquireRequest, BackendError, Capabilities, LockBackend, LockKey, WaitKind,
+    };
+
+    types! { WaitKind: Copy, Eq; }
+
+    const _: [WaitKind; 3] = [WaitKind::Short, WaitKind::Long, WaitKind::Candidate];
+    const _: Capabilities = Capabilities::new()
+        .with_watched_expiry(true)
+        .with_unqueued_waiters(true);
+
+    fields! {
+        AcquireRequest<'_> { wait_kind: WaitKind, }
+        Capabilities { watched_expiry: bool, unqueued_waiters: bool, }
+    }
+
+    fn calls(backend: &dyn LockBackend, key: &LockKey) {
+        crate::sends::<Result<LockDetails, BackendError>>(backend.inspect_all(key));
+    }
+}

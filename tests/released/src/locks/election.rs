@@ -72,3 +72,16 @@ fn candidate<F: Future>(candidate: &mut Candidate, term: &Term, work: F) {
     returns::<Result<F::Output, LockError>>(term.run(work));
     sends::<Result<u8, LockError>>(term.run(async { 1 }));
 }
+
+mod candidates {
+    use fencelock::{CurrentLeader, Election, FencingToken, LockError};
+
+    types! { CurrentLeader: Clone, Eq; }
+    fields! { CurrentLeader { label: Option<String>, term: Option<FencingToken>, } }
+    functions! { Election { listed: fn(Election) -> Election, } }
+
+    fn calls(election: &Election) {
+        crate::sends::<Result<Option<CurrentLeader>, LockError>>(election.leader());
+        crate::sends::<Result<Vec<String>, LockError>>(election.candidates());
+    }
+}

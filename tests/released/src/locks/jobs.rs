@@ -108,3 +108,30 @@ fn futures(lock: &DistributedLock, job: &OncePer, [one, other]: [PeriodGuard; 2]
     spawns::<Result<(), LockError>>(one.done());
     spawns::<()>(other.failed());
 }
+
+mod spawned {
+    use std::time::Duration;
+
+    use fencelock::{DistributedLock, JobEnd, JobFailure, JobHandle, LockError, OncePer};
+
+    types! { JobEnd: Copy, Eq, std::hash::Hash; JobHandle: Clone; }
+
+    const _: [JobEnd; 3] = [JobEnd::Stopped, JobEnd::ShutDown, JobEnd::Cancelled];
+    const _: JobFailure = JobFailure::HeldTooLong;
+
+    functions! {
+        JobHandle {
+            stop: fn(&JobHandle),
+            has_ended: fn(&JobHandle) -> bool,
+        }
+        OncePer { with_latest_start: fn(OncePer, Duration) -> OncePer, }
+    }
+
+    fn calls(lock: &DistributedLock, job: OncePer, name: impl Into<String>, state: String) {
+        let handle: JobHandle = job
+            .with_name(name)
+            .spawn(async move |guard| Ok::<_, LockError>(guard.period().name() == state));
+        crate::sends::<Result<JobEnd, LockError>>(handle.ended());
+        crate::sends::<Result<bool, LockError>>(lock.forget_job_history());
+    }
+}

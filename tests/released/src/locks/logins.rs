@@ -52,3 +52,15 @@ fn logins<T, F: Future<Output = Answer<T>>>(
     returns::<Answer<T>>(logins.run(server, login));
     sends::<Answer<u8>>(logins.run(server, |_| async { Ok(1) }));
 }
+
+mod replies {
+    use lock_core::backend::kit::{Connect, PendingReply};
+    use lock_core::backend::{BackendError, BackendErrorCause};
+
+    const _: BackendErrorCause = BackendErrorCause::Permission;
+
+    fn calls<C: Connect, F: Future>(pending: PendingReply<'_, C>, reply: F) {
+        crate::returns::<Result<F::Output, BackendError>>(pending.unless_replaced(reply));
+        pending.deny();
+    }
+}

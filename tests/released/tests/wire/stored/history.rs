@@ -131,3 +131,16 @@ async fn todays_job_writes_the_released_names_of_outcomes() {
     assert!(job(&table).try_acquire().await.unwrap_err().is_busy());
     assert_record(&table, "{job}:fencelock:start", "skipped").await;
 }
+
+/// Version 0.1.4 marks it by the digits `01` before the attempt, so that 0.1.3 reads a loss.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_was_held_too_long_is_understood() {
+    let (table, id) = (Table::default(), "3fa85f645717010");
+    let owner = format!("{id:0>32}:{id} lost 1700000000000 1200 day 2023-11-14");
+    table.put(held("{job}:fencelock:failure", &owner));
+    let history = table.locks().lock("job").job_history().await.unwrap();
+    assert_eq!(
+        history.latest().unwrap().outcome,
+        JobOutcome::Failed(JobFailure::HeldTooLong)
+    );
+}
