@@ -12,13 +12,11 @@
     reason = "a benchmark"
 )]
 
-#[path = "../tests/it/server.rs"]
-mod server;
-
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use fixtures::cluster as server;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use k8s_openapi::api::coordination::v1::Lease;

@@ -8,7 +8,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 
 use crate::common::{SECOND, Stage, Tool, code, eventually, is_alive, is_stopped, now};
 use lock_testkit::proxy::{Match, Proxy};
@@ -76,31 +76,23 @@ fn a_renewal_after_sigterm_does_not_save_the_command() {
     assert_eq!(tool.code(), 79);
 }
 
-/// Runs a command with this ttl, in seconds, until its lock would have ended without renewals. Its
-/// connections are lost meanwhile, as if a firewall had forgotten them.
-fn lose_connections(stage: &Stage, ttl: u32) -> Output {
+/// The connections are lost as if a firewall had forgotten them.
+#[test]
+fn one_lost_connection_does_not_end_the_command() {
+    let stage = Stage::new();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let proxy = runtime.block_on(Proxy::start(stage.server.port()));
     let renewals = proxy.on(Match::renew()).count();
     let script = "while ! [ -e go ]; do sleep 0.02; done; exit 5";
-    let mut command = stage.run(&format!("--ttl {ttl}s"), script);
+    let mut command = stage.run("--ttl 15s", script);
     command.env("LOCK_URL", proxy.url());
     let tool = Tool::start(command);
-    // They have a connection of their own. On a busy machine, a lock with a short ttl can end
-    // before its first renewal.
-    eventually("a renewal, or the end", || {
-        renewals.count() > 0 || !is_alive(tool.pid())
-    });
+    // They have a connection of their own.
+    eventually("a renewal", || renewals.count() > 0);
     proxy.blackhole();
-    std::thread::sleep(SECOND * ttl.saturating_add(1));
+    std::thread::sleep(16 * SECOND);
     fs::write(stage.path("go"), "").unwrap();
-    tool.output()
-}
-
-#[test]
-fn one_lost_connection_does_not_end_the_command() {
-    let stage = Stage::new();
-    let output = lose_connections(&stage, 15);
+    let output = tool.output();
     assert_eq!(output.status.code(), Some(5), "{output:?}");
     // The release has met another lost connection, and was repeated.
     assert!(!stage.is_held());

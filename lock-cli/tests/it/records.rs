@@ -1,14 +1,8 @@
 //! The command on Kubernetes and in object stores.
 
-#[allow(clippy::expect_used, reason = "a test")]
-#[path = "../../../lock-object-store/tests/it/server.rs"]
-mod bucket;
-#[allow(clippy::expect_used, reason = "a test")]
-#[path = "../../../lock-kubernetes/tests/it/server.rs"]
-mod cluster;
-
 use std::process::{Command, Stdio};
 
+use fixtures::{bucket, cluster};
 use lock_testkit::tcp_proxy::TcpProxy;
 use serde_json::{Value, json};
 

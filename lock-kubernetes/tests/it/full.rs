@@ -11,7 +11,8 @@
 
 mod capacity;
 mod conformance;
-mod server;
 mod upgrade;
+
+use fixtures::cluster as server;
 
 const SKIPS_HEAVY_CASES: bool = false;

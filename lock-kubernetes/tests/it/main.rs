@@ -15,9 +15,10 @@ mod conformance;
 mod leases;
 mod limits;
 mod rights;
-mod server;
 mod urls;
 mod with_proxies;
+
+use fixtures::cluster as server;
 
 /// The target `full` has them.
 const SKIPS_HEAVY_CASES: bool = true;

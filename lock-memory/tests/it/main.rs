@@ -13,7 +13,6 @@ mod faults;
 mod flow;
 mod histories;
 mod locks;
-mod model;
 mod queue;
 mod quorum;
 mod seeds;

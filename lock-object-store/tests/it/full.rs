@@ -11,6 +11,7 @@
 
 mod capacity;
 mod conformance;
-mod server;
+
+use fixtures::bucket as server;
 
 const SKIPS_HEAVY_CASES: bool = false;

@@ -11,10 +11,11 @@
 
 mod conformance;
 mod requests;
-mod server;
 mod servers;
 mod urls;
 mod with_proxies;
+
+use fixtures::bucket as server;
 
 use std::time::Duration;
 

@@ -24,9 +24,10 @@ fn four_processes_count_right_only_with_the_lock() {
     assert_eq!(server.cli(&["DBSIZE"]).integer(), 0);
 }
 
-/// The first block of this language in the README.
+/// The first block of this language in the README's section with the first program.
 fn printed(language: &str) -> String {
     let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
+    let (_, readme) = readme.split_once("## The first program").unwrap();
     let fence = format!("```{language}");
     let lines = readme.lines().skip_while(|it| !it.starts_with(&fence));
     let lines: Vec<_> = lines.skip(1).take_while(|it| *it != "```").collect();

@@ -1,10 +1,6 @@
 //! Leases and objects keep their promises under the nemesis.
-#![allow(clippy::expect_used, reason = "a test")]
 
-#[path = "../../../lock-object-store/tests/it/server.rs"]
-mod bucket;
-#[path = "../../../lock-kubernetes/tests/it/server.rs"]
-mod cluster;
+use fixtures::{bucket, cluster};
 
 use crate::runs::{ALL_KINDS, assert_sound, command};
 
