@@ -196,7 +196,13 @@ impl<C: Client> ManagedConnection<C> {
         };
         let pending = PendingReply::new(self, open, None);
         let after_pause = pending.after_pause;
-        let mut result = pending.wait(pin!(open.connection.send(command))).await;
+        let reply = pin!(open.connection.send(command));
+        // The reply may ask for the script, and a process that exits has no time to begin again.
+        let mut result = if is_release(command) {
+            open.unless_switched(reply.await)
+        } else {
+            pending.wait(reply).await
+        };
         pending.finish(result.as_ref().err());
         if let Err(lost) = &result
             && may_be_repeated(&[command], lost, after_pause)

@@ -73,3 +73,16 @@ async fn short_waits_keep_their_subscription_and_its_connection() {
         assert_eq!(subscribers(&server, "k"), 1);
     }
 }
+
+/// The next connection opens before the server has asked for the script of the release.
+#[tokio::test]
+async fn a_release_outlasts_the_replacement_of_its_slow_connection() {
+    let server = RedisServer::start();
+    let proxy = TcpProxy::start(server.port());
+    let backend = connected(format!("redis://{}", proxy.address())).await;
+    let (k, me) = (key("k"), owner());
+    take(&backend, &k, &me).await;
+    proxy.set_delay(SECOND);
+    let _ = timeout(SECOND, backend.inspect(&k)).await;
+    assert_eq!(backend.release(&k, &me).await.unwrap(), Ownership::Held);
+}
