@@ -22,7 +22,10 @@ pub(crate) struct Folder {
 
 impl Folder {
     pub(crate) fn new() -> Self {
-        let temporary = TempDir::with_prefix("fencelock-files-").unwrap();
+        // In memory, if the servers of other stores are. A busy disk stalls a writer for seconds.
+        let folder = std::env::var_os("FENCELOCK_SERVER_DATA")
+            .map_or_else(std::env::temp_dir, PathBuf::from);
+        let temporary = TempDir::with_prefix_in("fencelock-files-", folder).unwrap();
         let parent = temporary.path().to_owned();
         let path = parent.join("locks");
         Self {
