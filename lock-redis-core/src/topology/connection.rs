@@ -194,15 +194,13 @@ impl<C: Client> ManagedConnection<C> {
             }
             _ => open,
         };
-        let pending = PendingReply::new(self, open, None);
+        let mut pending = PendingReply::new(self, open, None);
+        if is_release(command) {
+            // It is then repeated at once, with its script, which an exiting process needs.
+            pending.if_replaced = FailureKind::Disconnected;
+        }
         let after_pause = pending.after_pause;
-        let reply = pin!(open.connection.send(command));
-        // The reply may ask for the script, and a process that exits has no time to begin again.
-        let mut result = if is_release(command) {
-            open.unless_switched(reply.await)
-        } else {
-            pending.wait(reply).await
-        };
+        let mut result = pending.wait(pin!(open.connection.send(command))).await;
         pending.finish(result.as_ref().err());
         if let Err(lost) = &result
             && may_be_repeated(&[command], lost, after_pause)
@@ -339,6 +337,8 @@ struct PendingReply<'a, C: Client> {
     reply: Option<kit::PendingReply<'a, Server<C>>>,
     /// Whether there was no reply since a long pause.
     after_pause: bool,
+    /// How the request fails if its connection is replaced before the reply.
+    if_replaced: FailureKind,
     /// Whether another server has answered, if that would do.
     is_answered: Option<&'a AtomicBool>,
 }
@@ -354,6 +354,7 @@ impl<'a, C: Client> PendingReply<'a, C> {
             managed,
             open,
             after_pause: open.begin_request(&since),
+            if_replaced: FailureKind::Timeout,
             reply: Some(managed.0.pending_reply(open, since)),
             is_answered,
         }
@@ -364,7 +365,7 @@ impl<'a, C: Client> PendingReply<'a, C> {
         &self,
         reply: impl Future<Output = Result<T, Failure>> + Unpin,
     ) -> Result<T, Failure> {
-        let replaced = |error: BackendError| Failure::new(FailureKind::Timeout, error.summary());
+        let replaced = |error: BackendError| Failure::new(self.if_replaced, error.summary());
         self.open.unless_switched(match &self.reply {
             Some(pending) => pending.unless_replaced(reply).await.map_err(replaced)?,
             None => reply.await,
