@@ -114,8 +114,8 @@ const CROWDS: &[(&str, &str)] = &[
 ];
 
 /// The beginnings of the names of bare requests, and of locks that are built into a store. They
-/// show the least that a lock can cost, and are no libraries.
-const FLOORS: [&str; 6] = [
+/// are not libraries.
+const BASELINES: [&str; 6] = [
     "raw ",
     "two durable updates",
     "advisory lock",
@@ -164,9 +164,10 @@ impl Headline {
     }
 }
 
-/// The table of all headlines: fencelock beside the best other library, and the floors.
+/// The table of all headlines: fencelock beside the best other library, and the baselines.
 pub(crate) fn table(outcomes: &Outcomes) -> String {
-    let mut text = "| | fencelock | Best other library | Floors |\n|---|---:|---|---|\n".to_owned();
+    let mut text =
+        "| | fencelock | Best other library | Baselines |\n|---|---:|---|---|\n".to_owned();
     for headline in HEADLINES {
         text += &format!("| **{}** ({}) | | | |\n", headline.title, headline.axis());
         let sign = if headline.is_more_better { 1.0 } else { -1.0 };
@@ -174,8 +175,9 @@ pub(crate) fn table(outcomes: &Outcomes) -> String {
             let Some(((_, ours), others)) = bars.split_first() else {
                 continue;
             };
-            let is_floor = |bar: &&(&str, f64)| FLOORS.iter().any(|it| bar.0.starts_with(it));
-            let (floors, libraries) = others.iter().partition::<Vec<&(&str, f64)>, _>(is_floor);
+            let is_baseline = |bar: &&(&str, f64)| BASELINES.iter().any(|it| bar.0.starts_with(it));
+            let (baselines, libraries) =
+                others.iter().partition::<Vec<&(&str, f64)>, _>(is_baseline);
             let best = libraries
                 .into_iter()
                 .max_by(|one, other| (sign * one.1).total_cmp(&(sign * other.1)));
@@ -184,7 +186,7 @@ pub(crate) fn table(outcomes: &Outcomes) -> String {
                 "| {heading} | {} | {} | {} |\n",
                 number(*ours),
                 best.map(cell).unwrap_or_default(),
-                Vec::from_iter(floors.into_iter().map(cell)).join("; ")
+                Vec::from_iter(baselines.into_iter().map(cell)).join("; ")
             );
         }
     }
