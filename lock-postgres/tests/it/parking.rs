@@ -24,7 +24,7 @@ const PARKED: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' 
 /// With a token ahead of the clock, each turn counts as short, also on a slow machine.
 const SHORTEN_TURNS: &str = "UPDATE fencelock SET token = 9e15";
 
-/// A holder, and a waiter whose attempt stays parked until the test rings the bell.
+/// A holder and a waiter. The waiter's attempt stays parked until the test rings the bell.
 struct Parked {
     server: PostgresServer,
     backend: PostgresBackend,
@@ -60,6 +60,10 @@ impl Parked {
             },
         )
         .await;
+        // A parked waiter sends no attempt, so its place would end on a slow machine.
+        server.sql(
+            r#"UPDATE fencelock SET waiters = jsonb_set(waiters, '{0,ends}', '"3000-01-01"')"#,
+        );
         Self {
             server,
             backend,
