@@ -82,9 +82,9 @@ pub(crate) struct Run {
     #[arg(long, requires = "period")]
     pub(crate) any_result: bool,
 
-    /// The exit code if the lock is busy. Use 0 for cron, which prints nothing then
+    /// The exit code if the lock is busy. Use 0 for cron, so that a skipped run is silent
     ///
-    /// With 0, warnings about the store need --verbose too.
+    /// With 0, warnings about the store need --verbose too. A blocked job is still reported.
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::BUSY)]
     pub(crate) busy_code: u8,
 
