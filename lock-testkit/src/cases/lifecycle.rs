@@ -202,13 +202,7 @@ pub async fn a_dropped_call_leaves_the_store_usable<F: Fixture>(fixture: F) {
     // A dropped attempt may be applied after the release. Then its ttl ends it.
     let free_again = async |_: usize| {
         eventually("the key is usable again", async || {
-            if let Err(error) = a.release(&key, &me).await {
-                // On a slow server, the dropped calls make the kit replace their connection. That
-                // ends the request in flight, and the new connection must answer.
-                let was_replaced = error.to_string().contains("silent connection was replaced");
-                assert!(was_replaced, "a release is answered: {error:?}");
-                release(&a, &key, &me).await;
-            }
+            release(&a, &key, &me).await;
             let next = owner();
             let is_granted = matches!(attempt(&b, &key, &next, HOLD).await, Attempt::Granted(_));
             release(&b, &key, &next).await;
