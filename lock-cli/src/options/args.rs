@@ -1,7 +1,6 @@
 //! The command line: arguments, their defaults and their descriptions. `run_args.rs` has those of
 //! `run` and `lead`, and `help.rs` has longer texts.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -233,7 +232,7 @@ pub(crate) struct Enforce {
 #[derive(Debug, Args)]
 pub(crate) struct Start {
     #[arg(required = true, last = true)]
-    pub(crate) command: Vec<OsString>,
+    pub(crate) command: Vec<std::ffi::OsString>,
 }
 
 #[cfg(test)]
