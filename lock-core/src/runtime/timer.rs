@@ -21,7 +21,7 @@ use crate::runtime::clock::{Moment, Reading};
 thread_local! {
     static IS_LAST_POLL: Cell<bool> = const { Cell::new(false) };
     static REQUEST_LIMIT: Cell<Option<Duration>> = const { Cell::new(None) };
-    static RENEWAL_TIMEOUT: Cell<Option<Duration>> = const { Cell::new(None) };
+    static CALLER: Cell<Caller> = const { Cell::new(Caller::UNKNOWN) };
 }
 
 /// Whether the current runtime has a time driver.
@@ -139,20 +139,35 @@ pub(crate) fn request_limit() -> Option<Duration> {
     REQUEST_LIMIT.get()
 }
 
-/// Runs a `call` for a lock. The kit paces its logins by `timeout`, that of the lock's renewals.
-pub(crate) fn with_renewal_timeout<F: Future + Unpin>(
-    timeout: Option<Duration>,
-    mut call: F,
-) -> impl Future<Output = F::Output> + Unpin {
-    poll_fn(move |context| {
-        let _restore = Restore::set(&RENEWAL_TIMEOUT, timeout);
-        Pin::new(&mut call).poll(context)
-    })
+/// What the kit needs to know about the caller of a backend.
+#[derive(Clone, Copy)]
+pub(crate) struct Caller {
+    /// The timeout of its lock's renewals, by which the kit paces its logins.
+    pub(crate) renewal_timeout: Option<Duration>,
+    /// Whether the caller retries, and would rather use a new connection than wait on a silent one.
+    pub(crate) fails_fast: bool,
 }
 
-/// The timeout of the [`with_renewal_timeout`] that polls the current future.
-pub(crate) fn renewal_timeout() -> Option<Duration> {
-    RENEWAL_TIMEOUT.get()
+impl Caller {
+    pub(crate) const UNKNOWN: Self = Self {
+        renewal_timeout: None,
+        fails_fast: false,
+    };
+
+    /// The caller that [runs](Self::run) the current future.
+    pub(crate) fn current() -> Self {
+        CALLER.get()
+    }
+
+    pub(crate) fn run<F: Future + Unpin>(
+        self,
+        mut call: F,
+    ) -> impl Future<Output = F::Output> + Unpin {
+        poll_fn(move |context| {
+            let _restore = Restore::set(&CALLER, self);
+            Pin::new(&mut call).poll(context)
+        })
+    }
 }
 
 /// Gives a variable of the thread its former value, also if the backend panics.

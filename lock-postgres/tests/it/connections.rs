@@ -1,7 +1,7 @@
 //! How many connections a backend needs.
 
 use futures_util::future::join_all;
-use lock_core::{ForceRelease as _, LockBackend as _, Locks};
+use lock_core::{ForceRelease as _, LockBackend as _, Locks, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -130,4 +130,22 @@ async fn pool(mut client: TcpStream, port: u16) -> Option<()> {
             }
         }
     }
+}
+
+/// A login takes longer than the release waits for it, and less than the release itself.
+#[tokio::test]
+async fn a_release_outlasts_the_replacement_of_its_slow_connection() {
+    let (server, _) = server_and_client().await;
+    let proxy = TcpProxy::start(server.port());
+    let url = format!("postgres://postgres@{}/postgres", proxy.address());
+    let (backend, k, me) = (client_of(&url).await, key("k"), owner());
+    take(&backend, &k, &me).await;
+    server.sql(
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+             AS 'BEGIN PERFORM pg_sleep(1.5); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER UPDATE OR DELETE ON fencelock EXECUTE FUNCTION slow()",
+    );
+    proxy.set_handshake_time(SECOND);
+    let _ = timeout(SECOND / 3, backend.release(&key("other"), &me)).await;
+    assert_eq!(backend.release(&k, &me).await.unwrap(), Ownership::Held);
 }

@@ -360,7 +360,7 @@ impl<'a, C: Client> PendingReply<'a, C> {
         }
     }
 
-    /// Waits for `reply`, unless the connection is silent and gets its successor first.
+    /// Waits for `reply`, unless the kit ends the request because its connection was replaced.
     async fn wait<T>(
         &self,
         reply: impl Future<Output = Result<T, Failure>> + Unpin,

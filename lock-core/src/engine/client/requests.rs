@@ -28,7 +28,7 @@ use crate::policy::Timeouts;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::runtime::task::AbortOnDrop;
-use crate::runtime::timer;
+use crate::runtime::timer::{self, Caller};
 use crate::types::error::{BackendError, BackendErrorKind};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
@@ -38,7 +38,7 @@ use crate::types::owner::Owner;
 pub(crate) struct Budget {
     since: Moment,
     timeout: Duration,
-    renewal_timeout: Option<Duration>,
+    caller: Caller,
     slot: Option<Slot>,
 }
 
@@ -53,14 +53,20 @@ impl Budget {
         Self {
             since,
             timeout,
-            renewal_timeout: None,
+            caller: Caller::UNKNOWN,
             slot: None,
         }
     }
 
     /// A login for this request is paced as one for the renewals of its lock.
     pub(crate) const fn for_lock(mut self, timeouts: Timeouts) -> Self {
-        self.renewal_timeout = Some(timeouts.renewal);
+        self.caller.renewal_timeout = Some(timeouts.renewal);
+        self
+    }
+
+    /// The request may fail as soon as its silent connection is replaced, as each renewal does.
+    pub(crate) const fn failing_fast(mut self) -> Self {
+        self.caller.fails_fast = true;
         self
     }
 
@@ -98,12 +104,12 @@ impl StoreClient {
         mut budget: Budget,
     ) -> Vec<Outcome<Ownership>> {
         let timeout = budget.timeout;
-        budget.renewal_timeout.get_or_insert(timeout);
+        budget.caller.renewal_timeout.get_or_insert(timeout);
         for request in &mut requests {
             request.patience = Some(timeout);
         }
         let call = self.backend.renew(&requests).map(Ok);
-        let mut answers = match self.send("renew", call, budget).await {
+        let mut answers = match self.send("renew", call, budget.failing_fast()).await {
             Outcome::Answered(answers) => answers.into_iter(),
             _ => Vec::new().into_iter(),
         };
@@ -271,11 +277,11 @@ impl StoreClient {
         Budget {
             since,
             timeout,
-            renewal_timeout,
+            caller,
             slot,
         }: Budget,
     ) -> impl Future<Output = Outcome<T>> {
-        let call = timer::with_renewal_timeout(renewal_timeout, call);
+        let call = caller.run(call);
         timer::request_timeout(Some(since), timeout, call).map(move |result| {
             let latency = since.elapsed();
             self.slowness.record(latency);

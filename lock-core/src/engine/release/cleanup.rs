@@ -311,7 +311,10 @@ impl<T> BackgroundRelease<T> {
             return Ending::Gone;
         }
         let timeout = self.store.adaptive_timeout(self.timeouts);
-        let budget = Budget::of(timeout).for_lock(self.timeouts).in_slot(slot);
+        let budget = Budget::of(timeout)
+            .for_lock(self.timeouts)
+            .in_slot(slot)
+            .failing_fast();
         let release = pin!(self.store.release(&self.key, &self.owner, budget));
         let outcome = permit.run(timeout, release).await;
         self.took = start.elapsed();

@@ -7,6 +7,7 @@
 mod clients;
 mod families;
 mod named;
+mod replacement;
 mod schedule;
 mod store;
 mod world;

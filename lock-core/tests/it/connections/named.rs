@@ -13,7 +13,7 @@ const START: f64 = 40.0;
 const SILENCE: (Fault, f64, f64) = (Silence, START, 0.0);
 const HUNG_LOGIN: (Fault, f64, f64) = (NextLoginsHang(1), START, 0.0);
 
-fn library(ttl: f64, held: usize, faults: &[(Fault, f64, f64)]) -> Schedule {
+pub(super) fn library(ttl: f64, held: usize, faults: &[(Fault, f64, f64)]) -> Schedule {
     Schedule {
         seed: 0,
         shape: Shape::Postgres,

@@ -12,7 +12,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::lock;
-use crate::runtime::timer;
+use crate::runtime::timer::Caller;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
 
@@ -54,6 +54,8 @@ struct OpenBatches<G, R, A> {
 struct Batch<R, A> {
     /// Tells it from the next batch of its group.
     number: usize,
+    /// The first caller. It fails fast if any caller does, so that no renewal waits in vain.
+    sender: Caller,
     requests: Vec<R>,
     callers: Vec<oneshot::Sender<Result<A, BackendError>>>,
 }
@@ -142,9 +144,11 @@ where
             let mut by_group = lock(&open.by_group);
             let batch = by_group.entry(group).or_insert_with(|| Batch {
                 number: self.opened.fetch_add(1, Ordering::Relaxed),
+                sender: Caller::current(),
                 requests: Vec::with_capacity(self.max_size),
                 callers: Vec::with_capacity(self.max_size),
             });
+            batch.sender.fails_fast |= Caller::current().fails_fast;
             batch.requests.push(request);
             batch.callers.push(caller);
             let count = batch.callers.len();
@@ -153,10 +157,8 @@ where
             (new, is_full.then(|| by_group.remove(&group)).flatten())
         };
         let sender = || {
-            let (store, timeout) = (store.clone(), timer::renewal_timeout());
-            move |requests| {
-                timer::with_renewal_timeout(timeout, Box::pin(send(store, group, requests)))
-            }
+            let store = store.clone();
+            move |requests| send(store, group, requests)
         };
         if let Some(full) = full {
             // The store works on it while other tasks are still joining the next one.
@@ -227,7 +229,7 @@ impl<R, A> Batch<R, A> {
         if requests.is_empty() {
             return;
         }
-        let mut answers = pin!(send(requests));
+        let mut answers = pin!(self.sender.run(Box::pin(send(requests))));
         let answers = poll_fn(|context| match answers.as_mut().poll(context) {
             Poll::Pending => {
                 let mut all = callers.iter_mut();

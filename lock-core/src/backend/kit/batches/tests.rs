@@ -55,6 +55,21 @@ async fn a_request_without_a_caller_is_not_sent_and_holds_up_no_other_batch() {
     assert_eq!(*lock(&sent), [vec![1], vec![2]]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_batch_fails_fast_only_if_one_of_its_callers_does() {
+    let batches = Batches::new(9);
+    let send = |(), (), _| async { vec![Ok(Caller::current().fails_fast)] };
+    for fails_fast in [true, false] {
+        let join = || batches.join((), (), &(), send);
+        let caller = Caller {
+            fails_fast,
+            ..Caller::UNKNOWN
+        };
+        let [first, _second, _third] = [join(), caller.run(pin!(async { join() })).await, join()];
+        assert_eq!(first.unwrap().await.unwrap(), fails_fast);
+    }
+}
+
 #[test]
 fn a_request_is_alone_until_another_one_is_pending() {
     let batches = Batches::<char, u8, u8>::new(3);

@@ -11,7 +11,8 @@
 //!    unknown error or a refused permission, at a limited rate. The next request starts a login.
 //! 2. Another login starts beside a slow one at the [`pace`](Health::pace).
 //! 3. Requests wait for the successor for a short [`grace`](Health::grace), and then use the
-//!    suspect connection. If that has gone silent, they fail as soon as the successor opens.
+//!    suspect connection. If that has gone silent, renewals and background releases fail as soon as
+//!    the successor opens, and are retried. Other requests wait for their replies.
 //! 4. A reply ends the suspicion and the hedging. It does not cure a refused permission.
 //! 5. A connection is closed after a long silence and a failed login, because it may occupy the
 //!    last slot of the server.

@@ -17,7 +17,7 @@ use super::hedging::{hedge_while, minding};
 use super::{Congestion, current_runtime, lock};
 use crate::runtime::clock::Moment;
 use crate::runtime::threads::SharedRuntime;
-use crate::runtime::timer;
+use crate::runtime::timer::{self, Caller};
 use crate::types::error::BackendError;
 
 mod health;
@@ -238,7 +238,8 @@ impl<C: Connect> Reconnecting<C> {
             None => current_runtime()?,
         };
         let hedge_after = self.0.connector.hedge_after();
-        let timeout = timer::renewal_timeout()
+        let timeout = Caller::current()
+            .renewal_timeout
             .unwrap_or_else(|| hedge_after.unwrap_or(Duration::MAX).saturating_mul(2));
         let mut state = lock(&self.0.state);
         let (pace, grace) = (state.health.pace(timeout), state.health.grace(timeout));

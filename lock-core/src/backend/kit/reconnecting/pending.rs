@@ -9,6 +9,7 @@ use futures_util::future::{Either, select};
 use super::{Connect, Open, Reconnecting, State};
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::lock;
+use crate::runtime::timer::Caller;
 use crate::types::error::BackendError;
 
 /// A request that has no reply yet: see [`Reconnecting::pending_reply`].
@@ -21,11 +22,14 @@ pub struct PendingReply<'a, C: Connect> {
 
 impl<C: Connect> PendingReply<'_, C> {
     /// Waits for `reply`. Without this, a renewal on a dead connection waits for its whole timeout,
-    /// although a new connection is open.
+    /// although a new connection is open. Poll it in the call of the backend, or in a batch of
+    /// [`Batches`](crate::backend::kit::Batches): a task of your own hides the kind of the call.
     ///
     /// # Errors
     ///
-    /// An unknown outcome if the connection has gone silent, and is replaced before the reply.
+    /// An unknown outcome if the connection has gone silent, and is replaced before the reply. That
+    /// concerns only renewals and releases in the background, which lock-core retries. Other calls
+    /// go on waiting, because the connection may only be slow.
     ///
     /// # Cancel safety
     ///
@@ -34,7 +38,7 @@ impl<C: Connect> PendingReply<'_, C> {
         let slot = &self.reconnecting.0;
         // First, so that no notification is missed.
         let replaced = slot.replaced.notified();
-        if !lock(&slot.state).health.has_gone_silent() {
+        if !Caller::current().fails_fast || !lock(&slot.state).health.has_gone_silent() {
             return Ok(reply.await);
         }
         match select(pin!(reply), pin!(replaced)).await {

@@ -65,7 +65,11 @@ async fn renew(connection: &Reconnecting<BusyServer>) -> bool {
         connection.connector().send().await;
         pending.finish();
     };
-    let renewal = timer::with_renewal_timeout(Some(RENEWAL_TIMEOUT), Box::pin(renewal));
+    let renewer = Caller {
+        renewal_timeout: Some(RENEWAL_TIMEOUT),
+        ..RENEWER
+    };
+    let renewal = renewer.run(Box::pin(renewal));
     timeout(RENEWAL_TIMEOUT, renewal).await.is_ok()
 }
 

@@ -11,6 +11,10 @@ use crate::types::error::BackendErrorKind;
 
 const SECOND: Duration = Duration::from_secs(1);
 const OPENING: Duration = Duration::from_millis(100);
+const RENEWER: Caller = Caller {
+    fails_fast: true,
+    ..Caller::UNKNOWN
+};
 
 /// Its connections are numbered from 1.
 #[derive(Default)]
@@ -162,7 +166,8 @@ async fn a_silent_connection_is_used_until_it_is_replaced() {
     assert_eq!(give_up(&connection, 60 * SECOND).await, 1);
     let pending = connection.pending_reply(&open, Moment::now());
     connection.connector().hangs.store(false, Ordering::SeqCst);
-    let reply = pending.unless_replaced(sleep(4 * SECOND)).await;
+    let reply = pin!(pending.unless_replaced(sleep(4 * SECOND)));
+    let reply = RENEWER.run(reply).await;
     assert!(reply.unwrap_err().may_have_been_applied());
     assert_ne!(number(&connection).await, 1);
 }
@@ -174,7 +179,8 @@ async fn a_request_outlasts_the_replacement_of_a_connection_that_has_never_answe
     let open = connection.get().await.unwrap();
     connection.connector().hangs.store(false, Ordering::SeqCst);
     let pending = connection.pending_reply(&open, Moment::now());
-    pending.unless_replaced(sleep(4 * SECOND)).await.unwrap();
+    let reply = pin!(pending.unless_replaced(sleep(4 * SECOND)));
+    RENEWER.run(reply).await.unwrap();
     assert_ne!(number(&connection).await, 1);
 }
 
