@@ -6,7 +6,9 @@
 //! ```
 //!
 //! A transaction cannot look into a value, but it can check how a value begins. So the limit of
-//! holders and the owner come first. A waiter has this value:
+//! holders and the owner come first. The limit counts this holder too. [`Value`] explains the other
+//! fields: `first=0` stands for 64 times the revision of this write, and `queued=true` may follow.
+//! A waiter has this value:
 //!
 //! ```text
 //! fencelock waiter=9151314442816847872 limit=1 barrier=false

@@ -10,6 +10,10 @@
 //! The first waiter also watches the row, because other holders have no bell, and a lock can end
 //! without a release. The server ends a session that has the turn and is silent, so a frozen
 //! process is skipped.
+//!
+//! The names are a stored format. The turn is `fence:t:` and the SHA-224 of
+//! `<database>/<table>/<key>`. The bell is `fence:b:` and the SHA-224 of the turn's name and the
+//! holder's last fencing token. A holder keeps it for up to 30 s.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,34 @@
-//! The text of a file: format 1. `guide.md` describes it, and `vectors/` has examples.
+//! The text of a file: format 1. `vectors/` has examples.
+//!
+//! A lock's file is read and written under an exclusive `flock`. If the file was deleted while the
+//! client waited for the `flock`, the client opens it again.
+//!
+//! ```text
+//! fencelock 1 CLOCK_ID CLOCK WALL LATEST_END LAST_TOKEN BODY_LENGTH BODY_CHECKSUM CHECKSUM
+//! key FIRST_TOKEN KEY
+//! holder END AT_MOST GRANTED OWNER
+//! waiter END AT_MOST PLACE
+//! watcher 0 PLACE
+//! ```
+//!
+//! | Field | Content |
+//! |---|---|
+//! | numbers | 16 hex digits in the first line, and decimal in the body. Times are in nanoseconds |
+//! | texts | spaces, `%`, control characters and bytes outside ASCII are written `%XX` |
+//! | `CLOCK_ID` | the checksum of the boot's id, or 0 if `CLOCK` is the wall clock |
+//! | `CLOCK`, `WALL` | the clock of the boot at this write, and the time since 1970 |
+//! | `END`, `LATEST_END` | the end of this line, and of the last entry, on that clock |
+//! | `FIRST_TOKEN`, `LAST_TOKEN` | the fencing tokens of the newest grant, or 0 |
+//! | checksums | FNV-1a with 64 bits: of the body, and of the first line up to `CHECKSUM` |
+//! | `AT_MOST` | the greatest number of holders that this one allows, itself included |
+//! | `GRANTED` | the time of the grant since 1970. It is only for people |
+//! | `PLACE` | `TIME.CLIENT.NUMBER` in hex. Waiters are served in the order of these texts. A wake-up is a line with this text in the client's pipe. A watcher is woken by each release |
+//!
+//! Bytes after the body are ignored. A file of spaces or zeros is empty.
+//!
+//! Format 1 allows further fields at the end of a `holder` line, and lines `KIND END ..` of other
+//! kinds. A client that writes the file keeps the fields that it does not know. It also keeps a
+//! line of an unknown kind until the line's `END`, and does not delete the file before that time.
 
 mod header;
 #[cfg(test)]

@@ -1,4 +1,12 @@
-//! The lock operations and their wire format.
+//! The lock operations and their wire format. `guide.md` lists the keys.
+//!
+//! The entry of an exclusive lock is taken like `SET key owner NX PX ttl`, released by
+//! compare-and-delete, and renewed by compare-and-`PEXPIRE`. Claims, notes and the history of a job
+//! are stored like such locks, and the candidates of an election like a shared one.
+//!
+//! A shared lock is a sorted set, which expires with its last entry. Its members are each owner
+//! with the end of its entry in milliseconds, `#` and the owner with its limit, and `#fencelock`
+//! with 0. `lua/queue.lua` describes the queue. A client's channel ends with 16 random hex digits.
 
 pub(crate) mod arguments;
 pub(crate) mod backend;
