@@ -84,7 +84,7 @@ pub(crate) const CLOCK_ID: usize = 0;
 pub(crate) const WALL: usize = 2;
 pub(crate) const LAST_TOKEN: usize = 4;
 
-/// Changes the numbers in the first line of a file, as the guide describes them.
+/// Changes the numbers in the first line of a file, as `src/format` describes them.
 pub(crate) fn change_header(path: &Path, change: impl FnOnce(&mut [u64])) {
     let file = File::open(path).unwrap();
     file.lock().unwrap();
