@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::runtime::timer;
+use crate::runtime::timer::{self, Caller};
 
 /// A background task is dropped after this time.
 pub(super) const TASK_LIMIT: Duration = Duration::from_secs(5);
@@ -37,8 +37,14 @@ impl Background {
             && let Ok(runtime) = Handle::try_current()
         {
             let counted = self.0.subscribe();
+            // No caller waits for the reply any more, and only a release that fails is repeated.
+            let caller = Caller {
+                fails_fast: true,
+                ..Caller::current()
+            };
             runtime.spawn(async move {
-                if timer::timeout(TASK_LIMIT, pin!(task)).await.is_none() {
+                let task = pin!(task);
+                if timer::timeout(TASK_LIMIT, caller.run(task)).await.is_none() {
                     on_timeout();
                 }
                 drop(counted);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::{LockBackend, LockGuard, Locks, Released};
+use lock_core::{LockBackend, LockGuard, Locks, Quorum, Released};
 use tokio::time::timeout;
 
 use super::clients::in_virtual_time;
@@ -58,4 +58,33 @@ fn a_background_release_leaves_the_dead_connection_before_its_timeout() {
         world.until(world.now() + 3.0).await;
         assert_eq!(world.end_of(&key), None);
     });
+}
+
+/// The majority has answered, so only the quorum itself can repeat this release.
+#[test]
+fn a_release_leaves_the_dead_connection_of_one_member_of_a_quorum() {
+    // The second call finds the time over for which requests wait for the new connection.
+    for dropped_calls in [1, 2] {
+        in_virtual_time(0, async {
+            let faults = [Silence, SlowLogins(1.5)].map(|it| (it, 1.0, NEVER));
+            let world = World::new(&library(30.0, 1, &faults));
+            let store = Store::connect(&world, Design::Current).await;
+            let mut members: Vec<Arc<dyn LockBackend>> = vec![Arc::new(store.clone())];
+            for _ in 0..2 {
+                let healthy = World::new(&library(30.0, 1, &[]));
+                members.push(Arc::new(Store::connect(&healthy, Design::Current).await));
+            }
+            let locks = Locks::new(Quorum::new(members).unwrap());
+            let guard = locks.lock("held").acquire().await.unwrap();
+            let key = guard.key().clone();
+            world.until(1.0).await;
+            for _ in 0..dropped_calls {
+                timeout(secs(0.6), store.renew(&[])).await.unwrap_err();
+            }
+            assert!(world.end_of(&key).is_some());
+            assert_eq!(guard.release().await.unwrap(), Released::Released);
+            world.until(world.now() + 3.0).await;
+            assert_eq!(world.end_of(&key), None, "{dropped_calls} dropped calls");
+        });
+    }
 }

@@ -38,11 +38,13 @@ impl<C: Connect> PendingReply<'_, C> {
         let slot = &self.reconnecting.0;
         // First, so that no notification is missed.
         let replaced = slot.replaced.notified();
-        if !Caller::current().fails_fast || !lock(&slot.state).health.has_gone_silent() {
+        if !lock(&slot.state).health.has_gone_silent() {
             return Ok(reply.await);
         }
         match select(pin!(reply), pin!(replaced)).await {
             Either::Left((reply, _)) => Ok(reply),
+            // Read only now, because a quorum moves a slow request to the background.
+            Either::Right(((), reply)) if !Caller::current().fails_fast => Ok(reply.await),
             Either::Right(_) => Err(BackendError::unknown(
                 "no answer before the silent connection was replaced",
             )),
