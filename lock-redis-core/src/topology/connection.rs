@@ -196,7 +196,8 @@ impl<C: Client> ManagedConnection<C> {
         };
         let mut pending = PendingReply::new(self, open, None);
         if is_release(command) {
-            // It is then repeated at once, with its script, which an exiting process needs.
+            // A background release is then repeated at once and with its script, which a process
+            // that exits needs.
             pending.if_replaced = FailureKind::Disconnected;
         }
         let after_pause = pending.after_pause;

@@ -86,3 +86,23 @@ async fn a_release_outlasts_the_replacement_of_its_slow_connection() {
     let _ = timeout(SECOND, backend.inspect(&k)).await;
     assert_eq!(backend.release(&k, &me).await.unwrap(), Ownership::Held);
 }
+
+/// The library would repeat the release only after a pause, and a process that exits has no time.
+#[tokio::test]
+async fn a_background_release_is_repeated_with_its_script_when_its_connection_is_replaced() {
+    let (server, proxy, backend) = server_behind_proxy().await;
+    let locks = Locks::new(backend.clone()).with_options(lasting());
+    let guard = locks.lock("k").acquire().await.unwrap();
+    let login = Gate::new();
+    let _ = (proxy.on(Match::command(["HELLO"]))).action(Action::hold_request(&login));
+    let _ = (proxy.on(Match::inspect()).nth(1)).action(Action::stall_replies());
+    let first = (proxy.on(Match::release()).nth(1)).action(Action::blackhole());
+    let by_digest = proxy.on(Match::command(["EVALSHA"])).count();
+    assert!(timeout(SECOND, backend.inspect(&key("k"))).await.is_err());
+    drop(guard);
+    first.reach(1).await;
+    let sent_by_digest = by_digest.count();
+    login.open();
+    wait_until_released(&server, "k").await;
+    assert_eq!(by_digest.count(), sent_by_digest);
+}
