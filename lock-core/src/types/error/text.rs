@@ -47,8 +47,8 @@ impl fmt::Display for LockError {
             Self::Lost { key, reason } => write!(f, "lock {key} is lost: {reason}"),
             Self::Conflict { key, found } => write!(
                 f,
-                "lock {key}: the store has {found} at this key, which is not a lock; \
-                 choose another name, or delete the value"
+                "lock {key}: the store has {found} at this key, which this client cannot use as a \
+                 lock; choose another name, or delete the value unless it is another client's lock"
             ),
             Self::Unsupported { key, what } => {
                 write!(f, "lock {key}: this store does not support {what}")
