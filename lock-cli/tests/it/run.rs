@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 
 use crate::common::{
     SECOND, Stage, Tool, assert_refused_inside, code, eventually, is_alive, now, output,
@@ -310,6 +311,8 @@ fn a_command_that_has_joined_another_group_gets_signals() {
     let test = ["--exact", "run::command_in_another_group"];
     let mut command = stage.tool(["run", "--key", "k", "--"]);
     command.arg(this).args(test).env("FENCELOCK_TEST_GROUP", "");
+    // After `unshare --pid`, the group of the test is outside the namespace, and cannot be joined.
+    command.process_group(0);
     let tool = Tool::start(command);
     stage.read("pid");
     tool.signal(Signal::TERM);
