@@ -22,7 +22,9 @@
 //! | checksums | FNV-1a with 64 bits: of the body, and of the first line up to `CHECKSUM` |
 //! | `AT_MOST` | the greatest number of holders that this one allows, itself included |
 //! | `GRANTED` | the time of the grant since 1970. It is only for people |
-//! | `PLACE` | `TIME.CLIENT.NUMBER` in hex. Waiters are served in the order of these texts. A wake-up is a line with this text in the client's pipe. A watcher is woken by each release |
+//! | `PLACE` | `TIME.CLIENT.NUMBER` in hex. Waiters are served in the order of these texts. |
+//!
+//! A wake-up is a line with a `PLACE` in the client's pipe. Each release wakes all watchers.
 //!
 //! Bytes after the body are ignored. A file of spaces or zeros is empty.
 //!

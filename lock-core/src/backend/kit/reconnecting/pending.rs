@@ -28,8 +28,9 @@ impl<C: Connect> PendingReply<'_, C> {
     /// # Errors
     ///
     /// An unknown outcome if the connection has gone silent, and is replaced before the reply. That
-    /// concerns only renewals and releases in the background, which lock-core retries. Other calls
-    /// go on waiting, because the connection may only be slow.
+    /// concerns only renewals and background releases, which lock-core retries, and the requests
+    /// that a quorum no longer waits for. Other calls go on waiting, because the connection may
+    /// only be slow.
     ///
     /// # Cancel safety
     ///
