@@ -8,7 +8,6 @@ use super::Servers;
 use super::steps::*;
 use crate::cases::steps::{SECOND, scaled, with_all};
 use crate::held_locks::HeldLocks;
-use crate::stall::{fail_unless_stalled, measure_store};
 
 /// The time between two renewals of a lock, with the default settings.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -33,14 +32,14 @@ pub async fn many_locks_outlast_a_store_that_serves_one_write_at_a_time(servers:
     let held = HeldLocks::take(&Locks::new(client), count, INTERVAL / 2).await;
     network.each(|proxy| proxy.set_service_time(renewal_time / servers.0.writes_per_renewal()));
     let before = network.first().writes();
-    let (result, stall) = measure_store(&other, held.hold_for(scaled(45, 120) * SECOND)).await;
-    println!(
-        "the client has sent {} writes",
-        network.first().writes() - before
-    );
-    if let Err(losses) = result {
-        return fail_unless_stalled(stall, STALL_WITH_DEFAULT_TTL, losses);
-    }
-    network.each(|proxy| proxy.set_service_time(Duration::ZERO));
-    with_all(held.guards(), |guard| assert_entry_outlives(&other, guard)).await;
+    assert_in_time(&other, async {
+        let result = held.hold_for(scaled(45, 120) * SECOND).await;
+        let writes = network.first().writes() - before;
+        println!("the client has sent {writes} writes");
+        result?;
+        network.each(|proxy| proxy.set_service_time(Duration::ZERO));
+        with_all(held.guards(), |guard| assert_entry_outlives(&other, guard)).await;
+        Ok(())
+    })
+    .await;
 }

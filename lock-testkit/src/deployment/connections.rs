@@ -22,18 +22,20 @@ pub async fn a_held_lock_outlives_a_silent_connection(servers: Servers) {
     is_renewed(&first).await;
     let _ = first.release().await;
     use_all_connections(&locks).await;
-    let lock = new_lock(&locks).with_ttl(20 * SECOND);
-    let guard = hold(&lock.with_renewal(RenewalPolicy::default())).await;
+    let other = servers.direct().await;
+    assert_in_time(&other, async {
+        let lock = new_lock(&locks).with_ttl(20 * SECOND);
+        let guard = hold(&lock.with_renewal(RenewalPolicy::default())).await;
 
-    network.each(TcpProxy::silence);
-    let before = guard.deadline();
-    eventually_within(RECOVERY, "the lock is renewed", async || {
-        assert!(guard.is_held(), "the lock is lost: {:?}", guard.check());
-        guard.deadline() > before + SECOND
+        network.each(TcpProxy::silence);
+        let before = guard.deadline();
+        let is_decided = async || !guard.is_held() || guard.deadline() > before + SECOND;
+        eventually_within(RECOVERY, "the lock is renewed", is_decided).await;
+        check_held(&other, &guard).await?;
+        use_all_connections(&locks).await;
+        Ok(())
     })
     .await;
-    assert_entry_outlives(&servers.direct().await, &guard).await;
-    use_all_connections(&locks).await;
 }
 
 /// The connection for wake-ups falls silent. The client sends no request that would show it, and

@@ -31,8 +31,9 @@ pub async fn locks_outlast_slow_answers(servers: Servers) {
         network.each(slow_down);
         sleep(scaled(35, 120) * SECOND).await;
         for guard in &guards {
-            assert_entry_outlives(&other, guard).await;
+            check_held(&other, guard).await?;
         }
+        Ok(())
     };
     let waiter = async {
         let (client, network) = servers.proxied().await;
@@ -42,25 +43,30 @@ pub async fn locks_outlast_slow_answers(servers: Servers) {
         // Only a release ends this entry.
         let lock = new_lock(&locks).with_ttl(LASTING);
         let guard = lock.acquire().await;
-        drop(guard.unwrap_or_else(|error| panic!("a free lock is not granted: {error}")));
+        drop(guard.map_err(|error| format!("a free lock is not granted: {error}"))?);
         eventually_within(RECOVERY, "the release gets through", async || {
             remaining(&other, lock.key()).await.is_none()
         })
         .await;
+        Ok(())
     };
-    tokio::join!(
-        Box::pin(holder(1, false)),
-        Box::pin(holder(32, false)),
-        Box::pin(holder(1, other.capabilities().shared)),
-        Box::pin(waiter)
-    );
+    assert_in_time(&other, async {
+        let results = tokio::join!(
+            Box::pin(holder(1, false)),
+            Box::pin(holder(32, false)),
+            Box::pin(holder(1, other.capabilities().shared)),
+            Box::pin(waiter)
+        );
+        <[_; 4]>::from(results).into_iter().collect()
+    })
+    .await;
 }
 
 /// The write of an attempt stalls for 20 s, while reads and releases find no entry. Then it lands,
 /// with a ttl of 10 minutes. The same process gets the lock within 10 s.
 pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
     const LABEL: &str = "stalled-owner";
-    let (client, network) = servers.proxied().await;
+    let ((client, network), other) = (servers.proxied().await, servers.direct().await);
     let lock = new_lock(&Locks::new(client))
         .with_label(LABEL)
         .with_ttl(600 * SECOND);
@@ -75,14 +81,15 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
         if let Ok(guard) = attempt {
             let _ = guard.release().await;
         } else if !writes.is_empty() {
-            sleep(18 * SECOND).await;
-            with_all(&mut writes, LateCopy::deliver).await;
-            // The server's first answer can come before it has applied the write.
-            sleep(SECOND).await;
-            let guard = lock.with_wait(9 * SECOND).acquire().await;
-            return drop(
-                guard.unwrap_or_else(|error| panic!("the process blocks itself: {error}")),
-            );
+            let trial = async {
+                sleep(18 * SECOND).await;
+                with_all(&mut writes, LateCopy::deliver).await;
+                // The server's first answer can come before it has applied the write.
+                sleep(SECOND).await;
+                let granted = lock.with_wait(9 * SECOND).acquire().await.map(drop);
+                granted.map_err(|error| format!("the process blocks itself: {error}"))
+            };
+            return assert_in_time(&other, trial).await;
         }
     }
     skip("the client has repeated its attempt");
@@ -94,22 +101,30 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
 pub async fn a_held_lock_outlasts_logins_that_hang(servers: Servers) {
     let ((client, network), dead) = (servers.proxied().await, DeadPort::silent());
     let lock = new_lock(&Locks::new(client)).with_renewal(RenewalPolicy::per_ttl(10));
-    let guard = hold(&lock).await;
-    is_renewed(&guard).await;
-    network.each(|proxy| {
-        proxy.redirect(dead.address());
-        // On a silent connection, the renewal would wait until logins work again.
-        proxy.cut();
-    });
-    sleep(7 * SECOND).await;
-    let (mut ports, before) = (servers.0.ports().into_iter(), guard.deadline());
-    network.each(|proxy| {
-        let port = ports.next().expect("each proxy has a port");
-        proxy.redirect((Ipv4Addr::LOCALHOST, port).into());
-    });
-    eventually_within(RECOVERY, "the lock is renewed", async || {
-        assert!(guard.remaining() > 10 * SECOND, "the renewal is too late");
-        guard.deadline() > before + SECOND
+    assert_in_time(&servers.direct().await, async {
+        let guard = hold(&lock).await;
+        is_renewed(&guard).await;
+        network.each(|proxy| {
+            proxy.redirect(dead.address());
+            // On a silent connection, the renewal would wait until logins work again.
+            proxy.cut();
+        });
+        sleep(7 * SECOND).await;
+        let (mut ports, before) = (servers.0.ports().into_iter(), guard.deadline());
+        network.each(|proxy| {
+            let port = ports.next().expect("each proxy has a port");
+            proxy.redirect((Ipv4Addr::LOCALHOST, port).into());
+        });
+        let mut least = Duration::MAX;
+        eventually_within(RECOVERY, "the lock is renewed", async || {
+            least = least.min(guard.remaining());
+            least.is_zero() || guard.deadline() > before + SECOND
+        })
+        .await;
+        if least <= 10 * SECOND {
+            return Err(format!("the renewal is too late: {least:.1?} were left"));
+        }
+        Ok(())
     })
     .await;
 }

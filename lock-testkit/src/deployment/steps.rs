@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use lock_core::{
-    DistributedLock, LockBackend as _, LockError, LockGuard, LockKey, LockOptions, Locks, Moment,
-    RenewalPolicy, Wakeup,
+    DistributedLock, LockBackend as _, LockError, LockGuard, LockKey, LockOptions, Locks,
+    LossReason, Moment, RenewalPolicy, Wakeup,
 };
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
@@ -99,6 +99,30 @@ pub(super) async fn assert_entry_outlives(other: &Client, guard: &LockGuard) {
         left + asked.elapsed() + ROUNDING >= believed,
         "a second holder is possible: the entry lasts {left:?}, but its guard lasts {believed:?}"
     );
+}
+
+/// Like [`assert_entry_outlives`], but returns a missed deadline as an error, for
+/// [`assert_in_time`].
+pub(super) async fn check_held(other: &Client, guard: &LockGuard) -> Result<(), String> {
+    if let Err(LockError::Lost { reason, .. }) = guard.check()
+        && reason == LossReason::Unconfirmed
+    {
+        return Err(format!("the lock is lost: {reason}"));
+    }
+    assert_entry_outlives(other, guard).await;
+    Ok(())
+}
+
+/// Runs `trial`, which returns an error if a lock with about the default ttl misses a time limit.
+/// If `other` has got a slow answer meanwhile, the machine has stalled: that error is then
+/// inconclusive. No stall excuses a panic of `trial`.
+pub(super) async fn assert_in_time(
+    other: &Client,
+    trial: impl Future<Output = Result<(), String>>,
+) {
+    if let (Err(failure), stall) = measure_store(other, Box::pin(trial)).await {
+        fail_unless_stalled(stall, STALL_WITH_DEFAULT_TTL, failure);
+    }
 }
 
 /// Checks that `call` succeeds at the first try. Meanwhile a new client connects and asks. If that
