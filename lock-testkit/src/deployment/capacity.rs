@@ -6,6 +6,7 @@ use lock_core::{LockBackend as _, Locks};
 
 use super::Servers;
 use super::steps::*;
+use super::time_limits::assert_in_time;
 use crate::cases::steps::{SECOND, scaled, with_all};
 use crate::held_locks::HeldLocks;
 
@@ -32,7 +33,7 @@ pub async fn many_locks_outlast_a_store_that_serves_one_write_at_a_time(servers:
     let held = HeldLocks::take(&Locks::new(client), count, INTERVAL / 2).await;
     network.each(|proxy| proxy.set_service_time(renewal_time / servers.0.writes_per_renewal()));
     let before = network.first().writes();
-    assert_in_time(&other, async {
+    assert_in_time(&other, STALL_WITH_DEFAULT_TTL, async {
         let result = held.hold_for(scaled(45, 120) * SECOND).await;
         let writes = network.first().writes() - before;
         println!("the client has sent {writes} writes");

@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Servers;
 use super::steps::*;
+use super::time_limits::{assert_in_time, check_deadline};
 use crate::cases::steps::{SECOND, eventually_within, hold, owner};
 use crate::erased::Client;
 use crate::skip::not_applicable;
@@ -23,15 +24,16 @@ pub async fn a_held_lock_outlives_a_silent_connection(servers: Servers) {
     let _ = first.release().await;
     use_all_connections(&locks).await;
     let other = servers.direct().await;
-    assert_in_time(&other, async {
+    assert_in_time(&other, STALL_WITH_DEFAULT_TTL, async {
         let lock = new_lock(&locks).with_ttl(20 * SECOND);
         let guard = hold(&lock.with_renewal(RenewalPolicy::default())).await;
 
         network.each(TcpProxy::silence);
         let before = guard.deadline();
-        let is_decided = async || !guard.is_held() || guard.deadline() > before + SECOND;
-        eventually_within(RECOVERY, "the lock is renewed", is_decided).await;
-        check_held(&other, &guard).await?;
+        let is_lost_or_renewed = async || !guard.is_held() || guard.deadline() > before + SECOND;
+        eventually_within(RECOVERY, "the lock is renewed", is_lost_or_renewed).await;
+        check_deadline(&guard)?;
+        assert_entry_outlives(&other, &guard).await;
         use_all_connections(&locks).await;
         Ok(())
     })

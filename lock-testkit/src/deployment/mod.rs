@@ -84,6 +84,7 @@ mod servers;
 pub mod silence;
 pub mod slowness;
 mod steps;
+mod time_limits;
 pub mod users;
 
 pub use list::Case;

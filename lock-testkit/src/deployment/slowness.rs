@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::Servers;
 use super::steps::*;
+use super::time_limits::{assert_in_time, check_deadline, missed_limit};
 use crate::cases::steps::{SECOND, eventually_within, hold, scaled, with_all};
 use crate::skip::skip;
 use crate::tcp_proxy::{LateCopy, TcpProxy};
@@ -30,10 +31,15 @@ pub async fn locks_outlast_slow_answers(servers: Servers) {
         }
         network.each(slow_down);
         sleep(scaled(35, 120) * SECOND).await;
+        // A missed deadline must not hide a possible second holder of another lock.
+        let mut result = Ok(());
         for guard in &guards {
-            check_held(&other, guard).await?;
+            match check_deadline(guard) {
+                Ok(()) => assert_entry_outlives(&other, guard).await,
+                missed => result = missed,
+            }
         }
-        Ok(())
+        result
     };
     let waiter = async {
         let (client, network) = servers.proxied().await;
@@ -43,21 +49,21 @@ pub async fn locks_outlast_slow_answers(servers: Servers) {
         // Only a release ends this entry.
         let lock = new_lock(&locks).with_ttl(LASTING);
         let guard = lock.acquire().await;
-        drop(guard.map_err(|error| format!("a free lock is not granted: {error}"))?);
+        drop(guard.map_err(|error| missed_limit("a free lock is not granted", &error))?);
         eventually_within(RECOVERY, "the release gets through", async || {
             remaining(&other, lock.key()).await.is_none()
         })
         .await;
         Ok(())
     };
-    assert_in_time(&other, async {
-        let results = tokio::join!(
+    assert_in_time(&other, STALL_WITH_DEFAULT_TTL, async {
+        let (one, many, reader, waiter) = tokio::join!(
             Box::pin(holder(1, false)),
             Box::pin(holder(32, false)),
             Box::pin(holder(1, other.capabilities().shared)),
             Box::pin(waiter)
         );
-        <[_; 4]>::from(results).into_iter().collect()
+        one.and(many).and(reader).and(waiter)
     })
     .await;
 }
@@ -87,9 +93,9 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
                 // The server's first answer can come before it has applied the write.
                 sleep(SECOND).await;
                 let granted = lock.with_wait(9 * SECOND).acquire().await.map(drop);
-                granted.map_err(|error| format!("the process blocks itself: {error}"))
+                granted.map_err(|error| missed_limit("the process blocks itself", &error))
             };
-            return assert_in_time(&other, trial).await;
+            return assert_in_time(&other, STALL_WITH_DEFAULT_TTL, trial).await;
         }
     }
     skip("the client has repeated its attempt");
@@ -101,7 +107,7 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
 pub async fn a_held_lock_outlasts_logins_that_hang(servers: Servers) {
     let ((client, network), dead) = (servers.proxied().await, DeadPort::silent());
     let lock = new_lock(&Locks::new(client)).with_renewal(RenewalPolicy::per_ttl(10));
-    assert_in_time(&servers.direct().await, async {
+    assert_in_time(&servers.direct().await, STALL_WITH_DEFAULT_TTL, async {
         let guard = hold(&lock).await;
         is_renewed(&guard).await;
         network.each(|proxy| {
@@ -115,14 +121,15 @@ pub async fn a_held_lock_outlasts_logins_that_hang(servers: Servers) {
             let port = ports.next().expect("each proxy has a port");
             proxy.redirect((Ipv4Addr::LOCALHOST, port).into());
         });
-        let mut least = Duration::MAX;
+        let mut is_late = false;
         eventually_within(RECOVERY, "the lock is renewed", async || {
-            least = least.min(guard.remaining());
-            least.is_zero() || guard.deadline() > before + SECOND
+            is_late = guard.remaining() <= 10 * SECOND;
+            is_late || guard.deadline() > before + SECOND
         })
         .await;
-        if least <= 10 * SECOND {
-            return Err(format!("the renewal is too late: {least:.1?} were left"));
+        check_deadline(&guard)?;
+        if is_late {
+            return Err("the renewal is too late".to_owned());
         }
         Ok(())
     })

@@ -4,17 +4,18 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use lock_core::{
-    DistributedLock, LockBackend as _, LockError, LockGuard, LockKey, LockOptions, Locks,
-    LossReason, Moment, RenewalPolicy, Wakeup,
+    DistributedLock, LockBackend as _, LockError, LockGuard, LockKey, LockOptions, Locks, Moment,
+    RenewalPolicy, Wakeup,
 };
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 use super::Servers;
+use super::time_limits::assert_in_time;
 use crate::cases::steps::{SECOND, eventually_within, hold, owner, with_all};
 use crate::erased::Client;
 use crate::held_locks::HeldLocks;
-use crate::stall::{fail_unless_stalled, measure_store};
+use crate::stall::fail_unless_stalled;
 use crate::tcp_proxy::TcpProxy;
 
 /// How long a client may take to recover from a fault of its network or its server.
@@ -101,30 +102,6 @@ pub(super) async fn assert_entry_outlives(other: &Client, guard: &LockGuard) {
     );
 }
 
-/// Like [`assert_entry_outlives`], but returns a missed deadline as an error, for
-/// [`assert_in_time`].
-pub(super) async fn check_held(other: &Client, guard: &LockGuard) -> Result<(), String> {
-    if let Err(LockError::Lost { reason, .. }) = guard.check()
-        && reason == LossReason::Unconfirmed
-    {
-        return Err(format!("the lock is lost: {reason}"));
-    }
-    assert_entry_outlives(other, guard).await;
-    Ok(())
-}
-
-/// Runs `trial`, which returns an error if a lock with about the default ttl misses a time limit.
-/// If `other` has got a slow answer meanwhile, the machine has stalled: that error is then
-/// inconclusive. No stall excuses a panic of `trial`.
-pub(super) async fn assert_in_time(
-    other: &Client,
-    trial: impl Future<Output = Result<(), String>>,
-) {
-    if let (Err(failure), stall) = measure_store(other, Box::pin(trial)).await {
-        fail_unless_stalled(stall, STALL_WITH_DEFAULT_TTL, failure);
-    }
-}
-
 /// Checks that `call` succeeds at the first try. Meanwhile a new client connects and asks. If that
 /// is slow, the machine has stalled: a failure is then inconclusive.
 pub(super) async fn assert_works_at_once<T>(
@@ -168,12 +145,10 @@ impl Trial {
             // Its frequent renewals would find the fault for the other locks.
             let _ = first.release().await;
             network.each(fault);
-            held.hold_for(self.lasts).await
+            let result = held.hold_for(self.lasts).await;
+            result.map_err(|losses| format!("with a ttl of {:?}, {losses}", self.ttl))
         };
-        if let (Err(losses), stall) = measure_store(&other, Box::pin(trial)).await {
-            let failure = format!("with a ttl of {:?}, {losses}", self.ttl);
-            fail_unless_stalled(stall, self.tolerated_stall, failure);
-        }
+        assert_in_time(&other, self.tolerated_stall, trial).await;
     }
 }
 
