@@ -4,12 +4,16 @@
 //! gone. So each replaced connection can leave one behind. Cancelling it would commit a grant that
 //! no standby has. Instead, the client counts them, and keeps no new connection while there are
 //! too many.
+//!
+//! A count needs a session too. So that session is closed at once, and all connections share one
+//! pause between such logins. Otherwise their hedged logins would add up beside the stuck sessions.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lock_core::BackendError;
-use tokio::time::sleep;
+use lock_core::backend::kit::lock;
+use lock_core::{BackendError, Moment};
 
 use super::FURTHER;
 use crate::driver::Connection;
@@ -30,7 +34,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct AbandonedSessions {
     suspected: AtomicU64,
-    is_refusing: AtomicBool,
+    /// The result of the last count.
+    stuck: AtomicU64,
+    /// The start of the last login that had to count.
+    last_login: Mutex<Option<Moment>>,
 }
 
 impl AbandonedSessions {
@@ -40,7 +47,26 @@ impl AbandonedSessions {
 
     /// Whether the server had [`MAX_STUCK`] stuck sessions when they were last counted.
     pub(super) fn is_refusing(&self) -> bool {
-        self.is_refusing.load(Ordering::Relaxed)
+        self.stuck.load(Ordering::Relaxed) >= MAX_STUCK
+    }
+
+    /// Fails during the pause, if the last count has reached `limit`.
+    pub(super) fn begin_login(&self, limit: u64) -> Result<(), BackendError> {
+        if self.suspected.load(Ordering::Relaxed) < limit {
+            return Ok(());
+        }
+        let stuck = self.stuck.load(Ordering::Relaxed);
+        let mut last_login = lock(&self.last_login);
+        if stuck >= limit && last_login.is_some_and(|start| start.elapsed() < PAUSE) {
+            return Err(too_many(stuck));
+        }
+        *last_login = Some(Moment::now());
+        Ok(())
+    }
+
+    /// Ends the pause. The server may be down, and the last count must not hide that error.
+    pub(super) fn login_failed(&self) {
+        *lock(&self.last_login) = None;
     }
 
     /// Fails if `limit` sessions are stuck, so that the new `connection` must not be used. Usually
@@ -65,8 +91,7 @@ impl AbandonedSessions {
             Err(Failure::Refused(_)) => 0,
             rows => rows?.first().map_or(0, |row| row.unsigned(0)),
         };
-        self.is_refusing
-            .store(stuck >= MAX_STUCK, Ordering::Relaxed);
+        self.stuck.store(stuck, Ordering::Relaxed);
         if stuck < limit {
             // If another session was abandoned meanwhile, the next login counts again.
             let _ = self.suspected.compare_exchange(
@@ -77,11 +102,13 @@ impl AbandonedSessions {
             );
             return Ok(());
         }
-        sleep(PAUSE).await;
-        let why = format!(
-            "{stuck} sessions of this process are stuck on the server: \
-             check its synchronous standby, and for a lock on the table"
-        );
-        Err(BackendError::transient(why).into())
+        Err(too_many(stuck).into())
     }
+}
+
+fn too_many(stuck: u64) -> BackendError {
+    BackendError::transient(format!(
+        "{stuck} sessions of this process are stuck on the server: \
+         check its synchronous standby, and for a lock on the table"
+    ))
 }

@@ -152,13 +152,12 @@ impl Connect for Server {
     type Connection = Session;
 
     async fn connect(&self) -> Result<Session, BackendError> {
-        let session = self.open_for_requests().await?;
-        self.in_time(
-            self.shared
-                .abandoned
-                .admit(&*session.connection, self.max_stuck),
-        )
-        .await?;
+        let abandoned = &self.shared.abandoned;
+        abandoned.begin_login(self.max_stuck)?;
+        let session = self.open_for_requests().await;
+        let session = session.inspect_err(|_| abandoned.login_failed())?;
+        self.in_time(abandoned.admit(&*session.connection, self.max_stuck))
+            .await?;
         let accepts_prepare = &self.shared.accepts_prepare;
         if session.connection.as_direct().is_some() || accepts_prepare.get().is_some() {
             return Ok(session);

@@ -1,0 +1,176 @@
+//! How many sessions and logins a server in trouble gets, with a driver that only counts them.
+
+use std::fmt;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use async_trait::async_trait;
+use futures_util::FutureExt as _;
+use lock_testkit::eventually;
+
+use super::abandoned::{MAX_STUCK, MAX_STUCK_FOR_SPARE};
+use super::*;
+use crate::driver::{Connection, Direct, Driver, OnMessage, Row, Value};
+use crate::statement::{Layout, TABLES, TableName};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct State {
+    logins: AtomicU64,
+    sessions: AtomicU64,
+    most_sessions: AtomicU64,
+    /// The answer to a count of the stuck sessions.
+    stuck: AtomicU64,
+    is_down: AtomicBool,
+}
+
+struct FakeDriver(Arc<State>);
+
+/// It counts the stuck sessions, and answers no other query.
+struct FakeConnection(Arc<State>);
+
+impl fmt::Display for FakeDriver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the server")
+    }
+}
+
+#[async_trait]
+impl Driver for FakeDriver {
+    async fn open(&self, _: OnMessage) -> Result<Box<dyn Connection>, BackendError> {
+        let state = &self.0;
+        if state.is_down.load(Relaxed) {
+            return Err(BackendError::transient("connection refused"));
+        }
+        state.logins.fetch_add(1, Relaxed);
+        let others = state.sessions.fetch_add(1, Relaxed);
+        state.most_sessions.fetch_max(others + 1, Relaxed);
+        Ok(Box::new(FakeConnection(Arc::clone(state))))
+    }
+
+    /// The pace of hedged logins for a ttl of 3 s.
+    fn connect_timeout(&self) -> Duration {
+        SECOND / 2
+    }
+}
+
+#[async_trait]
+impl Connection for FakeConnection {
+    async fn query(&self, text: &str) -> Result<Vec<Row>, Failure> {
+        if !text.contains("pg_stat_activity") {
+            return pending().await;
+        }
+        sleep(SECOND / 100).await;
+        let stuck = self.0.stuck.load(Relaxed).try_into().unwrap();
+        Ok(vec![Row(vec![Value::Number(stuck)])])
+    }
+
+    async fn execute(&self, _: &str) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn is_closed(&self) -> bool {
+        self.0.is_down.load(Relaxed)
+    }
+
+    async fn closed(&self) {
+        pending().await
+    }
+
+    fn as_direct(&self) -> Option<&dyn Direct> {
+        None
+    }
+}
+
+impl Drop for FakeConnection {
+    fn drop(&mut self) {
+        self.0.sessions.fetch_sub(1, Relaxed);
+    }
+}
+
+/// A server on which the client has abandoned `count` sessions, which are all stuck.
+async fn server_with_stuck_sessions(count: u64) -> (Server, Arc<State>) {
+    let state = Arc::<State>::default();
+    let server = Server::new(FakeDriver(Arc::clone(&state)));
+    let text = TABLES.text(&TableName::default(), Layout::Migrated);
+    for _ in 0..count {
+        let session = server.open_for_requests().await.unwrap();
+        assert!(session.run(&text, &[]).now_or_never().is_none());
+    }
+    state.stuck.store(count, Relaxed);
+    state.logins.store(0, Relaxed);
+    (server, state)
+}
+
+async fn refusal(connection: &Reconnecting<Server>) -> String {
+    connection.get().await.err().unwrap().to_string()
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_connections_together_count_the_stuck_sessions_once_a_second() {
+    let (server, state) = server_with_stuck_sessions(MAX_STUCK_FOR_SPARE).await;
+    let slots = [server.for_further(), server.for_spare(), server].map(Reconnecting::new);
+    assert!(refusal(&slots[2]).await.contains("9 sessions"));
+    assert_eq!(state.most_sessions.load(Relaxed), 1);
+    let start = Moment::now();
+    while start.elapsed() < 10 * SECOND {
+        let refusals = futures_util::future::join_all(slots.iter().map(refusal)).await;
+        assert!(refusals.iter().all(|it| it.contains("9 sessions")));
+        assert_eq!(state.sessions.load(Relaxed), 0);
+        sleep(SECOND / 10).await;
+    }
+    assert_eq!(state.most_sessions.load(Relaxed), 1);
+    assert!((9..=11).contains(&state.logins.load(Relaxed)));
+    state.stuck.store(0, Relaxed);
+    sleep(SECOND).await;
+    for slot in slots {
+        assert!(slot.get().await.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_spare_connection_opens_during_the_pause_of_the_others() {
+    let (server, state) = server_with_stuck_sessions(MAX_STUCK_FOR_SPARE).await;
+    state.stuck.store(MAX_STUCK, Relaxed);
+    let [spare, first] = [server.for_spare(), server].map(Reconnecting::new);
+    assert!(refusal(&first).await.contains("4 sessions"));
+    assert!(spare.get().await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_restarts_is_not_blamed_for_its_former_sessions() {
+    let (server, state) = server_with_stuck_sessions(MAX_STUCK).await;
+    let first = Reconnecting::new(server);
+    assert!(refusal(&first).await.contains("4 sessions"));
+    state.is_down.store(true, Relaxed);
+    sleep(SECOND).await;
+    for _ in 0..3 {
+        assert!(refusal(&first).await.contains("connection refused"));
+    }
+    state.stuck.store(0, Relaxed);
+    state.is_down.store(false, Relaxed);
+    assert!(first.get().await.is_ok());
+}
+
+#[tokio::test]
+async fn the_spare_connection_is_closed_with_the_first_one() {
+    let (server, state) = server_with_stuck_sessions(0).await;
+    let all = Connections::new(server, SharedRuntime::get().unwrap());
+    all.ready().await.unwrap();
+    let route = Route::Renewal(60 * SECOND);
+    let spare = {
+        let unanswered = || all.run(route, |_| pending::<Result<(), Failure>>());
+        let queue = pin!(futures_util::future::join(unanswered(), unanswered()));
+        assert!(queue.now_or_never().is_none());
+        assert!(all.run(route, |_| async { Ok(()) }).await.is_ok());
+        assert_eq!(state.sessions.load(Relaxed), 2);
+        state.is_down.store(true, Relaxed);
+        Arc::downgrade(&all.spare())
+    };
+    // Otherwise it would stay open beside its successor, until it has been idle for long enough.
+    assert!(spare.upgrade().is_none());
+    eventually("it is closed", async || state.sessions.load(Relaxed) <= 1).await;
+}
