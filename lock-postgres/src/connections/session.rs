@@ -143,8 +143,11 @@ impl Server {
             Ok(Err(failure)) => BackendError::from(failure).to_string(),
             Err(_) => format!("no answer within {LOGIN_TIMEOUT:?}"),
         };
-        let text = format!("cannot connect to {self}: {why}");
-        Err(BackendError::transient(text))
+        Err(self.cannot_connect(why))
+    }
+
+    fn cannot_connect(&self, why: impl fmt::Display) -> BackendError {
+        BackendError::transient(format!("cannot connect to {self}: {why}"))
     }
 }
 
@@ -153,7 +156,9 @@ impl Connect for Server {
 
     async fn connect(&self) -> Result<Session, BackendError> {
         let abandoned = &self.shared.abandoned;
-        abandoned.begin_login(self.max_stuck)?;
+        abandoned
+            .begin_login(self.max_stuck)
+            .map_err(|why| self.cannot_connect(why))?;
         let session = self.open_for_requests().await;
         let session = session.inspect_err(|_| abandoned.login_failed())?;
         self.in_time(abandoned.admit(&*session.connection, self.max_stuck))

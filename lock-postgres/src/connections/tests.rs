@@ -113,12 +113,13 @@ async fn refusal(connection: &Reconnecting<Server>) -> String {
 async fn all_connections_together_count_the_stuck_sessions_once_a_second() {
     let (server, state) = server_with_stuck_sessions(MAX_STUCK_FOR_SPARE).await;
     let slots = [server.for_further(), server.for_spare(), server].map(Reconnecting::new);
-    assert!(refusal(&slots[2]).await.contains("9 sessions"));
+    let text = refusal(&slots[2]).await;
+    assert!(text.contains("cannot connect to the server: 9 sessions"));
     assert_eq!(state.most_sessions.load(Relaxed), 1);
     let start = Moment::now();
     while start.elapsed() < 10 * SECOND {
         let refusals = futures_util::future::join_all(slots.iter().map(refusal)).await;
-        assert!(refusals.iter().all(|it| it.contains("9 sessions")));
+        assert!(refusals.iter().all(|it| *it == text), "{refusals:?}");
         assert_eq!(state.sessions.load(Relaxed), 0);
         sleep(SECOND / 10).await;
     }
