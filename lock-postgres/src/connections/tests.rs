@@ -47,13 +47,15 @@ impl Driver for FakeDriver {
         }
         state.logins.fetch_add(1, Relaxed);
         let others = state.sessions.fetch_add(1, Relaxed);
-        state.most_sessions.fetch_max(others + 1, Relaxed);
+        state
+            .most_sessions
+            .fetch_max(others.saturating_add(1), Relaxed);
         Ok(Box::new(FakeConnection(Arc::clone(state))))
     }
 
     /// The pace of hedged logins for a ttl of 3 s.
     fn connect_timeout(&self) -> Duration {
-        SECOND / 2
+        Duration::from_millis(500)
     }
 }
 
@@ -63,7 +65,7 @@ impl Connection for FakeConnection {
         if !text.contains("pg_stat_activity") {
             return pending().await;
         }
-        sleep(SECOND / 100).await;
+        sleep(Duration::from_millis(10)).await;
         let stuck = self.0.stuck.load(Relaxed).try_into().unwrap();
         Ok(vec![Row(vec![Value::Number(stuck)])])
     }
