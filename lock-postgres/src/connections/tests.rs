@@ -1,13 +1,14 @@
 //! How many sessions and logins a server in trouble gets, with a driver that only counts them.
 
 use std::fmt;
-use std::future::pending;
+use std::future::{pending, ready};
 use std::pin::pin;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
+use futures_util::future::{join, join_all};
 use lock_testkit::eventually;
 
 use super::abandoned::{MAX_STUCK, MAX_STUCK_FOR_SPARE};
@@ -25,11 +26,13 @@ struct State {
     /// The answer to a count of the stuck sessions.
     stuck: AtomicU64,
     is_down: AtomicBool,
+    /// How long a login takes. Its session exists from the start.
+    login_time: Mutex<Duration>,
 }
 
 struct FakeDriver(Arc<State>);
 
-/// It counts the stuck sessions, and answers no other query.
+/// Answers the query that counts stuck sessions. Any other query hangs.
 struct FakeConnection(Arc<State>);
 
 impl fmt::Display for FakeDriver {
@@ -50,7 +53,12 @@ impl Driver for FakeDriver {
         state
             .most_sessions
             .fetch_max(others.saturating_add(1), Relaxed);
-        Ok(Box::new(FakeConnection(Arc::clone(state))))
+        let connection = FakeConnection(Arc::clone(state));
+        let login_time = *lock(&state.login_time);
+        if !login_time.is_zero() {
+            sleep(login_time).await;
+        }
+        Ok(Box::new(connection))
     }
 
     /// The pace of hedged logins for a ttl of 3 s.
@@ -120,7 +128,7 @@ async fn all_connections_together_count_the_stuck_sessions_once_a_second() {
     assert_eq!(state.most_sessions.load(Relaxed), 1);
     let start = Moment::now();
     while start.elapsed() < 10 * SECOND {
-        let refusals = futures_util::future::join_all(slots.iter().map(refusal)).await;
+        let refusals = join_all(slots.iter().map(refusal)).await;
         assert!(refusals.iter().all(|it| *it == text), "{refusals:?}");
         assert_eq!(state.sessions.load(Relaxed), 0);
         sleep(SECOND / 10).await;
@@ -132,6 +140,38 @@ async fn all_connections_together_count_the_stuck_sessions_once_a_second() {
     for slot in slots {
         assert!(slot.get().await.is_ok());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_logins_start_once_a_second_with_any_number_of_callers() {
+    let (server, state) = server_with_stuck_sessions(MAX_STUCK_FOR_SPARE).await;
+    let slots = [server.for_further(), server.for_spare(), server].map(Reconnecting::new);
+    refusal(&slots[2]).await;
+    *lock(&state.login_time) = 3 * SECOND;
+    let callers = slots.iter().cycle().take(300).map(async |slot| {
+        loop {
+            refusal(slot).await;
+            sleep(SECOND / 10).await;
+        }
+    });
+    assert!(timeout(20 * SECOND, join_all(callers)).await.is_err());
+    assert!((10..=21).contains(&state.logins.load(Relaxed)));
+    assert!(state.most_sessions.load(Relaxed) <= 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_that_hangs_in_a_failover_is_hedged_after_the_pause() {
+    let (server, state) = server_with_stuck_sessions(MAX_STUCK).await;
+    let first = Reconnecting::new(server);
+    refusal(&first).await;
+    sleep(SECOND).await;
+    *lock(&state.login_time) = 60 * SECOND;
+    // The caller gives up, and the login goes on.
+    assert!(timeout(SECOND / 10, first.get()).await.is_err());
+    *lock(&state.login_time) = Duration::ZERO;
+    state.stuck.store(0, Relaxed);
+    assert!(timeout(2 * SECOND, first.get()).await.unwrap().is_ok());
+    assert_eq!(state.sessions.load(Relaxed), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,6 +198,31 @@ async fn a_server_that_restarts_is_not_blamed_for_its_former_sessions() {
     assert!(first.get().await.is_ok());
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_spare_connection_is_dropped_only_when_it_is_idle() {
+    let (server, _) = server_with_stuck_sessions(0).await;
+    let all = Connections::new(server, SharedRuntime::get().unwrap());
+    let install_spare = || {
+        let slot = Arc::new(Slot::new(&all.runtime, all.server.for_spare()));
+        Arc::downgrade(lock(&all.spare).insert(slot))
+    };
+    let spare = install_spare();
+    let mut task = pin!(drop_when_idle(Arc::downgrade(&all), spare.clone()));
+    for _ in 0..5 {
+        drop(Load::new(&spare.upgrade().unwrap()));
+        assert!(timeout(9 * SECOND, &mut task).await.is_err());
+    }
+    timeout(20 * SECOND, task).await.unwrap();
+    assert!(spare.upgrade().is_none());
+
+    // A request still has a replaced connection. Its task must leave the successor alone.
+    let replaced = install_spare().upgrade().unwrap();
+    let successor = install_spare();
+    drop_when_idle(Arc::downgrade(&all), Arc::downgrade(&replaced)).await;
+    assert!(successor.upgrade().is_some());
+}
+
+/// In real time, because requests run on the thread of the connections.
 #[tokio::test]
 async fn the_spare_connection_is_closed_with_the_first_one() {
     let (server, state) = server_with_stuck_sessions(0).await;
@@ -166,10 +231,10 @@ async fn the_spare_connection_is_closed_with_the_first_one() {
     let route = Route::Renewal(60 * SECOND);
     let spare = {
         let unanswered = || all.run(route, |_| pending::<Result<(), Failure>>());
-        let queue = pin!(futures_util::future::join(unanswered(), unanswered()));
+        let queue = pin!(join(unanswered(), unanswered()));
         assert!(queue.now_or_never().is_none());
-        assert!(all.run(route, |_| async { Ok(()) }).await.is_ok());
-        assert_eq!(state.sessions.load(Relaxed), 2);
+        let count_sessions = |_| ready(Ok(state.sessions.load(Relaxed)));
+        assert_eq!(all.run(route, count_sessions).await.ok(), Some(2));
         state.is_down.store(true, Relaxed);
         Arc::downgrade(&all.spare())
     };
