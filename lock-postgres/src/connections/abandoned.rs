@@ -5,8 +5,9 @@
 //! no standby has. Instead, the client counts them, and keeps no new connection while there are
 //! too many.
 //!
-//! A count needs a session too. So that session is closed at once, and all connections share one
-//! pause between such logins. Otherwise their hedged logins would add up beside the stuck sessions.
+//! The client must log in to count the stuck sessions. While there are too many, it closes that
+//! session at once, and starts one such login a second for all connections of a backend together.
+//! Otherwise hedged logins would add up beside the stuck sessions.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,7 +37,7 @@ pub(super) struct AbandonedSessions {
     suspected: AtomicU64,
     /// The result of the last count.
     stuck: AtomicU64,
-    /// The start of the last login that had to count.
+    /// The start of the last login that had to count the stuck sessions.
     last_login: Mutex<Option<Moment>>,
 }
 
@@ -50,7 +51,8 @@ impl AbandonedSessions {
         self.stuck.load(Ordering::Relaxed) >= MAX_STUCK
     }
 
-    /// Fails during the pause, if the last count has reached `limit`.
+    /// Fails if the last count has reached `limit`, and a login has started within [`PAUSE`].
+    /// Otherwise the caller may log in, and must then call [`admit`](Self::admit).
     pub(super) fn begin_login(&self, limit: u64) -> Result<(), BackendError> {
         if self.suspected.load(Ordering::Relaxed) < limit {
             return Ok(());
