@@ -207,7 +207,7 @@ async fn the_spare_connection_is_dropped_only_when_it_is_idle() {
         Arc::downgrade(lock(&all.spare).insert(slot))
     };
     let spare = install_spare();
-    let mut task = pin!(drop_when_idle(Arc::downgrade(&all), spare.clone()));
+    let mut task = pin!(drop_when_idle(Arc::downgrade(&all), Weak::clone(&spare)));
     for _ in 0..5 {
         drop(Load::new(&spare.upgrade().unwrap()));
         assert!(timeout(9 * SECOND, &mut task).await.is_err());
