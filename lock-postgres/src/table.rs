@@ -1,6 +1,6 @@
 //! Finding, creating, migrating and cleaning the table.
 //!
-//! `guide.md` lists the columns. Two of them are JSON arrays, which are a stored format too:
+//! `docs/formats.md` lists the columns. Two of them are JSON arrays, which are a stored format too:
 //!
 //! - `holders` has an object `{"id", "ends", "at_most", "since"}` for each of several holders. It
 //!   counts only while the columns `owner` and `ends` say that the lock is shared and held.

@@ -1,4 +1,4 @@
-//! The lock operations and their wire format. `guide.md` lists the keys.
+//! The lock operations and their wire format. `docs/formats.md` lists the keys.
 //!
 //! The entry of an exclusive lock is taken like `SET key owner NX PX ttl`, released by
 //! compare-and-delete, and renewed by compare-and-`PEXPIRE`. Claims, notes and the history of a job
