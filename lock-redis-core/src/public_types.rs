@@ -29,10 +29,96 @@ macro_rules! public_types {
         /// guard.release().await?;
         /// # Ok(()) }
         /// ```
+        ///
+        /// # Connections
+        ///
+        /// A backend has a connection for each runtime that uses it, and one for its renewals. In a
+        /// cluster it connects to each node separately, so a silent node delays only its own locks.
+        /// The default timeouts work at a round trip of 400 ms, also behind Sentinel, on a cluster
+        /// and with TLS.
+        ///
+        /// A broken or silent connection is replaced. The addresses of a host name are tried in
+        /// order, and the last known ones are used if a lookup fails or is slow. Without Sentinel,
+        /// only the error `READONLY` tells the client that its server has become a replica.
+        ///
+        /// Concurrent attempts and releases share one script call, which raises the throughput.
+        /// That needs RESP3, a connection of the backend's own, and no proxy that spreads the keys
+        /// over several servers. In a cluster, the keys need a common hash tag.
+        ///
+        /// # Which failures are retried
+        ///
+        /// | Failure | Kind of the error | `acquire` |
+        /// |---|---|---|
+        /// | no connection, a server that is full, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
+        /// | no reply in time, or a connection that breaks | `Unknown`: perhaps applied | retries, and releases a grant that may exist |
+        /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
+        /// | a value at the key that is not a lock | `Conflict`: not applied | returns the error |
+        ///
+        /// A failed renewal is retried until the lock's deadline, except after a `Conflict`. An
+        /// attempt that reaches the server long after its connection broke can keep a free lock
+        /// busy for one ttl.
+        ///
+        /// # Waiters
+        ///
+        /// Waiters enter a queue on the server, and a release wakes the first of them through
+        /// pub/sub. The next exclusive waiter *parks* its attempt in the queue for up to 50 ms, and
+        /// a release in that time grants it the lock immediately. If that waiter freezes or is cut
+        /// off meanwhile, it can block the lock for its ttl, as a holder does.
+        ///
+        /// While a lock has a queue, listeners outside it, such as `fencelock watch`, are told of
+        /// at most ten releases a second, or of one a second if the queue is long.
+        ///
+        /// # The age of a holder
+        ///
+        /// `fencelock status --all` reads the age of a holder from the lock's fencing counter. So
+        /// the age is unknown if you ask with another prefix than the holder's.
+        ///
+        /// The age is too great for a holder that has not set the counter, and `--if-token` cannot
+        /// tell such holders apart. That applies to a quorum, if you inspect one of its servers
+        /// alone, and to another library whose value is a version 4 UUID in 32 hex digits.
         #[derive(Clone)]
         pub struct $Backend($crate::Backend<$client>);
 
         /// The settings of a backend that is not connected yet. Created by
+        ///
+        /// # Permissions
+        ///
+        /// Redis runs scripts with the permissions of the user that sends them. The guide has this
+        /// ACL for the prefix `lock:`:
+        ///
+        /// ```text
+        /// ACL SETUSER locks on >password resetkeys resetchannels -@all ~lock:* &lock:*
+        ///     +evalsha +eval +set +get +getrange +type +del +pexpire +pttl +time
+        ///     +publish +subscribe +unsubscribe +ping
+        ///     +zadd +zcard +zrangebyscore +zrem +zscore
+        ///     +zcount +zrange +pexpireat
+        /// ```
+        ///
+        /// | For | Change to this ACL |
+        /// |---|---|
+        /// | exclusive locks only | leave out the fifth line |
+        /// | exclusive locks without FIFO order | leave out the fourth and the fifth line |
+        /// | `without_wakeups` | leave out the third line and the channels |
+        /// | `without_server_clock` | leave out `+time` |
+        /// | a database other than 0 | add `+select` |
+        /// | `may_evict`, and all checks of a quorum's servers | add `+info` |
+        /// | the primary behind Sentinel | add `+role` |
+        /// | a cluster | use `+spublish +ssubscribe +sunsubscribe +ping +cluster\|slots +asking` as the third line |
+        /// | `with_replicas` | add `+wait` |
+        /// | `with_native_commands` | use `+set +delifeq +type +getrange +pttl` as the second line. On Redis, write `+delex` for `+delifeq` |
+        /// | cheaper locks for many concurrent tasks, from Redis 7 on | add `+exists` |
+        /// | listing locks and jobs | add `+scan` |
+        ///
+        /// The user on a sentinel needs `+sentinel|get-master-addr-by-name`.
+        ///
+        /// Without the fourth line, each release wakes all waiters, and an attempt on a lock that
+        /// other clients hold as readers or as a semaphore fails with `LockError::Conflict`. Redis
+        /// 6.2 then logs a denied command for each client.
+        ///
+        /// The first attempt names a missing permission, even one that only releases or waiters
+        /// need. The permissions for shared locks and `+eval` are named only by the first request
+        /// that needs them, which for `+eval` can be after a restart of the server. Before Redis 7,
+        /// the same is true for `+subscribe`, the channels, `+del` and `+pexpire`.
         #[doc = concat!("[`", stringify!($Backend), "::builder`],")]
         #[doc = concat!("[`", stringify!($Backend), "::sentinel`] and")]
         #[doc = concat!("`", stringify!($Backend), "::cluster`.")]
@@ -50,11 +136,16 @@ macro_rules! public_types {
             /// | the primary that sentinels know | `redis-sentinel://[user:password@]host[:port],host[:port],..[/database]?sentinelServiceName=NAME` |
             /// | a cluster, by some of its nodes | `redis-cluster://[user:password@]host[:port],host[:port],..` |
             ///
-            /// `rediss` in place of `redis` uses TLS, and needs the feature `tls`. `valkey` and
-            /// `valkeys` work too, and so do `unix` and the URLs of Celery, Spring and
-            /// redis-sentinel-url (Python). `?protocol=resp2` chooses the protocol. User and
-            /// password are those of the servers that have the locks. A user without a password
-            /// logs in with an empty one. Sentinels with a password get it from
+            /// `rediss` in place of `redis` uses TLS, and needs the feature `tls`. Only the scheme
+            /// turns TLS on: a `redis://` URL with `?ssl=true`, `?tls=true` or a setting for
+            /// certificates is an error. `with_certificates` takes your own CA.
+            ///
+            /// `valkey` and `valkeys` work too, and so do `unix` and the URLs of fred, Celery,
+            /// Lettuce (Spring), go-redis and redis-sentinel-url (Python). Connections use RESP3 if
+            /// the server has it, and `?protocol=resp2` chooses RESP2.
+            ///
+            /// User and password are those of the servers that have the locks. A user without a
+            /// password logs in with an empty one. Sentinels with a password get it from
             /// `&sentinelUsername=..&sentinelPassword=..`.
             ///
             /// A password without a user is written `:password@`. In a user or a password, write
@@ -113,7 +204,20 @@ macro_rules! public_types {
             ///
             /// If the primary needs credentials, a database or TLS, write `primary` as a URL with
             /// the name in place of the host: `redis://user:password@NAME/1`. The credentials of
-            /// the sentinels belong into their own URLs.
+            /// the sentinels belong in their own URLs.
+            ///
+            /// The client asks each sentinel four times a second, and uses the server that most of
+            /// the responding sentinels name. It leaves an old primary within a second after most
+            /// sentinels name its successor.
+            ///
+            /// - If no sentinel responds, the client keeps its connections, but cannot open new
+            ///   ones.
+            /// - If half of the sentinels or more are silent, the first connection takes half of
+            ///   the connect timeout, and a switch takes up to 7 s longer. A new client then
+            ///   follows the other sentinels, which may be outdated.
+            /// - If two servers have the same number of votes, and both say that they are
+            ///   primaries, requests fail with a transient error. If one of the two is silent, each
+            ///   new connection waits 5 s, which can lose a lock with a ttl below 10 s.
             ///
             /// ```no_run
             #[doc = concat!("# async fn example() -> Result<(), ", $crate_name, "::lock_core::BackendError> {")]
@@ -134,6 +238,12 @@ macro_rules! public_types {
 
             /// Returns a builder for a cluster. `nodes` are the URLs of some nodes, from which the
             /// backend learns the others. All nodes must accept the same credentials.
+            ///
+            /// While a slot moves to another node, its held locks are renewed and released as
+            /// usual. An attempt on a free lock may fail with a transient error.
+            ///
+            /// A plain `redis://` URL reaches only one node, so calls for the locks of other nodes
+            /// fail immediately.
             ///
             /// ```no_run
             #[doc = concat!("# async fn example() -> Result<(), ", $crate_name, "::lock_core::BackendError> {")]
@@ -162,6 +272,10 @@ macro_rules! public_types {
             /// Tokens follow the server's clock, so they also grow without the counter. It only
             /// matters when that clock goes back, for example because another server has taken
             /// over. Choose a longer time if the clock skew of your servers is greater.
+            ///
+            /// Tokens that are reserved for hand-offs put the counter ahead of the clock by up to
+            /// 64 µs, or by more above 15,000 grants a second. A token can go back if the server
+            /// loses its data within that time.
             #[must_use]
             pub fn with_counter_lifetime(self, lifetime: ::std::time::Duration) -> Self {
                 Self(self.0.with_counter_lifetime(lifetime))
@@ -169,6 +283,9 @@ macro_rules! public_types {
 
             /// Counts fencing tokens without the server's clock, for servers that allow no `TIME`
             /// in scripts. The counters never expire.
+            ///
+            /// Tokens begin at 1. There are no shared locks, and waiters are not served in FIFO
+            /// order.
             ///
             /// **Warning:** If the server loses its data, tokens begin at 1 again. All processes
             /// that share locks must use this, or none.
@@ -217,15 +334,20 @@ macro_rules! public_types {
             /// By default, opening may take 10 s, and up to 40 s after timeouts. A request fails
             /// after one second then, and opening goes on for the next request. A limit that is
             /// set here never grows.
+            ///
+            /// Unless you set a limit, the client also starts another login while one hangs.
+            ///
+            /// Opening a connection takes two round trips with redis-rs and five with fred. TLS
+            /// adds one or two, a database other than 0 adds one, and Sentinel doubles the sum.
             pub const fn with_connect_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.connect_timeout = timeout;
                 self.0.settings.connection_wait = timeout;
                 self
             }
 
-            /// How long a reply may take. Default:
-            /// 10 s. It must be greater
-            /// than zero. The timeout of an operation can end the wait earlier.
+            /// How long a reply may take. Default: 10 s, or 1.9 s from a sentinel or over a fred
+            /// client of the application's. It must be greater than zero. The timeout of an
+            /// operation can end the wait earlier.
             pub const fn with_response_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.response_timeout = timeout;
                 self.0.settings.probe_timeout = timeout;
@@ -320,6 +442,9 @@ macro_rules! public_types {
             /// [`force_release`](lock_core::ForceRelease::force_release) are
             /// [`Unsupported`](lock_core::BackendErrorKind::Unsupported), and `may_evict` returns
             /// `None`. A server that is out of memory refuses their renewals.
+            ///
+            /// So there are no elections and no `keep_for`. There are no shared locks either, and
+            /// waiters are not served in FIFO order.
             ///
             /// **Warning:** Do not mix them with locks that have fencing tokens on one key. A
             /// resource that checks tokens cannot distinguish their holders from stale ones.
