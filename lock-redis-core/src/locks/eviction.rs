@@ -1,4 +1,6 @@
 //! Whether the server may evict locks when its memory is used up.
+//!
+//! ElastiCache Serverless rejects scripts without a key, so its policy is unknown.
 
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::{BackendError, BackendErrorKind};

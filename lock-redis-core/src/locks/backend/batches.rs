@@ -5,6 +5,9 @@
 //!
 //! Only exclusive attempts without a place in the wait queue can join, and releases. If such an
 //! attempt finds the lock busy, it is sent again alone, and gets the whole answer.
+//!
+//! A proxy such as Envoy or twemproxy sends each script to the server that has the script's first
+//! key, which is the key of a lock. The client finds out by itself which locks can share a request.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
