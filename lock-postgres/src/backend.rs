@@ -33,6 +33,56 @@ use crate::{table, url};
 /// let guard = Locks::new(backend).lock("report").acquire().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Permissions
+///
+/// The user needs `SELECT`, `INSERT`, `UPDATE` and `DELETE` on the table, `USAGE` on its schema,
+/// and a policy if the table has row-level security. `DELETE` is only needed to delete old rows.
+/// The first attempt names a missing table or permission.
+///
+/// # Connections
+///
+/// A backend needs one session, and opens up to seven more under load. It closes those after 5 to
+/// 10 idle seconds, and the spare one for renewals after 10 to 20.
+///
+/// A connection that is closed or gets no replies is replaced. With several hosts, the client moves
+/// to the one that accepts writes. A replaced session stays in the server while it waits for a
+/// standby or for the table, so allow 15 sessions in all. While four are stuck, a request that
+/// needs a new connection fails with a transient error.
+///
+/// Requests that are ready together share a commit, so slow commits do not limit the number of held
+/// locks. `extend` and `renew_for` share the statement of the renewals, and take up to four round
+/// trips. The default timeouts work at a round trip of 400 ms.
+///
+/// # Which failures are retried
+///
+/// | Failure | Kind of the error | `acquire` |
+/// |---|---|---|
+/// | no connection, too many connections, a server that starts, stops or is a standby, a full disk, a serialization failure, a row or table that another transaction has locked | `Transient`: not applied | retries |
+/// | no reply in time, a connection that breaks, or a session that the server ends | `Unknown`: perhaps applied | retries, and releases a grant that may exist |
+/// | wrong credentials, a certificate that is not trusted, a missing database, table or permission | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
+///
+/// A crash of the server can undo a release of the last second, except a forced one.
+///
+/// # Waiters
+///
+/// Waiters enter a queue in the lock's row, and a release sends `NOTIFY` to the next processes in
+/// it. The server wakes every session that listens, so releases get slower if many processes wait,
+/// for any locks in the database.
+///
+/// While a lock changes hands every 25 ms or faster, the next exclusive waiter *parks* its attempt:
+/// the statement waits in the server for an advisory lock of the holder, and runs right after the
+/// release. The row still decides the holder, and your own advisory locks are never released.
+///
+/// A backend parks for one lock at a time. It does not park behind a pooler, on sqlx or a client of
+/// yours, or without the permission for the advisory functions.
+///
+/// While a lock has a parked waiter, or more than four waiters, listeners outside the queue, such
+/// as `fencelock watch`, are told of at most four releases a second.
+///
+/// The server logs an error each time that a request has waited 50 ms for a row that another
+/// transaction has locked, or a parked attempt for a frozen holder. The waiter keeps its place in
+/// the queue.
 #[derive(Clone)]
 pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
@@ -51,7 +101,8 @@ impl PostgresBackend {
     pub const TABLE: &'static str = table::TABLE;
 
     /// The statement that adds shared locks, semaphores and the queue of waiters to the
-    /// [table](Self::TABLE). It can be repeated, and can run while processes use the table.
+    /// [table](Self::TABLE). It is idempotent. Running processes keep their locks, and notice the
+    /// new columns without a restart.
     ///
     /// Lock requests wait from this statement until the end of its transaction. So give it a
     /// migration of its own.
@@ -66,6 +117,9 @@ impl PostgresBackend {
     /// next holder waits for the end of the transaction. Above `READ COMMITTED` it must be the
     /// transaction's first statement. With an older snapshot it can pass after a release, and in a
     /// rare race after the next grant.
+    ///
+    /// Behind a pooler without prepared statements, send the parameters with their types, `BYTEA`
+    /// and `INT8`.
     ///
     /// **Warning:** it protects nothing outside a transaction, in a savepoint that is rolled back,
     /// or in a `WITH` that is not used. It sets no time limit: a holder that freezes in the
@@ -83,9 +137,7 @@ impl PostgresBackend {
     pub const CHECK: &'static str = include_str!("sql/check.sql");
 
     /// Connects to the database at `url`, as in `postgres://user:password@host/database`. The
-    /// [guide](crate::guide#urls) lists the parameters and the variables that count.
-    ///
-    /// One connection is enough. Up to four more are opened under load, and one while tasks wait.
+    /// [builder](crate::PostgresBackendBuilder) lists the parameters and the variables that count.
     ///
     /// # Errors
     ///
@@ -230,6 +282,10 @@ impl PostgresBackend {
     /// Uses the table in this schema, whatever the `search_path` is. `?schema=` in a URL does the
     /// same. The name is taken as it is, with capitals and without quotes.
     ///
+    /// You must create the schema first. If no schema is named, and the `search_path` finds no
+    /// table but another schema has one, the error names that schema. If several schemas have such
+    /// a table, a warning names them.
+    ///
     /// # Errors
     ///
     /// If the name is empty or too long.
@@ -242,6 +298,9 @@ impl PostgresBackend {
     /// Wakes waiters over a connection to `url`. For a client or a pool of the application's, and
     /// for a backend that connects to a pooler, which does not pass messages on: `url` leads to the
     /// server itself. The function of `with_credentials` is asked for this connection too.
+    ///
+    /// A warning says if the server at `url` rejects the connection, or if `url` leads to a pooler
+    /// or to another database.
     ///
     /// # Errors
     ///
@@ -263,7 +322,7 @@ impl PostgresBackend {
     }
 
     /// Declares that the table is unlogged (`ALTER TABLE fencelock SET UNLOGGED`). Grants then do
-    /// not wait for the disk, and a crash or a failover forgets all locks.
+    /// not wait for the disk, and a crash or a failover loses all locks. Fencing tokens still grow.
     #[must_use]
     pub const fn with_unlogged_table(mut self) -> Self {
         self.survives_restart = false;
@@ -290,6 +349,9 @@ impl PostgresBackend {
 
     /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
     /// table lacks it. The user needs that permission only if there is something to do.
+    ///
+    /// Creating the table needs `CREATE` on its schema, which new users lack in `public` from
+    /// PostgreSQL 15 on. Only the owner of the table can migrate it.
     ///
     /// # Errors
     ///

@@ -11,6 +11,54 @@ use crate::client::Connector;
 use crate::url;
 
 /// Connects a [`PostgresBackend`]. [`PostgresBackend::builder`] creates it.
+///
+/// # URLs
+///
+/// A URL has the same meaning as for psql and sqlx. If it has a setting that the library cannot
+/// honour, it is rejected, and the error says why. Besides the forms in the
+/// [guide](crate::guide#urls), these work too:
+///
+/// - `postgres://user@%2Frun%2Fpostgresql/database`, for a Unix socket
+/// - `host=db dbname=shop`, `jdbc:postgresql://..` and `postgresql+psycopg2://..`
+///
+/// | Parameters | Effect |
+/// |---|---|
+/// | `schema`, `currentSchema`, `options[search_path]`, `options` | choose the table |
+/// | `sslmode`, `sslrootcert`, `sslcert`, `sslkey`, `channel_binding`, and sqlx's names for them | configure TLS |
+/// | `passfile`, `connect_timeout`, `application_name`, `keepalives_count` and the like | as in libpq |
+/// | settings of pools and caches, such as `pgbouncer` and `statement-cache-capacity` | none |
+/// | `service`, `sslcrl`, `sslpassword`, `require_auth`, `gssencmode=require`, unknown ones | the URL is rejected |
+///
+/// A login may take 15 s on each host, and more after a timeout. `connect_timeout` sets a fixed
+/// limit.
+///
+/// # Variables
+///
+/// `PGPASSWORD`, `PGPASSFILE` or `~/.pgpass`, `PGSSLMODE` and the other variables for TLS fill in
+/// what the URL leaves out.
+///
+/// `PGHOST`, `PGPORT`, `PGUSER`, `PGDATABASE` and `PGOPTIONS` apply only to a URL without a host.
+/// Version 0.1.0 ignores these five, and processes of all versions must use the same table.
+///
+/// If the URL has a host, and one of them would select another server, user, database or schema, a
+/// warning says what to add to the URL. It is an error instead if the URL has a form that version
+/// 0.1.0 does not accept. Warnings go to standard error, unless the feature `tracing` is on and the
+/// program has installed a subscriber.
+///
+/// # TLS
+///
+/// TLS needs the feature `tls`. Without it, `sslmode=allow` and `prefer` do not encrypt.
+/// [`PostgresBackend::from_config`] takes a TLS library of your own.
+///
+/// The page "Stores" (`fencelock::guide::stores`) has a table of all modes. They differ from those
+/// of psql in these points:
+///
+/// - `require` always checks the certificate. Without `sslrootcert`, it trusts the CAs of the
+///   system or of `SSL_CERT_FILE`.
+/// - A certificate in `sslrootcert` is trusted as it is, whatever its dates, `CA:FALSE` or key
+///   usage. It may be self-signed.
+/// - Files in `~/.postgresql` are used only if a parameter or a variable names them.
+/// - Server keys on the curve P-521 are not supported.
 #[derive(Clone)]
 #[must_use = "it does nothing until `connect` or `connect_lazy` is called"]
 pub struct PostgresBackendBuilder {

@@ -46,6 +46,8 @@ impl LockCheck {
     /// an answer, before the server ends its session.
     /// Default: the ttl of the lock. A shorter limit of the session stays.
     ///
+    /// The limit for a client that stops reading needs a server with `tcp_user_timeout`.
+    ///
     /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock without
     /// limit.
     pub const fn with_idle_limit(mut self, limit: Option<Duration>) -> Self {
@@ -153,6 +155,18 @@ impl PostgresBackend {
     ///
     /// If the transaction is idle for the ttl of the lock, the server ends its session. So a holder
     /// that freezes does not block the lock for ever. [`LockCheck`] changes this limit.
+    ///
+    /// The transaction can still commit after the guard's release. If it is open after its lock has
+    /// ended, it keeps that lock busy, as "held by a transaction". `status()` and a `Busy` error
+    /// name its server process if they can, and `fencelock list` leaves the lock out.
+    /// `fencelock release --force --end-transaction` and `ForceRelease::end_blocker` end that
+    /// session, as its user or as a member of `pg_signal_backend`.
+    ///
+    /// A user that only checks locks needs `GRANT SELECT, UPDATE (key) ON fencelock`.
+    ///
+    /// In tests with locks in memory, the database has no lock to check. So keep the backend in an
+    /// `Option`, and let tests begin a plain transaction, as the example `bank` does. The example
+    /// `account` shows the check with two processes.
     ///
     /// ```no_run
     /// # use lock_postgres::PostgresBackend;
