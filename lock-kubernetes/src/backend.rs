@@ -27,6 +27,53 @@ use crate::turns::Turns;
 /// let guard = locks.lock("report").acquire().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # A narrower Role
+///
+/// | The Role | Effect |
+/// |---|---|
+/// | lacks `watch` | Waiters warn once, and poll every 2 s |
+/// | lacks `list` | `fencelock list` fails, and so does `fencelock jobs` without `--key` |
+/// | has `resourceNames` | It must list the Lease of each lock, the helper Leases of each job, and those that `fencelock check` takes |
+/// | lacks `create`, or the quota of Leases is full | A lock works only if its Lease exists, so create that from a manifest without a `spec` |
+///
+/// A key that is a valid name, such as `shop-operator`, is the name of its Lease. `docs/formats.md`
+/// in the repository describes the other names.
+///
+/// If no Lease can be created, `fencelock check` fails. So does everything that needs a new helper
+/// Lease: `once_per`, listed candidates, and the claim with which an overtaken waiter gets its
+/// turn.
+///
+/// Without `create`, the client cannot read the server's clock either, because that takes a dry run
+/// of a create. It warns once. To replace a dead holder, a caller then needs a wait that is longer
+/// than the ttl. A new process does not see that the time of `keep_for` or of a job's note has
+/// ended, and fencing tokens can repeat after a restore from a backup.
+///
+/// # Load on the API server
+///
+/// A waiter watches the Lease. It reads once after each write of the holder, and otherwise every
+/// 15 s. With the library's default renewals, one lock causes these requests:
+///
+/// | An hour of | With a ttl of 30 s | With a ttl of 15 s |
+/// |---|---|---|
+/// | holding | 360 writes | 720 writes |
+/// | waiting | 360 reads and up to 60 dry runs | 720 reads and up to 60 dry runs |
+///
+/// Each watch has its own connection. Beyond 256 watches of one backend, further waiters poll every
+/// 2 s, without a warning, and try to get a watch once a minute.
+///
+/// After status 429, the client sends fewer requests at a time. It obeys `Retry-After` for up to
+/// 10 s, or for a second if a renewal may be waiting.
+///
+/// # Failures
+///
+/// - After a holder has died, or the time of a `keep_for` has ended, a process that was not waiting
+///   finds the lock busy for up to the margin plus 2 s. If the holder's wall clock was ahead, that
+///   adds to the delay, but no process waits longer than one ttl.
+/// - If a manifest with a `spec` is applied to a Lease, other libraries see a wrong holder. So does
+///   this one if the `spec` has a `renewTime`.
+/// - The application's own client may retry a request. So each write that it reports as failed has
+///   an unknown outcome, even a rejected one.
 #[derive(Debug)]
 pub struct KubernetesBackend(pub(crate) RecordBackend<Leases>);
 

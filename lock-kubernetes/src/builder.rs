@@ -11,6 +11,15 @@ use crate::client::{Cluster, OwnClient};
 use crate::store::Leases;
 
 /// The settings of a [`KubernetesBackend`] with a client of its own.
+///
+/// The credentials come from the kubeconfig file or the service account, so
+/// `Connector::with_credentials` has no effect. A kubeconfig file with `insecure-skip-tls-verify`
+/// is rejected.
+///
+/// The feature `kubernetes-client` of fencelock brings kube 4, and turns on the feature `latest` of
+/// k8s-openapi 0.28. An application that chooses another Kubernetes version in the features of
+/// k8s-openapi must use the feature `kubernetes` and [`KubernetesBackend::new`]. If Cargo fails to
+/// select a version for `smallvec`, run `cargo update smallvec`.
 #[derive(Debug, Clone)]
 #[must_use = "call connect"]
 pub struct KubernetesBackendBuilder {

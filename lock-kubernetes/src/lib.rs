@@ -1,7 +1,7 @@
 //! Locks and leader election on the Leases of Kubernetes.
 //!
 //! Applications use [`KubernetesBackend`] through the feature `kubernetes` of `fencelock`. The
-//! [`guide`] has the Role, an operator's leader loop, and the costs.
+//! [`guide`] has the Role, an operator's leader loop, and the limits.
 //!
 //! # Finding your way in the code
 //!
