@@ -30,6 +30,36 @@ use crate::url::{Mode, Url};
 /// let guard = Locks::new(backend).lock("report").acquire().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Connections
+///
+/// A backend has one connection, up to eight under load, and up to ten more for its waiters. Writes
+/// that are ready together, such as renewals, share a statement, up to 128 at a time. A login may
+/// take 15 s, and more after a timeout.
+///
+/// If the server rejects a login because it has too many connections, that process closes the
+/// connections of its own waiters. Other processes keep theirs.
+///
+/// The client leaves a server that is `read_only`, even if its account could still write there, and
+/// a server that returns an unknown error code. Each write reads `read_only`, so with
+/// `binlog_format=STATEMENT` the server logs a warning for each write. Replicas still get the same
+/// rows. `ROW` and `MIXED` cause no warning.
+///
+/// A request waits one second for a locked row or table, and then fails with a transient error.
+///
+/// # Waiters
+///
+/// A waiter queues in `GET_LOCK`, and writes nothing. The row still decides the holder, so a fault
+/// in the queue can delay a grant, but cannot give a second holder. The first waiter learns of a
+/// release immediately, or within 250 ms.
+///
+/// - Holders keep up to two of the connections for waiters.
+/// - A waiter can be overtaken until its connection is open.
+/// - If the server rejects `GET_LOCK`, as some versions of Galera do, waiters poll outside the
+///   queue.
+/// - If MariaDB's `max_statement_time` ends the wait, the waiter goes to the end of the queue.
+/// - A waiter that is killed or frozen delays the others by at most 5 s. Attempts ignore the queue
+///   of a lock that has been free for 10 s.
 #[derive(Debug, Clone)]
 pub struct MysqlBackend(pub(crate) OrderedRecords);
 
@@ -111,6 +141,35 @@ impl MysqlBackend {
 }
 
 /// Connects a [`MysqlBackend`]. `Debug` does not print the URL.
+///
+/// # URLs
+///
+/// The URL is `mysql://user[:password]@host[:port]/database[?name=value&..]`.
+///
+/// | Parameter | Meaning |
+/// |---|---|
+/// | `table` | another table than `fencelock`. Its name has ASCII letters, digits and `_` |
+/// | `socket` | the path of a Unix socket, in place of the host. It uses no TLS |
+/// | `ssl-mode` | `disabled`, `preferred` (the default), `required`, `verify_ca` or `verify_identity` |
+/// | `ssl-ca` | the CA certificates as PEM, in place of those of the system |
+/// | `ssl-cert`, `ssl-key` | the client's certificate and its private key |
+/// | `user`, `password` | in place of those before the host |
+///
+/// In the URLs of other clients, the settings for pools, timeouts and character sets are ignored. A
+/// setting for TLS is obeyed, or else the URL is rejected with an error that names the setting.
+///
+/// MariaDB's login plugin `ed25519` works. The plugin `mysql_clear_password` needs a Unix socket,
+/// or an `ssl-mode` that requires TLS.
+///
+/// # TLS
+///
+/// The page "Stores" (`fencelock::guide::stores`) has a table of all modes. Unlike in sqlx,
+/// `required` always checks the certificate. So it needs `ssl-ca` if the server uses the
+/// certificate that MySQL generates for itself.
+///
+/// After a failed TLS handshake the client backs off, because the server blocks a host after 100 of
+/// them. The delay doubles up to 15 minutes, so it can take that long to notice a corrected
+/// certificate.
 #[derive(Clone)]
 #[must_use = "it does nothing until `connect` or `connect_lazy` is called"]
 pub struct MysqlBackendBuilder {
@@ -131,7 +190,8 @@ impl MysqlBackendBuilder {
         self
     }
 
-    /// The greatest clock skew between the servers of a failover. Default: 2 s.
+    /// The greatest clock skew between the servers of a failover. Default: 2 s. The lock of a dead
+    /// holder stays busy for up to this time after its ttl.
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
         self

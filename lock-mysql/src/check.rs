@@ -13,10 +13,19 @@ impl MysqlBackend {
     /// If the verdict is `Ok`, no other holder gets the lock before the transaction ends. For a
     /// reader, no writer gets it. The transaction must be on the server of the locks.
     ///
-    /// Run it **just before `COMMIT`**. It locks the row, so renewals and the release wait too.
+    /// Run it **just before `COMMIT`**. It locks the row, so renewals fail meanwhile, and a long
+    /// transaction could lose its lock. A release fails after 1 s, and finishes in the background
+    /// after the transaction. For a semaphore, `verdict` returns [`LockError::Unsupported`].
+    ///
+    /// With MariaDB's `innodb_snapshot_isolation`, use `READ COMMITTED`. Otherwise a renewal after
+    /// the transaction's first read makes the check fail with error 1020.
     ///
     /// **Warning:** a holder that freezes after the check blocks the lock until its session ends.
     /// The [guide](crate::guide#check-a-lock-in-your-transaction) says what to set.
+    ///
+    /// Once the ttl of such a blocked lock has passed, `status` shows it as free, but attempts fail
+    /// with error 1205 (lock wait timeout). A forced release does not help. Find the session in
+    /// `information_schema.innodb_trx`, and `KILL` it.
     ///
     /// ```no_run
     /// # use lock_core::LockGuard;
