@@ -27,6 +27,59 @@ use crate::locks::{Store, longest};
 /// guard.release().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Connection
+///
+/// A backend has one connection, to the first member that responds. It moves to another member when
+/// that one is gone, silent or without a leader, and logs in again when its login token has
+/// expired. A login may take 5 s, and more after a timeout.
+///
+/// `etcd grpc-proxy` sends keep-alives twice a second. Behind it, a renewal or an attempt can take
+/// 0.5 s longer, and a contended lock changes hands about twice a second.
+///
+/// # Requests
+///
+/// The requests of an operation are sent one after the other, and must all fit into its timeout.
+/// Each request reads all holders of its lock.
+///
+/// | Operation | Requests | Writes |
+/// |---|---:|---:|
+/// | attempt that is granted | 3 | 2, or 1 with the lease of a recent release |
+/// | attempt that is busy | 2 | 0 |
+/// | renewal of up to 32 locks | 2, and between them 1 for each lock, concurrently | 0 |
+/// | renewal after a long `extend` | 4 | 1 |
+/// | `extend`, `renew_for`, `keep_for` | up to 6 | up to 3 |
+/// | release | 1, or 2 if shared | 1, or 2 if shared |
+///
+/// A waiter enters the queue with one write. While it waits, it sends two or three small requests a
+/// second, and writes nothing.
+///
+/// `extend` moves the entry to a new lease, which lasts for at least one whole ttl. After etcd has
+/// elected a new leader, the next renewal of each lock moves it too, with two writes.
+///
+/// # Failures
+///
+/// - etcd revokes at most 1,000 leases a second. So each 1,000 locks of a dead holder add at least
+///   a second until they are free.
+/// - If the database is full, holders lose their locks when etcd elects a new leader. Before etcd
+///   3.4.20 and 3.5.7 they lose them even without an election. There is no second holder.
+/// - If another program keeps data below `<folder><lock>/`, attempts fail with
+///   `LockError::Conflict`, and the data is not changed.
+/// - Fencing tokens come from the cluster's revision, which a restore from a backup sets back.
+///
+/// # `etcdctl lock` and the Go client
+///
+/// - Those clients wait for all fencelock holders, readers included. For fencelock, the lock is
+///   busy while one of those clients holds it or waits for it.
+/// - They overtake the waiters of fencelock. At high latency, a single one that locks in a loop can
+///   starve those waiters.
+/// - A forced release removes the holder, and leaves the waiters of those clients in their queue.
+/// - Their locks do not move to a new lease after an election, so an old leader of etcd that was
+///   frozen can revoke them.
+/// - etcd's locks cover all keys below their path. So the lock `a` is busy while a lock in the
+///   folder `/locks/a/` is held: by `etcdctl lock /locks/a/b`, or by a fencelock with
+///   `etcd://host/locks/a/`. It is also busy while a scheduled job keeps a note in that folder. A
+///   forced release of `a` removes neither that lock nor that note.
 #[derive(Clone)]
 pub struct EtcdBackend {
     pub(crate) store: Arc<Store>,
@@ -35,7 +88,7 @@ pub struct EtcdBackend {
 
 impl EtcdBackend {
     /// Connects to a member of the cluster at `url`, as in `etcd://a:2379,b:2379/locks/`. The
-    /// [guide](crate::guide#urls) lists the parts of a URL.
+    /// [builder](crate::EtcdBackendBuilder) lists the parts of a URL.
     ///
     /// # Errors
     ///

@@ -16,6 +16,17 @@ use crate::url::Url;
 use crate::watch::Watches;
 
 /// Connects an [`EtcdBackend`]. [`EtcdBackend::builder`] creates it.
+///
+/// The [URL](crate::guide#urls) has these parts:
+///
+/// | Part | Meaning |
+/// |---|---|
+/// | hosts | members of one cluster. The default port is 2379 |
+/// | `/folder/` | the beginning of all keys, with both slashes. Default: none |
+/// | `?folder=locks/` | a folder that does not begin with a slash |
+/// | `etcds` | TLS, with the feature `tls`. The server's certificate is always checked |
+/// | `cacert` | the CAs as PEM, in place of those of the system |
+/// | `cert`, `key` | the client's certificate and its private key |
 #[derive(Clone)]
 #[must_use = "it does nothing until `connect` or `connect_lazy` is called"]
 pub struct EtcdBackendBuilder {
