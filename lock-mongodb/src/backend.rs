@@ -23,6 +23,35 @@ use crate::url::Url;
 /// let guard = Locks::new(backend).lock("report").acquire().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Permissions
+///
+/// | For | Actions |
+/// |---|---|
+/// | locks | `find`, `insert`, `update` and `listIndexes` on the collection, and `listCollections` on the database |
+/// | wake-ups | `changeStream` on the collection. Without it, waiters poll, and the client warns once |
+/// | `create_collection` | `createIndex` on the collection |
+///
+/// # Requests
+///
+/// A backend has up to 32 connections for its commands, and two to monitor each member. A command
+/// that finds no idle connection logs in first, which takes several more round trips.
+///
+/// Reads that are ready together share a command, and so do writes. The server applies the
+/// statements of a command one after the other, so the timeout of a renewal must cover the writes
+/// for all locks that are renewed with it. Reads are linearizable, so an attempt for a busy lock
+/// costs about as much as a write.
+///
+/// While a backend has waiters, one change stream wakes them. It reports the writes of all locks at
+/// first, and after about 10 s only those that the process waits for.
+///
+/// # Failures
+///
+/// - If a request gets no response, is denied or fails with an unknown error, the backend replaces
+///   its client of the driver, and calls `with_credentials` again.
+/// - If the primary has no majority, attempts time out, and held locks end at their deadlines.
+///   `fencelock check` names the cause.
+/// - If the server of a URL with `directConnection=true` becomes a secondary, calls fail.
 #[derive(Debug)]
 pub struct MongodbBackend(RecordBackend<Store>);
 
@@ -76,10 +105,15 @@ impl MongodbBackend {
 
     /// Creates the collection if it is missing, and the TTL index that deletes old documents.
     ///
+    /// Each client checks the collection before its first lock. A collection is unsafe for locks if
+    /// it is a view, is a time series or is capped. It is also unsafe if it has a collation, a
+    /// unique index, or a TTL index other than this one. With a collation, for example, `Job` and
+    /// `job` would be one lock.
+    ///
     /// # Errors
     ///
-    /// If the collection is [unsafe for locks](crate::guide#setup), or the server refuses or does
-    /// not answer.
+    /// If the collection is unsafe for locks, or has documents that are not locks, which the TTL
+    /// index could delete. Also if the server rejects the request or does not respond.
     ///
     /// # Cancel safety
     ///
@@ -97,6 +131,21 @@ impl MongodbBackend {
 }
 
 /// Connects a [`MongodbBackend`]. `Debug` does not print the URL.
+///
+/// The driver parses the [URL](crate::guide#urls). Without a database in it, the locks are in the
+/// database `fencelock`. The databases `admin`, `config` and `local` are rejected.
+///
+/// | Option | Meaning |
+/// |---|---|
+/// | `collection` | another collection, of ASCII letters, digits, `_` and `-`. Only fencelock knows this option |
+/// | `authSource` | the database of the user, if it is not the one in the URL |
+/// | `tls=true` | turns TLS on. That is the default with `mongodb+srv` |
+/// | `tlsCAFile` | the CA certificates as PEM, at most 4 MiB. Without it, the driver trusts Mozilla's CAs, and not those of the system |
+/// | `tlsCertificateKeyFile` | the client's certificate and its key, in one PEM file |
+/// | `w`, `journal`, `wtimeoutMS`, `readConcernLevel`, `readPreference`, `readPreferenceTags`, `maxStalenessSeconds` | ignored. Each write waits for the journal of a majority, and each read goes to the primary |
+/// | `minPoolSize`, `maxPoolSize`, `maxConnecting`, `socketTimeoutMS`, `timeoutMS`, `retryReads`, `retryWrites`, `compressors`, `zlibCompressionLevel`, `uuidRepresentation` | ignored. The backend has its own limits and retries |
+/// | `maxIdleTimeMS` | closes a connection that was idle for this long. Default: 30 s. Set it below the idle timeout of a proxy. The backend keeps one connection open with a `ping` |
+/// | `tlsInsecure`, `tlsAllowInvalidCertificates` | rejected, because the check of the certificate cannot be turned off |
 #[derive(Clone)]
 #[must_use = "it does nothing until `connect` or `connect_lazy` is called"]
 pub struct MongodbBackendBuilder {
@@ -118,7 +167,8 @@ impl MongodbBackendBuilder {
         self
     }
 
-    /// The greatest clock skew between the servers of the deployment. Default: 2 s.
+    /// The greatest clock skew between the servers of the deployment. Default: 2 s. The lock of a
+    /// dead holder stays busy for up to this time after its ttl.
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
         self
