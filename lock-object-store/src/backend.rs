@@ -23,6 +23,40 @@ use crate::store::Objects;
 /// let guard = locks.lock("report").acquire().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # The bucket
+///
+/// Connecting tests the server with five writes to *probe objects*, and rejects a server that gets
+/// their conditions wrong. Clients also write probe objects to read the server's clock. A bucket
+/// policy that demands conditional writes is no obstacle. Only mocks test such servers and
+/// policies.
+///
+/// No client deletes an object, but GCS needs `storage.objects.delete` to replace one. Without
+/// `s3:ListBucket`, S3 responds with "access denied" for a missing object, so connecting fails.
+///
+/// A lifecycle rule for current objects must keep them for longer than the time of each `keep_for`
+/// and `--every`, and for longer than two periods of each `once_per`. Otherwise a job runs again.
+/// The history of a job needs 30 days, or 62 if the job is monthly. If the object of a held lock is
+/// deleted, its holder notices the loss at its next renewal.
+///
+/// MinIO accepts a conditional write to a missing object. So the client reads before each write
+/// there, and `fencelock check` reports it. If the object is deleted between the read and the
+/// write, a renewal brings the lock back.
+///
+/// # Requests
+///
+/// An attempt takes up to four round trips, which must fit into the operation timeout. A waiter
+/// polls after 1 s at first, and after up to a sixth of the ttl in a long wait. `fencelock list`
+/// reads each object, so it gets slower with each lock name.
+///
+/// With the library's default renewals, one lock causes these requests:
+///
+/// | An hour of | With a ttl of 30 s | With a ttl of 5 min |
+/// |---|---|---|
+/// | holding | 370 writes | 38 writes |
+/// | waiting | about 890 reads and 60 writes | about 150 reads and 40 writes |
+///
+/// `scripts/test -p lock-object-store an_hour -- --nocapture` prints these counts.
 #[derive(Debug)]
 pub struct ObjectStoreBackend(pub(crate) RecordBackend<Objects>);
 

@@ -11,6 +11,24 @@ use crate::cloud::{Bucket, Variables};
 use crate::store::Objects;
 
 /// The settings of an [`ObjectStoreBackend`] with a client of its own.
+///
+/// A URL has no credentials, and `Connector::with_credentials` has no effect. The credentials come
+/// from environment variables:
+///
+/// | Cloud | Variables | Without them |
+/// |---|---|---|
+/// | S3 | `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`, `AWS_REGION`, `AWS_ENDPOINT_URL`, `AWS_CA_BUNDLE` | the role of the pod, the task or the machine |
+/// | GCS | `GOOGLE_APPLICATION_CREDENTIALS` | the login of `gcloud`, or the machine's account |
+/// | Azure | `AZURE_STORAGE_ACCOUNT` with `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`, or `AZURE_STORAGE_CONNECTION_STRING` | a workload identity or a managed identity |
+///
+/// This store is built on the crate `object_store`, whose other variables for credentials and
+/// encryption work too. Its variables for the HTTP client have no effect, so certificates are
+/// always checked. For a keyless login to GCS (`external_account`), set `GOOGLE_BEARER_TOKEN`.
+///
+/// The files in `~/.aws` are not read, so connecting fails if `AWS_PROFILE` is set without
+/// `AWS_ACCESS_KEY_ID`. To use a profile, run
+/// `eval "$(aws configure export-credentials --format env)"`. A running process does not read the
+/// variables again, so credentials from SSO must stay valid for as long as it uses locks.
 #[derive(Debug, Clone)]
 #[must_use = "call connect"]
 pub struct ObjectStoreBackendBuilder {
@@ -20,7 +38,8 @@ pub struct ObjectStoreBackendBuilder {
 
 impl ObjectStoreBackend {
     /// Settings for a URL: `s3://bucket/folder`, `gs://bucket/folder` or `az://container/folder`.
-    /// The [guide](crate::guide) has their options and variables.
+    /// The [guide](crate::guide#urls) has their options, and [`ObjectStoreBackendBuilder`] has the
+    /// variables.
     ///
     /// ```
     /// # use lock_object_store::{ObjectStoreBackend, lock_core::Locks};

@@ -1,8 +1,7 @@
 //! Locks in a bucket of S3, Google Cloud Storage or Azure, or in any other `ObjectStore`.
 //!
 //! Applications use [`ObjectStoreBackend`] through the features `s3`, `gcs`, `azure` or
-//! `object-store` of `fencelock`. The [`guide`] has the permissions, the costs and the tested
-//! servers.
+//! `object-store` of `fencelock`. The [`guide`] has the permissions, the URLs and the limits.
 //!
 //! # Finding your way in the code
 //!

@@ -161,7 +161,7 @@ async fn a_thousand_clients_leave_at_most_65_probe_objects() {
     assert!(objects.keys().all(|path| path.contains("/locks/_")));
 }
 
-/// The guide has these figures.
+/// The reference of `ObjectStoreBackend` has these figures.
 #[tokio::test(start_paused = true)]
 async fn an_hour_of_waiting_costs_less_than_an_hour_of_holding() {
     for (ttl, holder_writes, standby_reads) in [(30, 340..400, 800..950), (300, 34..42, 130..210)] {
