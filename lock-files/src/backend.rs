@@ -38,6 +38,46 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 /// ```
 ///
 /// The [guide](crate::guide) has the details.
+///
+/// A request locks one file with `flock` for some microseconds, on the caller's thread. While a
+/// stopped process has that `flock`, the calls of other processes for the lock fail with a
+/// transient error. On Unix, a release wakes the waiters through named pipes.
+///
+/// # Clocks and reboots
+///
+/// Entries expire by the boot clock, which cannot be set, and keeps running during a suspend.
+///
+/// | Situation | Result |
+/// |---|---|
+/// | a container has another time namespace | entries expire on time, because the store subtracts the offset of that namespace |
+/// | a reboot | the wall clock tells how much time has passed since the file's last write |
+/// | a reboot, and the wall clock is behind | an entry lasts at most for the time that it had left, from the next attempt on |
+/// | a reboot, and the wall clock was set forward since the last write | an entry, such as that of `keep_for`, expires early by that time |
+/// | a power failure | entries that last more than 10 minutes survive it, because they are on the disk before the call returns. Shorter ones may be lost |
+/// | no `/proc`, a sandbox with a boot id of its own, or Windows | the wall clock decides, as after a reboot. Without `/proc`, a warning says so |
+///
+/// Fencing tokens continue from the lock's file, and start from the wall clock once that file is
+/// deleted. The age of a holder in `fencelock status --all` also comes from the wall clock.
+///
+/// # Damaged and missing files
+///
+/// | At the lock's name | Result |
+/// |---|---|
+/// | a file that is truncated or damaged after its first line | busy, until the longest of its entries would have expired. Its holders lose the lock |
+/// | a file with a damaged first line, of another program, or of a format other than 1 | calls fail with `LockError::Conflict`, which names the file. The file is not changed |
+/// | a symbolic link, a blank file with hard links, a pipe or a directory | calls fail with `LockError::Conflict` |
+/// | an empty file, or none | lost data: the lock is free, and its holder learns that at its next renewal |
+/// | a full disk | a transient error if a lock's file needs a new disk block. Other locks work, unless the file system copies on write |
+/// | missing permissions | an error that names the file |
+///
+/// `fencelock list` leaves out a file that it cannot read, or that is too damaged to tell which
+/// lock it belongs to. It warns of each such file.
+///
+/// # Other systems
+///
+/// On macOS, the first client runs `/usr/sbin/sysctl` to get the id of the boot. On Windows,
+/// waiters poll and are served in no order, permissions and hard links are not checked, and no file
+/// is deleted.
 #[derive(Clone)]
 pub struct FileBackend {
     pub(crate) client: Arc<Client>,

@@ -10,6 +10,15 @@ use crate::directory::Directory;
 use crate::url;
 
 /// The settings of a [`FileBackend`].
+///
+/// | Directory | Result |
+/// |---|---|
+/// | missing | is created for the calling user, with the mode 0700. `fencelock status`, `list` and `release` only warn. `check` and `watch` create it, so run them as the user of the locks |
+/// | of a group, with the mode 2770 | the users of this group share the locks, whatever their umask |
+/// | shared by an ACL alone | works only for the first user |
+/// | of another user | if root uses it, the files that root leaves there belong to that user |
+/// | writable by all users, such as `/tmp` itself | is rejected |
+/// | on NFS, SMB, FUSE, 9p, virtiofs or a cluster file system | is rejected, unless the URL has `?allow_network=true` |
 #[derive(Debug, Clone)]
 #[must_use = "call connect"]
 pub struct FileBackendBuilder {

@@ -1,7 +1,7 @@
 //! Locks in the files of one directory, for the processes of one machine. There is no server.
 //!
 //! Applications use [`FileBackend`] through the feature `files` of `fencelock`. The [`guide`] says
-//! what is stored, and what happens after a reboot or to a damaged file.
+//! how to choose the directory, and what happens after a reboot.
 //!
 //! # Finding your way in the code
 //!
