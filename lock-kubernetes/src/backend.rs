@@ -133,6 +133,8 @@ impl KubernetesBackend {
     /// The tolerated clock skew between the API servers. Default: 2 s.
     ///
     /// **Warning:** with a greater skew, a lock can have two holders.
+    ///
+    /// The client reads the server's clock once a minute, which adds a round trip to that attempt.
     #[must_use]
     pub fn with_margin(self, margin: Duration) -> Self {
         Self(self.0.with_margin(margin))
@@ -141,6 +143,11 @@ impl KubernetesBackend {
     /// Does not trust the clocks of the API servers: an entry ends only after this client has
     /// watched it for its whole ttl. A single attempt then never gets the lock of a holder that
     /// died.
+    ///
+    /// If all clients use this, clock skew between the servers cannot give a second holder.
+    ///
+    /// **Warning:** Do not use it for jobs. A new process must wait for the whole time of a
+    /// `keep_for`, and `once_per` fails with `LockError::Invalid` after six periods.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

@@ -192,6 +192,8 @@ impl MysqlBackendBuilder {
 
     /// The greatest clock skew between the servers of a failover. Default: 2 s. The lock of a dead
     /// holder stays busy for up to this time after its ttl.
+    ///
+    /// The client reads the server's clock once a minute, which adds a round trip to that attempt.
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
         self

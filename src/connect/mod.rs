@@ -75,6 +75,20 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
 ///     .locks();
 /// # drop(locks); Ok(()) }
 /// ```
+///
+/// # TLS
+///
+/// The guide has [the features and the modes](crate::guide::stores#tls). Connections use the crypto
+/// provider that your program has installed in rustls, or else ring. ring has no post-quantum key
+/// exchange. To use aws-lc-rs in its place, enable `redis-tls` or `postgres-tls` instead of `tls`,
+/// and run `cargo add rustls@0.23`.
+///
+/// The clients of Redis and Kubernetes can only use the installed provider. If there is none, their
+/// first connection installs ring, or aws-lc-rs in a build without ring. To choose yourself, call
+/// `install_default()` on a provider of rustls before you connect.
+///
+/// On PostgreSQL, MySQL and etcd, key and certificate files are read again for each connection, so
+/// you can rotate them. Each such file in a URL, and a password file, may have up to 4 MiB.
 #[derive(Clone)]
 #[must_use = "call connect"]
 pub struct Connector {
