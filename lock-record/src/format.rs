@@ -1,4 +1,4 @@
-//! The text of a record: format 1. `guide.md` describes it, and `vectors/` has examples.
+//! The text of a record: format 1. `docs/formats.md` describes it, and `vectors/` has examples.
 
 use std::time::Duration;
 
