@@ -37,7 +37,7 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 /// # Ok(()) }
 /// ```
 ///
-/// The [guide](crate::guide) has the details.
+/// The [guide](crate::guide) says how to choose the directory.
 ///
 /// A request locks one file with `flock` for some microseconds, on the caller's thread. While a
 /// stopped process has that `flock`, the calls of other processes for the lock fail with a

@@ -66,7 +66,8 @@ pub struct MysqlBackend(pub(crate) OrderedRecords);
 lock_record::forward_backend!(MysqlBackend);
 
 impl MysqlBackend {
-    /// The statement that creates the table, for a migration.
+    /// The statement that creates the table, for a migration. A table with another layout is
+    /// rejected.
     pub const TABLE: &str = DEFINITION;
 
     /// Connects to the database at [`url`](crate::guide#urls).

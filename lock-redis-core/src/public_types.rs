@@ -80,6 +80,9 @@ macro_rules! public_types {
         pub struct $Backend($crate::Backend<$client>);
 
         /// The settings of a backend that is not connected yet. Created by
+        #[doc = concat!("[`", stringify!($Backend), "::builder`],")]
+        #[doc = concat!("[`", stringify!($Backend), "::sentinel`] and")]
+        #[doc = concat!("`", stringify!($Backend), "::cluster`.")]
         ///
         /// # Permissions
         ///
@@ -119,9 +122,6 @@ macro_rules! public_types {
         /// need. The permissions for shared locks and `+eval` are named only by the first request
         /// that needs them, which for `+eval` can be after a restart of the server. Before Redis 7,
         /// the same is true for `+subscribe`, the channels, `+del` and `+pexpire`.
-        #[doc = concat!("[`", stringify!($Backend), "::builder`],")]
-        #[doc = concat!("[`", stringify!($Backend), "::sentinel`] and")]
-        #[doc = concat!("`", stringify!($Backend), "::cluster`.")]
         #[derive(Clone)]
         #[must_use = "call connect"]
         pub struct $Builder($crate::Builder<$client>);
@@ -218,6 +218,10 @@ macro_rules! public_types {
             /// - If two servers have the same number of votes, and both say that they are
             ///   primaries, requests fail with a transient error. If one of the two is silent, each
             ///   new connection waits 5 s, which can lose a lock with a ttl below 10 s.
+            ///
+            /// With `min-replicas-to-write` on Redis 7 or later, a primary that is cut off from its
+            /// replicas stops granting and renewing locks. Its holders then lose their locks at
+            /// their deadlines.
             ///
             /// ```no_run
             #[doc = concat!("# async fn example() -> Result<(), ", $crate_name, "::lock_core::BackendError> {")]
@@ -443,8 +447,8 @@ macro_rules! public_types {
             /// [`Unsupported`](lock_core::BackendErrorKind::Unsupported), and `may_evict` returns
             /// `None`. A server that is out of memory refuses their renewals.
             ///
-            /// So there are no elections and no `keep_for`. There are no shared locks either, and
-            /// waiters are not served in FIFO order.
+            /// Elections, `keep_for` and shared locks are not supported either, and waiters are not
+            /// served in FIFO order.
             ///
             /// **Warning:** Do not mix them with locks that have fencing tokens on one key. A
             /// resource that checks tokens cannot distinguish their holders from stale ones.
