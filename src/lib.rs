@@ -308,6 +308,8 @@ mod readme {
     mod lock_memory {}
     #[doc = include_str!("../lock-redis/README.md")]
     mod lock_redis {}
+    #[doc = include_str!("../lock-redis-core/src/guide.md")]
+    mod redis_guide {}
     #[cfg(feature = "etcd")]
     #[doc = include_str!("../lock-etcd/README.md")]
     mod lock_etcd {}

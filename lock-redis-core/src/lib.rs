@@ -32,7 +32,8 @@ mod builder;
 mod connect;
 mod driver;
 mod errors;
-#[doc = include_str!("guide.md")]
+// The example needs `fencelock`, so that crate tests it.
+#[cfg_attr(not(doctest), doc = include_str!("guide.md"))]
 pub mod guide {}
 mod locks;
 pub mod prefix;
