@@ -2,8 +2,8 @@
 //!
 //! 1. [How it works](crate::guide::how_it_works): lease, deadline, loss and fencing token.
 //! 2. [Which call to use](crate::guide::which_call): a closure, a guard, a job or an election.
-//! 3. [One whole service](crate::guide::service): locks, a leader, a job and a graceful stop.
-//! 4. [Production](crate::guide::production): a checklist for the deployment.
+//! 3. [One whole service](crate::guide::service): locks, a leader and a daily job.
+//! 4. [Production](crate::guide::production): a deployment checklist, and the graceful stop.
 //!
 //! The other pages are for looking things up. To run the guide's examples, enable the feature
 //! `memory`.
@@ -28,6 +28,10 @@ pub mod service {}
 pub mod production {}
 
 pub mod recipes;
+
+#[doc = include_str!("guide/links.txt")]
+#[doc = include_str!("guide/options.md")]
+pub mod options {}
 
 #[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/fairness.md")]
