@@ -96,6 +96,9 @@ impl Election {
     /// `lead` is an async closure, and is cloned for each term: it can use variables by reference,
     /// and move values that can be cloned. For work with `&mut` state, use [`spawn`](Self::spawn).
     ///
+    /// A task that `lead` starts with `tokio::spawn` keeps running after the term ends. Spawn it on
+    /// a `JoinSet` inside `lead`, which aborts its tasks when it is dropped.
+    ///
     /// **Warning:** A process can be paused between any two instructions, and write after its term
     /// has ended. Send the [token](Term::token) of the term with each write, and let the resource
     /// refuse smaller ones.

@@ -193,8 +193,8 @@ impl LockGuard {
     /// - [`LockError::Invalid`] if the remaining time would be too long.
     /// - [`LockError::Unsupported`] if the backend cannot do it.
     /// - [`LockError::NoRuntime`] outside a tokio runtime.
-    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed, or has not answered
-    ///   an automatic renewal yet. The lock is then held as before.
+    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed, or if the call timed
+    ///   out behind an automatic renewal. The lock is then held as before, and you can retry.
     ///
     /// # Cancel safety
     ///
@@ -213,9 +213,12 @@ impl LockGuard {
     }
 
     /// Sets the remaining time of the entry to `ttl`, 10 ms to 24 h, which may be shorter or longer
-    /// than now. A shorter time applies as soon as the request is sent, even without an answer.
-    /// Automatic renewal continues, unless a shortening may still arrive late: if it has no answer,
-    /// or the client resends requests. Takes at most one operation timeout.
+    /// than now. Takes at most one operation timeout.
+    ///
+    /// A shorter time applies as soon as the request is sent, even without a response. Automatic
+    /// renewal continues, unless that request may still arrive late: because it got no response, or
+    /// because the client resends requests. The lock then expires at its deadline, and the log has
+    /// a warning.
     ///
     /// # Errors
     ///
@@ -427,7 +430,7 @@ impl LockGuard {
     /// - [`LockError::Lost`] if the lock is lost.
     /// - [`LockError::Unsupported`] if the backend cannot do it.
     /// - [`LockError::Backend`] or [`LockError::Unknown`] while the outcome of an earlier request
-    ///   is unknown.
+    ///   is unknown, such as a slow renewal. You can retry.
     ///
     /// # Cancel safety
     ///
