@@ -9,6 +9,15 @@
 //!   [`UNLIMITED`] for a reader.
 //! - [`Observed`] wraps a store and reports every call to it.
 //! - [`ForceRelease`] shows a lock's holders and waiters, and takes it from them.
+//!
+//! # Time limits of calls for operators
+//!
+//! | Call | Takes at most |
+//! |---|---|
+//! | a forced release, `list` | 20 s on PostgreSQL and etcd; 10 s for each request on Redis, MySQL, MongoDB, Kubernetes and object stores |
+//! | [`Store::check`](crate::Store::check) | 30 s for the store's own checks. It then waits up to 20 s for a trial lock |
+//! | [`Store::details`](crate::Store::details) | 10 s |
+//! | [`Store::set_up`](crate::Store::set_up) | 45 s for each store |
 
 #[doc(inline)]
 pub use lock_core::backend::force::{

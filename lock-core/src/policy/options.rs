@@ -130,25 +130,45 @@ impl LockOptions {
     /// How long one request to the store may take. It must be less than the ttl minus its clock
     /// drift (1 % + 2 ms). Default: a fifth of the ttl, at most 2 s.
     ///
-    /// With the default, an automatic renewal gets longer: 9 s with the default ttl. While the
-    /// store is slow, so do the attempts of a caller that waits, and work in the background. A
-    /// timeout that is set here applies to all requests, and never rises.
+    /// A timeout that you set here applies to all requests, and turns off the adaptation that is
+    /// described below. It must cover all round trips of an operation: up to four for an attempt,
+    /// and up to six for `extend`, depending on the store.
+    ///
+    /// # Slow stores
+    ///
+    /// With the default timeout, an automatic renewal may take 30 % of the ttl, and at most 10 s.
+    /// That is 9 s with the default ttl and renewal policy.
+    ///
+    /// After a request has taken a second or more, the store counts as slow for five minutes.
+    /// Requests that the library retries, such as the attempts of `acquire` and background
+    /// releases, then get a fifth of the ttl, at most 10 s. Waiters also take turns with their
+    /// attempts, so they may get a free lock later.
+    ///
+    /// The timeouts of `try_acquire`, `status`, `extend`, `renew_for` and `release` do not adapt.
+    /// Retry such a call if it times out. It can also fail with
+    /// [`LockError::Unknown`](crate::LockError::Unknown) if it shares a batch with renewals or
+    /// background releases, and the library replaces their slow connection.
     #[must_use]
     pub const fn with_op_timeout(mut self, timeout: Duration) -> Self {
         self.op_timeout = Some(timeout);
         self
     }
 
-    /// The minimum validity of a new guard: a grant with less is released. It must be less than the
-    /// ttl minus its clock drift. Default: half the ttl.
+    /// The minimum remaining time of a new guard. It must be less than the ttl minus its clock
+    /// drift. Default: half the ttl.
+    ///
+    /// The ttl counts from the moment at which the request is sent. If the grant arrives with less
+    /// time left, it is released, and the attempt fails with
+    /// [`LockError::Late`](crate::LockError::Late). Use a longer ttl on such a slow store.
     #[must_use]
     pub const fn with_min_validity(mut self, validity: Duration) -> Self {
         self.min_validity = Some(validity);
         self
     }
 
-    /// How often a waiter asks the store although no wake-up came; at least 1 ms. The interval is
-    /// randomly shortened by up to a quarter. Default: 1 s.
+    /// How often a waiter polls the store, in case a wake-up was lost. The interval must be at
+    /// least 1 ms, and is randomly shortened by up to a quarter. Default: 1 s, and longer on
+    /// Kubernetes and object stores.
     #[must_use]
     pub const fn with_recheck(mut self, recheck: Duration) -> Self {
         self.recheck = recheck;

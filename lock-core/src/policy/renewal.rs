@@ -12,6 +12,8 @@ const MAX_PER_TTL: u32 = 100;
 
 /// Whether, how often and for how long a held lock is renewed.
 ///
+/// A failed renewal does not move the deadline, and is retried until the deadline.
+///
 /// ```
 /// # extern crate lock_core as fencelock;
 /// use std::time::Duration;
@@ -24,6 +26,25 @@ const MAX_PER_TTL: u32 = 100;
 ///     .while_progressing(Duration::from_secs(60));
 /// assert_ne!(policy, RenewalPolicy::never());
 /// ```
+///
+/// # How many locks a process can hold
+///
+/// Hold at most half as many locks as the store can renew in a third of the ttl. Otherwise some of
+/// them can be lost at their deadlines.
+///
+/// | Store | Concurrent renewals |
+/// |---|---|
+/// | Redis, Valkey, etcd | any number, so only the server's throughput counts |
+/// | PostgreSQL, MongoDB | one request renews all locks with a similar ttl, so only the duration of that request counts |
+/// | MySQL, MariaDB | two batches of up to 128 renewals each |
+/// | Kubernetes, object stores | 32 |
+///
+/// For example, a Redis server that needs 0.1 s for each request, one at a time, renews 100 locks
+/// in 10 s. So hold at most 50 with the default ttl. Except on PostgreSQL, each `extend` and
+/// `renew_for` counts as one more renewal.
+///
+/// If a store commits one write at a time, a renewal and all writes before it must fit into the
+/// renewal's timeout. One thread renews the locks of all stores, so leave it enough CPU time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RenewalPolicy {
     per_ttl: u32,

@@ -29,6 +29,24 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 /// assert_eq!(policy.delays().collect::<Vec<_>>(), [Duration::from_millis(500); 3]);
 /// assert_eq!(policy.wait_limit(), None);
 /// ```
+///
+/// # If the store rejects the client
+///
+/// A wrong password, an untrusted certificate or a missing permission is handled as follows:
+///
+/// - If the store has never responded to an attempt of these [`Locks`](crate::Locks), the call
+///   fails immediately, because the setting is probably wrong. Redis still retries a password from
+///   `with_credentials`.
+/// - Otherwise the rejection counts as an outage. Waiters and candidates back off and retry. They
+///   return the error at the end of their wait, or after two minutes of rejections if that is
+///   sooner. A single call, such as `try_acquire`, returns it immediately.
+///
+/// A rejection makes the client log in again, so a rotation may drop the old user, as Vault does.
+/// That causes at most ten logins a minute, or one a second while these logins fail. The client
+/// reads its credentials again for each new connection, or on MongoDB for each new client.
+///
+/// Until a login has succeeded, a client can take a minute to notice a corrected setting. If the
+/// URL asks for TLS on a plaintext port of Redis or etcd, the failure is retried like an outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RetryPolicy {
     pace: Pace,
