@@ -12,6 +12,10 @@ use crate::types::fencing::MAX_TOKENS;
 /// store's entry stays as it is. With [`with_linger`](Self::with_linger), so can a task that asks
 /// just after the release.
 ///
+/// A hand-off needs a holder and a waiter with the same ttl and label. PostgreSQL has no hand-offs:
+/// each waiter gets the lock from the server. Higher limits give more throughput, but make other
+/// processes wait longer.
+///
 /// # Fairness
 ///
 /// The limits exist for other processes: when one is reached, the lock is released at the store.

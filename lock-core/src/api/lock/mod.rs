@@ -86,13 +86,17 @@ impl DistributedLock {
     /// Takes a read-write lock as a reader: any number of readers hold it together, but never with
     /// a writer, which takes it without this.
     ///
-    /// If the store keeps a queue, a waiting writer is served before readers that come later. On a
-    /// store without one, readers of other processes overtake the writer, and can starve it.
+    /// If the store keeps a queue, a waiting writer is served before readers that arrive later. The
+    /// writer enters that queue when the earlier waiters of its own process have been served. On a
+    /// store without a queue, readers of other processes overtake the writer, and can starve it.
     ///
-    /// A reader cannot become a writer: it releases the lock first. Readers that hold the lock
-    /// together have the same fencing token.
+    /// A reader cannot be upgraded, because two readers that both tried would wait for each other.
+    /// Release the lock first. Concurrent readers have the same fencing token.
     ///
-    /// The store must support it ([`LockError::Unsupported`]): all of ours do, except a quorum.
+    /// If a lock has several holders, [`status`](Self::status) and [`LockError::Busy`] describe the
+    /// entry that lasts longest. [`Holder::others`] counts the other holders.
+    ///
+    /// A store without shared locks, such as a quorum, returns [`LockError::Unsupported`].
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -183,9 +187,17 @@ impl DistributedLock {
     /// Takes the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the wait
     /// and two operation timeouts.
     ///
+    /// # Fairness
+    ///
     /// Callers that wait with the same [`Locks`](crate::Locks) or its clones are served in FIFO
-    /// order. Only the first of them asks the store. For [`shared`](Self::shared) locks, up to 32
-    /// do at first.
+    /// order, and only the first of them contacts the store. For a [`shared`](Self::shared) lock,
+    /// the first 32 do, but no more than a semaphore has permits.
+    ///
+    /// If the store keeps a queue, it serves the processes in FIFO order too. Readers and semaphore
+    /// users at the front are admitted together, as many as fit. A waiter can be overtaken after an
+    /// outage of the store, or if its latency jumps by seconds, but not because of a steady high
+    /// latency. A dead or frozen waiter delays the queue by 3 s, by 3.5 s on etcd, by 5 s on MySQL,
+    /// and by up to 30 s at high latency.
     ///
     /// # Errors
     ///
@@ -217,6 +229,9 @@ impl DistributedLock {
 
     /// Returns the holder of the lock; `None` if it is free. Takes at most one operation timeout.
     /// An `Ok` also shows that the store is reachable, so this call can serve as a health check.
+    ///
+    /// After a failover, the result can come from the old primary. The client switches to the new
+    /// primary when the old one rejects a write, or when the sentinels name another one.
     ///
     /// # Errors
     ///

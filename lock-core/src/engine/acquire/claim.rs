@@ -10,6 +10,30 @@
 //!    gone.
 //!
 //! A claim only delays attempts. Mutual exclusion does not depend on it.
+//!
+//! A waiter without wake-ups also makes claims on Redis, PostgreSQL, MySQL and etcd, because it is
+//! outside their queues.
+//!
+//! # How long a waiter waits
+//!
+//! Suppose that one other process acquires the lock in a loop, and that a round trip takes at most
+//! 800 ms. The waiter then gets the lock within 4 s, plus two holds of that process, plus six round
+//! trips. Above a latency of 30 ms, that process checks for claims less often, but at least every
+//! 10 s.
+//!
+//! The lock stays free until the waiter polls. So each claim can cost the others a second, and the
+//! claim of a dead waiter 3 s. Several overtaken waiters are served in no particular order.
+//!
+//! # When a claim does not help
+//!
+//! - Both sides must call `acquire` on an exclusive lock. `try_acquire`, other libraries, and a
+//!   caller at the end of its wait ignore claims. A caller with limited retries gives way for only
+//!   one retry delay.
+//! - Except in the queues of MySQL and etcd, a process checks for claims only after it has held the
+//!   lock twice. So a stream of short-lived processes can starve the waiter.
+//! - A waiter makes no claim if it polls less than once a second, or if its key and prefix together
+//!   exceed 495 bytes. Nor does it if the store reports neither an `id` nor a fencing token in
+//!   [`Holder`].
 
 use std::num::NonZeroU32;
 use std::pin::pin;
