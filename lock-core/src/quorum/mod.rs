@@ -75,6 +75,10 @@ use wakeups::QuorumWakeups;
 /// name the same ones, in the same order. A store that says that it is a replica has no vote, and
 /// two stores that identify themselves as the same server have one.
 ///
+/// On Redis, these checks need the permission for `INFO`. Without it, neither a second name nor a
+/// replica that accepts writes is detected. One PostgreSQL server under two names is never
+/// detected.
+///
 /// ```
 /// # extern crate lock_core as fencelock;
 /// use std::sync::Arc;
@@ -100,8 +104,16 @@ use wakeups::QuorumWakeups;
 /// to 10 s without an answer, it never counts for them again. The lock is lost if the other stores
 /// are no majority.
 ///
-/// Requests to slow stores go on in the background. [`Locks::shutdown`](crate::Locks::shutdown)
-/// waits for them.
+/// # Failures
+///
+/// | Situation | Result |
+/// |---|---|
+/// | a majority names another holder | the lock is busy |
+/// | a split vote: concurrent attempts each get some stores, and none gets a majority | `try_acquire` returns a transient error, and `acquire` retries. The order of the stores breaks ties |
+/// | whether a holder has a majority depends on stores that do not respond | `status` returns a transient error |
+/// | a store is slow | a call waits for it only if the result depends on it. Its requests continue in the background, and [`Locks::shutdown`](crate::Locks::shutdown) waits for them |
+/// | a store does not respond | it gets at most about 2,000 requests in 5 s, and further requests go only to the other stores. A shutdown can take its whole limit of 5 s |
+/// | a minority of the stores fails | locks and `status` work. With the feature `tracing`, the log warns of each failing store once a minute |
 ///
 /// # What it cannot do
 ///
