@@ -30,6 +30,19 @@
 //! Payments, stock and sales are plain files that only the locks protect. With `--without-lock`,
 //! orders are paid twice and more is sold than there was. The example `fenced_file` shows how a
 //! file can also refuse late writes.
+//!
+//! To port a hand-written lock class from Python, replace its parts like this:
+//!
+//! | Python | fencelock |
+//! |---|---|
+//! | `DistributedLock(redis, name, timeout, retry_times, retry_delay)` | `locks.lock(name).with_ttl(timeout).with_retry(RetryPolicy::every(delay).max_retries(times))` |
+//! | `acquire(blocking=False)`, and then HTTP 409 | `try_acquire()` |
+//! | `auto_renewal=True` | the default |
+//! | `async with` | `lock.with(closure)` |
+//! | a function that locks on a global client | `locks.install_global()?` in `main`, and then `with_lock(name, closure)` |
+//! | a decorator with a name and a timeout | `#[locked("report:{date}", ttl = "300s")]` |
+//! | deliberately not releasing | `guard.leave_to_expire()`, or `guard.keep_for(period)` for work that runs once per period |
+//! | code without async | `fencelock::blocking` |
 
 #[path = "shop/files.rs"]
 mod files;
