@@ -107,6 +107,9 @@ impl MemoryBackend {
 
     /// Whether no lock is held. Assert this at the end of a test to see that all locks were
     /// released.
+    ///
+    /// Dropping a guard releases its lock in the background, so await `release` or sleep briefly
+    /// first. The notes and the history of a job with `once_per` count as locks, for up to 62 days.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -114,6 +117,8 @@ impl MemoryBackend {
 
     /// Deletes the entry of `key` with all its holders, as an operator might, and wakes waiters.
     /// Returns whether there was an entry.
+    ///
+    /// `key` is the whole key, including the prefix.
     ///
     /// A holder notices the loss at its next renewal. In a test, let the work last longer than
     /// that, or shorten the ttl.
