@@ -234,7 +234,8 @@
 //! - **sea-orm on PostgreSQL:** pass the URL. `from_sqlx` with its inner pool needs the same
 //!   version of sqlx, and is untested.
 //! - **diesel, bb8, deadpool-redis or redis 0.x:** pass the same URL to
-//!   [`connect`](crate::connect()). The versions of your clients do not matter.
+//!   [`connect`](crate::connect()). If you use redis 1.x, the feature `redis` needs at least
+//!   version 1.8, because Cargo selects one 1.x version for the whole program.
 //! - **SQLite:** use a `file://` URL of a local directory, for the processes of one machine.
 //!
 //! # A service on sqlx, with a checked transaction

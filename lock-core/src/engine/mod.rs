@@ -23,7 +23,8 @@
 //!
 //! # The modules
 //!
-//! A module imports only modules further down.
+//! A module imports only modules further down, with one exception: `client` owns the
+//! `AbandonedAttempts` and `PendingReleases` of `release`, so these two import each other.
 //!
 //! | Module | Job |
 //! |---|---|
