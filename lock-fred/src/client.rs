@@ -21,6 +21,7 @@ use tokio::sync::watch;
 
 use crate::connection::{FredConnection, connect_failure};
 use crate::hello::{can_be_inlined, say_hello};
+use crate::resolver;
 use crate::subscriber::FredSubscriber;
 
 /// How many messages a connection keeps until they are read.
@@ -36,6 +37,8 @@ pub(crate) struct Settings {
     pub(crate) certificates: Option<fred::types::config::TlsConnector>,
     /// The settings of a client that the application made.
     template: Option<Box<Config>>,
+    /// That client, if its resolver is used.
+    lender: Option<FredClient>,
 }
 
 impl Client for Fred {
@@ -79,7 +82,7 @@ pub(crate) fn deployment(client: &FredClient) -> Deployment<Fred> {
             let nodes: Vec<_> = nodes.collect();
             let first = nodes.first().cloned();
             let first = first.unwrap_or_else(|| address("", 0));
-            Deployment::from_cluster(nodes, endpoint(&config, first))
+            Deployment::from_cluster(nodes, endpoint(client, first))
         }
         ServerConfig::Sentinel {
             service_name,
@@ -89,7 +92,7 @@ pub(crate) fn deployment(client: &FredClient) -> Deployment<Fred> {
             password,
             ..
         } => {
-            let primary = endpoint(&config, address(service_name, 0));
+            let primary = endpoint(client, address(service_name, 0));
             let sentinel = Endpoint {
                 // fred sends the primary's credentials to its sentinels too, unless it has separate
                 // ones for them.
@@ -109,21 +112,25 @@ pub(crate) fn deployment(client: &FredClient) -> Deployment<Fred> {
         }
         #[cfg(unix)]
         ServerConfig::Unix { path } => {
-            Deployment::from_endpoint(endpoint(&config, Address::Unix(path.clone())))
+            Deployment::from_endpoint(endpoint(client, Address::Unix(path.clone())))
         }
         ServerConfig::Centralized { server } => {
             let address = address(&server.host, server.port);
-            Deployment::from_endpoint(endpoint(&config, address))
+            Deployment::from_endpoint(endpoint(client, address))
         }
     }
 }
 
-fn address(host: &str, port: u16) -> Address {
+pub(crate) fn address(host: &str, port: u16) -> Address {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Address::Tcp(host.to_owned(), port)
 }
 
-fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
+fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
+    let config = client.client_config();
+    // No check shows that a cluster is the application's. Older versions look up its nodes with the
+    // system's resolver, and all versions must reach the same cluster.
+    let lender = Some(client.clone()).filter(|client| !client.is_clustered());
     #[cfg(feature = "tls")]
     let tls = config.tls.is_some();
     #[cfg(not(feature = "tls"))]
@@ -131,7 +138,7 @@ fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
     Endpoint {
         address,
         host_name: None,
-        resolver: Resolver::default(),
+        resolver: lender.as_ref().map_or_else(Resolver::default, resolver::of),
         username: config.username.clone(),
         password: config.password.clone(),
         credentials: None,
@@ -152,7 +159,8 @@ fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
         library: Settings {
             #[cfg(feature = "tls")]
             certificates: None,
-            template: Some(Box::new(config.clone())),
+            template: Some(Box::new(config)),
+            lender,
         },
     }
 }
@@ -227,6 +235,10 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
     // Without a reconnect policy, the client ends with its connection. So it never sends anything
     // again.
     let client = FredClient::new(config, Some(performance), Some(connection), None);
+    if let Some(lender) = &server.library.lender {
+        // fred looks up a name that it gets for TLS.
+        resolver::lend(lender, &client).await;
+    }
     let mut connected = client.reconnect_rx();
     let mut driver = AbortOnDrop(client.connect());
     tokio::select! {

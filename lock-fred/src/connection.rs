@@ -274,7 +274,7 @@ fn described(kind: FailureKind, error: &Error) -> Failure {
 
 /// fred shows errors of the system and of rustls as `Debug` prints them. Returns the message in
 /// them.
-fn readable(details: &str) -> String {
+pub(crate) fn readable(details: &str) -> String {
     if let Some((_, variant)) = details.split_once(INVALID_CERTIFICATE) {
         let name = variant.split(|c: char| !c.is_alphabetic()).next();
         let name = name.unwrap_or_default();

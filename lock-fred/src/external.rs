@@ -1,88 +1,44 @@
-//! Clients that the application made. They reconnect by themselves, as their reconnect policies
-//! say.
+//! A client that the application made. It reconnects as its own policy says, and never because of
+//! us: it would then send the application's pending commands again.
 
-use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use fred::clients::{Client, WithOptions};
 use fred::error::Error;
-use fred::interfaces::{ClientLike, EventInterface};
+use fred::interfaces::{ClientLike, EventInterface, ServerInterface};
 use fred::types::Resp3Frame;
 use fred::types::config::{Options, Server};
 use futures_util::future::BoxFuture;
-use lock_core::Moment;
 use lock_core::backend::kit::lock;
 use lock_redis_core::{
-    DEFAULT_PROBE_TIMEOUT, ExternalConnection, Failure, FailureKind, Reply, Silence,
-    reports_demotion,
+    Address, ApplicationClient, DEFAULT_PROBE_TIMEOUT, ExternalConnection, Failure, FailureKind,
+    Reply,
 };
 use tokio::runtime::Handle;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::TryRecvError;
 
-use crate::client::options;
+use crate::client::{address, options};
 use crate::connection::{failure, send, to_reply};
 
-/// How long a client may take to answer a last `PING` before it is forced to reconnect.
-const PING_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How long a client that reports a connection can count as reconnecting. The command to reconnect
-/// reaches it at once. If nothing has happened after this time, the task that sends the command is
-/// on a runtime that is not polled.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The clients that are being forced to reconnect, and since when. Several backends may share a
-/// client.
-static RECONNECTING: LazyLock<Mutex<HashMap<String, Arc<Moment>>>> = LazyLock::new(Mutex::default);
-
-/// Clients that are used in turn.
 pub(crate) struct External {
-    clients: Vec<SharedClient>,
-    next: AtomicUsize,
-}
-
-struct SharedClient {
     client: WithOptions<Client>,
     link: Mutex<LinkState>,
-    silence: Silence,
 }
 
 impl External {
-    pub(crate) fn new(clients: &[Client]) -> Self {
+    pub(crate) fn boxed(client: &Client) -> Box<dyn ApplicationClient> {
         let options = Options {
             // A request that cannot be sent now must not be sent when its caller has given up.
             fail_fast: true,
             ..options(DEFAULT_PROBE_TIMEOUT)
         };
-        let shared = |client: &Client| SharedClient {
+        Box::new(Self {
             client: client.with_options(&options),
             link: Mutex::new(LinkState::new(client)),
-            silence: Silence::default(),
-        };
-        Self {
-            clients: clients.iter().map(shared).collect(),
-            next: AtomicUsize::new(0),
-        }
-    }
-
-    /// The next client that has a connection.
-    fn next(&self) -> Result<&SharedClient, Failure> {
-        let next = self.next.fetch_add(1, Ordering::Relaxed);
-        let next = next.checked_rem(self.clients.len()).unwrap_or_default();
-        let (later, first) = self.clients.split_at(next);
-        let mut in_turn = first.iter().chain(later);
-        in_turn
-            .find(|client| client.is_connected())
-            .ok_or_else(|| {
-                Failure::new(
-                    FailureKind::NotSent,
-                    "the client has no connection at the moment. If it has used up its reconnect policy, initialise it again",
-                )
-            })
+        })
     }
 }
 
@@ -93,101 +49,21 @@ impl ExternalConnection for External {
                 let text = "call this inside a tokio runtime: connections need one";
                 Failure::new(FailureKind::NotSent, text)
             })?;
-            let shared = self.next()?;
-            let pending = PendingReply(shared, Moment::now());
-            let sent = Sent::new(&shared.client, command, runtime).await;
-            let result = sent.map_err(|error| failure(&error)).and_then(to_reply);
-            match &result {
-                Err(failure) if failure.is_demoted() => shared.reconnect(false),
-                Err(failure) if failure.kind() == FailureKind::NotSent => {
-                    pending.forget();
-                    return result;
-                }
-                Err(failure) if !failure.is_answer() => return result,
-                Ok(reply) if !reply.is_from_script() || reports_demotion(reply) => {
-                    shared.reconnect(false);
-                }
-                _ => {}
-            }
-            shared.silence.end();
-            pending.forget();
-            result
+            let sent = Sent::new(&self.client, command, runtime).await;
+            sent.map_err(|error| failure(&error)).and_then(to_reply)
         })
     }
 }
 
-impl SharedClient {
-    /// Whether the client would send a command now.
+impl ApplicationClient for External {
     fn is_connected(&self) -> bool {
         let mut link = lock(&self.link);
         link.is_up(&*self.client) && self.client.is_connected()
     }
 
-    /// Forces the client to reconnect, unless it is reconnecting, because each command would cause
-    /// one more reconnection. With `if_silent`, the client first gets a `PING`, because callers
-    /// without an answer may only have been impatient.
-    fn reconnect(&self, if_silent: bool) {
-        let Ok(runtime) = Handle::try_current() else {
-            return;
-        };
-        if !self.is_connected() {
-            return;
-        }
-        let Some(reconnecting) = Reconnecting::begin(self.client.id()) else {
-            return;
-        };
-        self.silence.end();
-        let client = self.client.clone();
-        runtime.spawn(async move {
-            if !(if_silent && answers_ping(&client).await) {
-                // Returns when the client has a connection again, or has ended.
-                let _ = client.force_reconnection().await;
-            }
-            drop(reconnecting);
-        });
-    }
-}
-
-async fn answers_ping(client: &WithOptions<Client>) -> bool {
-    let pong = tokio::time::timeout(PING_TIMEOUT, send(client, &["PING"]));
-    matches!(pong.await, Ok(Ok(_)))
-}
-
-/// Marks a client as reconnecting until this value is dropped, also with its runtime.
-struct Reconnecting {
-    client: String,
-    since: Arc<Moment>,
-}
-
-impl Reconnecting {
-    /// `None` if another task does this already.
-    fn begin(client: &str) -> Option<Self> {
-        let mut all = Self::all();
-        let is_recent = |since: &Arc<Moment>| since.elapsed() < RECONNECT_TIMEOUT;
-        if all.get(client).is_some_and(is_recent) {
-            return None;
-        }
-        let since = Arc::new(Moment::now());
-        all.insert(client.to_owned(), Arc::clone(&since));
-        Some(Self {
-            client: client.to_owned(),
-            since,
-        })
-    }
-
-    fn all() -> MutexGuard<'static, HashMap<String, Arc<Moment>>> {
-        lock(&RECONNECTING)
-    }
-}
-
-impl Drop for Reconnecting {
-    fn drop(&mut self) {
-        let mut all = Self::all();
-        // Another task may have replaced this entry.
-        let is_ours = |since: &Arc<Moment>| Arc::ptr_eq(since, &self.since);
-        if all.get(&self.client).is_some_and(is_ours) {
-            all.remove(&self.client);
-        }
+    fn primary(&self) -> Option<Address> {
+        let primary = self.client.sentinel_primary()?;
+        Some(address(&primary.host, primary.port))
     }
 }
 
@@ -279,24 +155,6 @@ impl Drop for Sent {
     fn drop(&mut self) {
         if let (Some(sent), true) = (self.sent.take(), self.is_polled) {
             self.runtime.spawn(sent);
-        }
-    }
-}
-
-/// A request without a reply, and when it was sent. Dropping it, also because the caller gave up,
-/// counts as unanswered.
-struct PendingReply<'a>(&'a SharedClient, Moment);
-
-impl PendingReply<'_> {
-    fn forget(self) {
-        std::mem::forget(self);
-    }
-}
-
-impl Drop for PendingReply<'_> {
-    fn drop(&mut self) {
-        if self.0.silence.continues(&self.1) {
-            self.0.reconnect(true);
         }
     }
 }

@@ -41,6 +41,7 @@ mod client;
 mod connection;
 mod external;
 mod hello;
+mod resolver;
 mod subscriber;
 #[cfg(feature = "tls")]
 mod tls;
@@ -73,24 +74,39 @@ lock_redis_core::public_types! {
 use {FredBackend as Backend, FredBackendBuilder as Builder};
 
 impl FredBackend {
-    /// Uses a client that the application has initialised. Waiters are woken over a connection of
-    /// our own with the same settings.
+    /// Uses the settings of a client that the application has initialised: its servers, database,
+    /// credentials, TLS and resolver. The backend opens its own connections with them at the first
+    /// call. So it replaces a silent connection and follows a Sentinel failover as one from
+    /// [`connect`](Self::connect) does. It never makes the application's client reconnect.
+    ///
+    /// The client may have sent `SELECT` or `AUTH` after `init`, which its settings do not show. So
+    /// the first call writes a test key over the client's connection, and deletes it over the
+    /// backend's. Calls fail as [`Transient`](BackendErrorKind::Transient) until both connections
+    /// have responded. A later `SELECT` or `AUTH` is not noticed. The settings of a cluster's
+    /// client are used without this check.
+    ///
+    /// Renewals run on the runtime of the caller, except with a cluster's client. If you block that
+    /// runtime until a lock's deadline, the lock is lost.
+    ///
+    /// # If the settings lead elsewhere
+    ///
+    /// If the backend's connection does not find the test key, or the server rejects its login or
+    /// the check, all requests go over the client's connection. The backend logs a warning then.
+    /// To avoid this, put the database and the credentials into the client's `Config`.
     ///
     /// - No request is sent twice, whatever the client's settings say.
-    /// - A client that leaves a request unanswered for half a second, or two in a row, and a `PING`
-    ///   after that, is forced to reconnect. The settings of the client decide what happens to its
-    ///   other pending commands.
-    /// - While a client has no connection, requests go to another one of its pool, or fail. A
+    /// - While the client has no connection, requests go to another one of its pool, or fail. A
     ///   client that has used up its reconnect policy must be initialised again.
-    /// - A cluster's client lends only its settings. All connections are our own.
+    /// - Behind Sentinel, requests fail unless the client is connected to the primary that the
+    ///   sentinels name. If the sentinels have their own password, enable the feature
+    ///   `sentinel-auth`, so that the backend can ask them.
     ///
-    /// **Warning:** Do not pass a client on which you block (`BLPOP`, `XREAD BLOCK`, `WAIT`),
-    /// because renewals would wait behind that and come too late. Do not pass a client that
-    /// subscribes over RESP2 either. It can send nothing else, so every request fails permanently.
+    /// **Warning:** The client's connection is not replaced when it hangs. Without Sentinel, it can
+    /// also stay on a demoted primary, and grant locks there for as long as that accepts writes.
     ///
-    /// **Warning:** A reply over the application's client may take 1.9 s, whatever the client's
-    /// settings say. If the server answers more slowly, each renewal fails and all locks are lost.
-    /// Use [`connect`](Self::connect) for a server that can be this slow.
+    /// **Warning:** A reply over the client's connection may take at most 1.9 s. Locks are lost if
+    /// the server is slower, or if you block the client with `BLPOP`, `XREAD BLOCK` or `WAIT`. A
+    /// client that subscribes over RESP2 can send nothing else, so requests fail permanently.
     ///
     /// # Errors
     ///
@@ -110,7 +126,8 @@ impl FredBackend {
         Self::from_clients(std::slice::from_ref(&client))
     }
 
-    /// As [`from_client`](Self::from_client), with the clients of a pool in turn.
+    /// As [`from_client`](Self::from_client), with the settings of a pool's clients. If the
+    /// backend has to use their connections, it uses them in turn.
     ///
     /// # Errors
     ///
@@ -147,8 +164,8 @@ impl FredBackend {
                 "a client without a reconnect policy ends with its first connection: set one with `Builder::set_policy`",
             ));
         }
-        Ok(Self(lock_redis_core::Backend::external_with_wakeups(
-            External::new(clients),
+        Ok(Self(lock_redis_core::Backend::lent(
+            clients.iter().map(External::boxed).collect(),
             deployment,
         )))
     }

@@ -8,7 +8,7 @@
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
-use crate::connect::endpoint::Endpoint;
+use crate::connect::endpoint::{Address, Endpoint};
 use crate::errors::failure::Failure;
 use crate::reply::Reply;
 
@@ -67,6 +67,16 @@ pub trait Connection: Send + Sync + 'static {
 pub trait ExternalConnection: Send + Sync + 'static {
     /// Sends one command: its name and its arguments.
     fn send<'a>(&'a self, command: &'a [&'a str]) -> BoxFuture<'a, Result<Reply, Failure>>;
+}
+
+/// A client that the application has passed in, and that reconnects by itself.
+pub trait ApplicationClient: ExternalConnection {
+    /// Whether the client would send a command now, and not queue it.
+    fn is_connected(&self) -> bool;
+
+    /// The primary that the client has connected to, as its sentinel named it. `None` without
+    /// Sentinel.
+    fn primary(&self) -> Option<Address>;
 }
 
 /// An open connection for subscriptions. Dropping it closes it.

@@ -13,6 +13,7 @@
 //! | Why is my Redis error not retried? | `errors/server_error.rs` knows which of the server's error codes are permanent, and `errors/mod.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core decides by that. |
 //! | When is a request sent again? | `may_be_repeated` in `topology/repetition.rs` decides. |
 //! | Which server is the primary behind Sentinel? | `topology/sentinel/watcher.rs` asks the sentinels, and `votes.rs` counts their answers. |
+//! | Which connection does a client that the application passed in use? | `topology/lent.rs` chooses between ours and the application's. |
 //! | What is the difference between the two client libraries? | `driver.rs` has the traits that `lock-redis` and `lock-fred` implement. |
 //!
 //! | Module | Job |
@@ -49,10 +50,11 @@ pub use connect::settings::{
     DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT,
     DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings, TCP_KEEPALIVE,
 };
-pub use driver::{ChannelKind, Client, Connection, Event, ExternalConnection, Subscriber};
+pub use driver::{
+    ApplicationClient, ChannelKind, Client, Connection, Event, ExternalConnection, Subscriber,
+};
 pub use errors::failure::{Failure, FailureKind, unless_all_failed};
-pub use errors::reports_demotion;
-pub use lock_core::backend::kit::{CredentialsSource, Resolver, Silence};
+pub use lock_core::backend::kit::{CredentialsSource, Resolver};
 pub use locks::backend::Backend;
 pub use reply::Reply;
 pub use topology::Deployment;

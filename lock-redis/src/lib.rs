@@ -58,6 +58,10 @@ impl RedisBackend {
     /// Opens its own connections with the settings of a client, such as TLS certificates. It
     /// connects at the first call.
     ///
+    /// **Warning:** A client has the address of one server. If you got it from a sentinel, the
+    /// backend stays with that server after a failover, and grants locks there while it accepts
+    /// writes. Use [`sentinel`](Self::sentinel) instead.
+    ///
     /// ```
     /// # use lock_redis::{RedisBackend, lock_core::Locks};
     /// # use lock_redis::redis;
@@ -86,6 +90,10 @@ impl RedisBackend {
     /// lost. Create the manager with `ConnectionManagerConfig::set_response_timeout(None)`: each
     /// operation on a lock has a timeout of its own.
     ///
+    /// **Warning:** The manager reconnects only when its connection breaks. After a failover it can
+    /// stay on the demoted primary. It grants locks there while that server accepts writes, and
+    /// all requests fail after that.
+    ///
     /// ```
     /// # use lock_redis::{RedisBackend, lock_core::Locks};
     /// # use lock_redis::redis::{self, aio::ConnectionManager};
@@ -112,6 +120,8 @@ impl RedisBackend {
     ///
     /// **Warning:** The connection's response timeout applies, as with `from_manager`. Create the
     /// connection with `AsyncConnectionConfig::set_response_timeout(None)`.
+    ///
+    /// **Warning:** The connection can stay on a demoted primary, as with `from_manager`.
     ///
     /// ```
     /// # use lock_redis::{RedisBackend, lock_core::Locks};

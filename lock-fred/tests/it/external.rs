@@ -1,14 +1,17 @@
 //! Clients that the application made itself, with settings that lock-fred would not choose.
 
+mod route;
+mod sentinel;
+mod sharing;
+
+use lock_core::ForceRelease as _;
 use lock_fred::fred::clients::Client;
 use lock_fred::fred::cmd;
-use lock_fred::fred::interfaces::{EventInterface, PubsubInterface};
+use lock_fred::fred::interfaces::EventInterface;
 use lock_fred::fred::prelude::{Builder, ClientLike, Config, ReconnectPolicy};
 use lock_fred::fred::types::config::Server;
-use lock_testkit::stall;
 
 use crate::given::*;
-use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
 use crate::suite::support::fixture::Networked;
 use crate::suite::support::*;
 
@@ -42,39 +45,6 @@ async fn external_clients_work() {
     .await;
 }
 
-#[tokio::test]
-async fn the_clients_of_a_pool_take_turns() {
-    let server = RedisServer::start();
-    let pool = pool(&server.url(), 2).await;
-    let backend = Backend::from_pool(&pool).unwrap();
-    for _ in 0..2 {
-        round_trip(&backend).await;
-    }
-    let clients = server.cli(&["CLIENT", "LIST"]).text();
-    assert_eq!(clients.matches("cmd=evalsha").count(), 2, "{clients}");
-    // One that has lost its connection for good is left out.
-    pool.clients()[0].quit().await.unwrap();
-    for _ in 0..4 {
-        round_trip(&backend).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_waiters_on_one_connection_do_not_delay_its_releases() {
-    let server = RedisServer::start();
-    let pool = pool(&server.url(), 1).await;
-    // Two wait queues, so that a hundred waiters ask the server.
-    let clients = [(); 2].map(|()| Locks::new(Backend::from_pool(&pool).unwrap()));
-    let clients = clients.map(|locks| locks.with_options(lasting()));
-    a_hundred_waiters_do_not_delay_releases(clients, async || {
-        // Each has one for all waiters, and one for this client.
-        eventually("all wait", async || channels(&server) == 200).await;
-        let clients = server.cli(&["CLIENT", "LIST"]).text();
-        assert_eq!(clients.matches("cmd=evalsha").count(), 1, "{clients}");
-    })
-    .await;
-}
-
 /// Starts to wait for a lock that is held. Returns when only a wake-up can end the wait.
 pub(crate) async fn wait_for_wakeup(server: &RedisServer, lock: DistributedLock) -> Waiting {
     let before = calls(server, "evalsha");
@@ -84,101 +54,6 @@ pub(crate) async fn wait_for_wakeup(server: &RedisServer, lock: DistributedLock)
     })
     .await;
     waiting
-}
-
-/// By default the client sends commands again when a connection breaks. It must not do that with
-/// ours.
-#[tokio::test]
-async fn a_client_that_repeats_commands_does_not_repeat_lock_requests() {
-    let server = RedisServer::start();
-    let proxy = Proxy::start(server.port()).await;
-    let (client, backend) = client_and_backend(&proxy.url()).await;
-    let (key, mine) = (key("k"), owner());
-    take(&backend, &key, &mine).await;
-    backend.release(&key, &mine).await.unwrap();
-
-    // A command of the application, for comparison.
-    let increment = proxy.on(Match::command(["INCR"]));
-    increment.action(Action::cut_after_forwarding());
-    let incr = cmd!("INCR");
-    let count: i64 = client.custom(incr, vec!["n"]).await.unwrap();
-    assert_eq!(count, 2, "the client does not send twice any more");
-
-    let mine = owner();
-    let lose_reply_to = |requests: Match| {
-        let first = proxy.on(requests).nth(1);
-        first.action(Action::cut_after_forwarding());
-        calls(&server, "evalsha")
-    };
-    let sent_since = |before| calls(&server, "evalsha") - before;
-
-    let before = lose_reply_to(Match::acquire());
-    let error = attempt(&backend, &key, &mine).await.unwrap_err();
-    assert!(error.may_have_been_applied(), "{error}");
-    // Our own entry is never busy for us.
-    let answer = known(async || attempt(&backend, &key, &mine).await).await;
-    granted(Ok(answer));
-    assert_eq!(sent_since(before), 2, "sent by itself");
-
-    let before = lose_reply_to(Match::renew());
-    let renewal = async || renew(&backend, &key, &mine, TTL, Renew::AtLeast).await;
-    let error = renewal().await.unwrap_err();
-    assert!(error.may_have_been_applied(), "{error}");
-    assert_eq!(known(renewal).await, Ownership::Held);
-    assert_eq!(sent_since(before), 2, "sent by itself");
-
-    let before = lose_reply_to(Match::release());
-    let release = async || backend.release(&key, &mine).await;
-    let error = release().await.unwrap_err();
-    assert!(error.may_have_been_applied(), "{error}");
-    assert_eq!(known(release).await, Ownership::Absent);
-    assert_eq!(sent_since(before), 2, "sent by itself");
-}
-
-/// Repeats a request until there is an answer. Each failed request must be known not to be applied.
-async fn known<T>(mut ask: impl AsyncFnMut() -> Result<T, BackendError>) -> T {
-    let mut answer = None;
-    eventually("an answer", async || match ask().await {
-        Ok(known) => {
-            answer = Some(known);
-            true
-        }
-        Err(error) => {
-            assert!(!error.may_have_been_applied(), "{error}");
-            false
-        }
-    })
-    .await;
-    answer.unwrap()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_unresponsive_client_reconnects_although_the_callers_runtime_is_not_polled() {
-    let server = RedisServer::start();
-    let proxy = Proxy::start(server.port()).await;
-    let backend = Backend::from_client(client(&proxy.url()).await).unwrap();
-    let (key, mine) = (key("k"), owner());
-    take(&backend, &key, &mine).await;
-    proxy.blackhole();
-    let mut idle = tokio::runtime::Builder::new_current_thread();
-    let idle = idle.enable_all().build().unwrap();
-    let calls = async {
-        let start = Moment::now();
-        for _ in 0..2 {
-            let call = renew(&backend, &key, &mine, TTL, Renew::AtLeast);
-            let answer = timeout(20 * MS, call).await;
-            // On a busy machine, the client may have reconnected meanwhile.
-            assert!(answer.is_err() || start.elapsed() > 400 * MS);
-        }
-    };
-    tokio::task::block_in_place(|| idle.block_on(calls));
-    eventually("an answer", async || {
-        let call = renew(&backend, &key, &mine, TTL, Renew::AtLeast);
-        let answer = timeout(200 * MS, call).await;
-        answer.is_ok_and(|answer| answer.is_ok())
-    })
-    .await;
-    idle.shutdown_background();
 }
 
 #[tokio::test]
@@ -198,192 +73,123 @@ async fn a_client_without_a_reconnect_policy_is_refused() {
     Backend::from_client(Builder::from_config(config).build().unwrap()).unwrap();
 }
 
-#[tokio::test]
-async fn a_client_reconnects_if_its_server_is_a_replica() {
-    let server = RedisServer::start();
-    let proxy = Proxy::start(server.port()).await;
-    let backend = Backend::from_client(client(&proxy.url()).await).unwrap();
-    take(&backend, &key("a"), &owner()).await;
-    server.cli(&["REPLICAOF", "127.0.0.1", &closed_port().to_string()]);
-    let error = attempt(&backend, &key("b"), &owner()).await.unwrap_err();
-    assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
-    server.cli(&["REPLICAOF", "NO", "ONE"]);
-    eventually("another connection", async || proxy.connections() == 2).await;
-    let mine = owner();
-    let answer = known(async || attempt(&backend, &key("b"), &mine).await);
-    granted(Ok(answer.await));
+/// Repeats a request until there is an answer. Each failed request must be known not to be applied.
+async fn known<T>(mut ask: impl AsyncFnMut() -> Result<T, BackendError>) -> T {
+    let mut answer = None;
+    eventually("an answer", async || match ask().await {
+        Ok(known) => {
+            answer = Some(known);
+            true
+        }
+        Err(error) => {
+            assert!(!error.may_have_been_applied(), "{error}");
+            false
+        }
+    })
+    .await;
+    answer.unwrap()
+}
+
+/// Makes a new backend on `clients` choose their connections: they are in another database than
+/// their settings say during its first request.
+async fn sharing(clients: &[Client], backend: Result<Backend, BackendError>) -> Backend {
+    let backend = backend.unwrap();
+    for client in clients {
+        command(client, &["SELECT", "1"]).await;
+    }
+    known(async || backend.inspect(&key("k")).await).await;
+    for client in clients {
+        command(client, &["SELECT", "0"]).await;
+    }
+    backend
+}
+
+async fn sharing_client(client: &Client) -> Backend {
+    let backend = Backend::from_client(client.clone());
+    sharing(std::slice::from_ref(client), backend).await
+}
+
+/// Sends a command of the application.
+async fn command(client: &Client, command: &[&'static str]) -> String {
+    let sent = client.custom(cmd!(command[0]), command[1..].to_vec());
+    sent.await.unwrap()
 }
 
 /// How many connections the client has made since `connections` was created.
 async fn made(client: &Client, connections: &mut Connections) -> usize {
-    let pong = client.custom::<String, _>(cmd!("PING"), Vec::<String>::new());
-    pong.await.unwrap();
+    command(client, &["PING"]).await;
     std::iter::from_fn(|| connections.try_recv().ok()).count()
 }
 
 type Connections = tokio::sync::broadcast::Receiver<Server>;
 
+/// A client that is forced to reconnect sends its pending commands again.
 #[tokio::test]
-async fn an_external_client_reconnects_once_after_an_outage() {
-    let mut server = RedisServer::start();
-    let (client, backend) = client_and_backend(&server.url()).await;
-    round_trip(&backend).await;
-    let mut connections = client.reconnect_rx();
-    server.stop();
-    eventually("the client knows", async || !client.is_connected()).await;
-    for _ in 0..20 {
-        for error in errors_of_all_calls(&backend, &key("k"), &owner()).await {
-            assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
+async fn a_stall_a_list_and_a_check_never_reconnect_the_applications_client() {
+    let case = async |is_sharing| {
+        let server = RedisServer::start();
+        let (client, mut backend) = client_and_backend(&server.url()).await;
+        if is_sharing {
+            backend = sharing_client(&client).await;
         }
-    }
-    server.restart_empty();
-    eventually("it is connected again", async || client.is_connected()).await;
-    assert_eq!(made(&client, &mut connections).await, 1);
-    take(&backend, &key("k"), &owner()).await;
-    assert_eq!(made(&client, &mut connections).await, 0);
+        round_trip(&backend).await;
+        let mut connections = client.reconnect_rx();
+
+        server.pause();
+        let mut increments = JoinSet::new();
+        for _ in 0..10 {
+            let client = client.clone();
+            increments.spawn(async move { command(&client, &["INCR", "n"]).await });
+        }
+        let lock = Locks::new(backend.clone()).lock("stalled");
+        let (attempt, ()) = tokio::join!(lock.try_acquire(), sleep(5 * SECOND));
+        attempt.unwrap_err();
+        server.resume();
+        increments.join_all().await;
+
+        known(async || backend.list("none:", 10).await).await;
+        assert!(!backend.diagnose(&key("k")).await.is_empty());
+        round_trip(&backend).await;
+        assert_eq!(server.cli(&["GET", "n"]).text(), "10");
+        assert_eq!(made(&client, &mut connections).await, 0);
+    };
+    tokio::join!(case(false), case(true));
 }
 
 #[tokio::test]
-async fn an_unresponsive_client_reconnects_once_for_all_its_backends() {
+async fn a_silent_connection_is_replaced_without_the_applications() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.port()).await;
-    let client = client(&proxy.url()).await;
-    let backends = [(); 3].map(|()| Backend::from_client(client.clone()).unwrap());
-    let [backend, ..] = &backends;
+    let (client, backend) = client_and_backend(&proxy.url()).await;
     let (key, mine) = (key("k"), owner());
-    take(backend, &key, &mine).await;
+    take(&backend, &key, &mine).await;
     let mut connections = client.reconnect_rx();
-    proxy.refuse_new().await;
     proxy.blackhole();
-    let unanswered_calls = async || {
-        for backend in &backends {
-            let call = renew(backend, &key, &mine, TTL, Renew::AtLeast);
-            let _ = timeout(20 * MS, call).await;
-            sleep(20 * MS).await;
-        }
-    };
-    eventually("the client gives up its connection", async || {
-        unanswered_calls().await;
-        !client.is_connected()
+    eventually("a reply", async || {
+        let renewal = renew(&backend, &key, &mine, TTL, Renew::AtLeast);
+        matches!(timeout(SECOND, renewal).await, Ok(Ok(Ownership::Held)))
     })
     .await;
-    // Later ones do not make it reconnect again.
-    for _ in 0..10 {
-        unanswered_calls().await;
-    }
-    proxy.serve_new().await;
-    let renewal = async || renew(backend, &key, &mine, TTL, Renew::AtLeast).await;
-    assert_eq!(known(renewal).await, Ownership::Held);
-    assert_eq!(made(&client, &mut connections).await, 1);
+    assert!(connections.try_recv().is_err(), "the client reconnected");
 }
 
 #[tokio::test]
-async fn dropped_calls_do_not_reconnect_a_client_that_answers() {
+async fn a_replica_is_left_without_reconnecting_the_applications_client() {
     let server = RedisServer::start();
-    let other = client(&server.url()).await;
-    let (client, backend) = client_and_backend(&server.url()).await;
-    round_trip(&backend).await;
+    let proxy = Proxy::start(server.port()).await;
+    let (client, backend) = client_and_backend(&proxy.url()).await;
+    take(&backend, &key("a"), &owner()).await;
     let mut connections = client.reconnect_rx();
-    let dropped_calls = async {
-        for _ in 0..20 {
-            let (key, mine) = (key("k"), owner());
-            let call = attempt(&backend, &key, &mine);
-            let _ = timeout(MS / 1000, call).await;
-        }
-        sleep(SECOND).await;
-    };
-    let ping = || async {
-        let pong = other.custom::<String, _>(cmd!("PING"), Vec::<String>::new());
-        pong.await.unwrap();
-    };
-    let ((), stall) = stall::measure_with(dropped_calls, ping).await;
-    if made(&client, &mut connections).await > 0 {
-        // The client must answer its last `PING` within half a second.
-        stall::fail_unless_stalled(stall, 400 * MS, "the client has reconnected");
-    }
-}
-
-#[tokio::test]
-async fn a_client_that_stopped_reconnecting_is_skipped_until_it_is_initialised_again() {
-    let mut server = RedisServer::start();
-    let mut builder = builder(&server.url());
-    builder.set_policy(ReconnectPolicy::new_constant(1, 10));
-    let pool = builder.build_pool(2).unwrap();
-    let connected = pool.init().await.unwrap();
-    let backend = Backend::from_pool(&pool).unwrap();
-    round_trip(&backend).await;
-    server.stop();
-    // One attempt of each, after 10 ms.
-    let ended = soon("the end of both clients", connected).await.unwrap();
-    assert!(ended.is_err());
-    server.restart_empty();
-    for _ in 0..4 {
-        let error = attempt(&backend, &key("a"), &owner()).await.unwrap_err();
-        assert_error(&error, BackendErrorKind::Transient, "policy");
-    }
-
-    pool.clients()[0].init().await.unwrap();
-    for n in 0..4 {
-        take(&backend, &key(&format!("again {n}")), &owner()).await;
-    }
-}
-
-#[tokio::test]
-async fn a_client_that_waits_to_reconnect_gets_no_requests() {
-    let server = RedisServer::start();
-    let client = slow_to_reconnect(&server.url(), LASTING).await;
-    let backend = Backend::from_client(client.clone()).unwrap();
-    round_trip(&backend).await;
-    let mut errors = client.error_rx();
-    server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
-    let ended = soon("the end of the connection", errors.recv()).await;
-    ended.unwrap();
-    assert!(client.is_connected(), "it does not say that it is not");
-    let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
+    let before = proxy.connections();
+    server.cli(&["REPLICAOF", "127.0.0.1", &closed_port().to_string()]);
+    let error = attempt(&backend, &key("b"), &owner()).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
-}
-
-#[tokio::test]
-async fn a_dropped_call_is_not_sent_later() {
-    let server = RedisServer::start();
-    let client = slow_to_reconnect(&server.url(), 3 * SECOND).await;
-    let backend = Backend::from_client(client.clone()).unwrap();
-    round_trip(&backend).await;
-    let mut connections = client.reconnect_rx();
-    let mut busy = JoinSet::new();
-    let told = client.clone();
-    busy.spawn(async move { told.force_reconnection().await });
-    sleep(100 * MS).await;
-    assert!(client.is_connected(), "it does not say that it is not");
-    let (key, mine) = (key("late"), owner());
-    let call = attempt(&backend, &key, &mine);
-    assert!(timeout(50 * MS, call).await.is_err());
-    assert!(connections.try_recv().is_err(), "it was not busy");
-    let busy = soon("the connection", busy.join_next()).await;
-    busy.unwrap().unwrap().unwrap();
-    made(&client, &mut connections).await;
-    assert!(!exists(&server, "late"));
-}
-
-/// A client that pauses for `delay` before it connects again.
-async fn slow_to_reconnect(url: &str, delay: Duration) -> Client {
-    let mut builder = builder(url);
-    let delay = u32::try_from(delay.as_millis()).unwrap();
-    builder.set_policy(ReconnectPolicy::new_constant(0, delay));
-    let client = builder.build().unwrap();
-    client.init().await.unwrap();
-    client
-}
-
-#[tokio::test]
-async fn a_client_that_subscribed_over_resp2_is_refused_with_advice() {
-    let server = RedisServer::start();
-    let (client, backend) = client_and_backend(&server.url()).await;
-    round_trip(&backend).await;
-    client.subscribe("news").await.unwrap();
-    for error in errors_of_all_calls(&backend, &key("k"), &owner()).await {
-        assert_error(&error, BackendErrorKind::Permanent, "RESP3");
-    }
+    server.cli(&["REPLICAOF", "NO", "ONE"]);
+    let mine = owner();
+    let reply = known(async || attempt(&backend, &key("b"), &mine).await);
+    granted(Ok(reply.await));
+    assert!(proxy.connections() > before);
+    assert_eq!(made(&client, &mut connections).await, 0);
 }
 
 mod deployments {

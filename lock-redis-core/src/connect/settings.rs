@@ -18,7 +18,8 @@ pub const DEFAULT_CONNECTION_WAIT: Duration = Duration::from_secs(1);
 pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a reply may take if no operation timeout can end the wait, unless the builder sets a
-/// response timeout: that of a sentinel, or one over an application's fred client.
+/// response timeout: that of a sentinel, or one over the connection of an application's fred
+/// client.
 pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// How many subscriptions a backend may have at once, unless the builder says otherwise.

@@ -178,8 +178,7 @@ pub(crate) fn tls_is_disabled(client: &str) -> BackendError {
 }
 
 /// Whether one of our scripts reports that the server is no working primary.
-#[must_use]
-pub fn reports_demotion(reply: &Reply) -> bool {
+pub(crate) fn reports_demotion(reply: &Reply) -> bool {
     let Reply::List(items) = reply else {
         return false;
     };

@@ -164,6 +164,13 @@ impl<C: Client> ManagedConnection<C> {
         self.0.get().await
     }
 
+    /// Closes the open connection, once its requests have ended.
+    pub(super) fn close(&self) {
+        if let Some(open) = self.0.current() {
+            self.0.discard(&open);
+        }
+    }
+
     /// Sends a command to which any server can reply. The caller sets `is_answered` when another
     /// one has done so. A missing reply then says nothing about this connection.
     pub(crate) async fn send_optional(

@@ -3,6 +3,7 @@
 mod cluster;
 pub(crate) mod connection;
 mod hosts;
+pub(crate) mod lent;
 mod opening;
 pub(crate) mod repetition;
 mod resent;
@@ -189,6 +190,20 @@ impl<C: Client> Deployment<C> {
 
     pub(crate) const fn is_cluster(&self) -> bool {
         matches!(self.topology, Topology::Cluster(..))
+    }
+
+    fn sentinels(&self) -> Option<&Sentinels<C>> {
+        match &self.topology {
+            Topology::Server(Server::Sentinels(sentinels)) => Some(sentinels),
+            _ => None,
+        }
+    }
+
+    /// Closes the current runtime's connection to a single server.
+    fn disconnect(&self) {
+        if let Ok(Link::Server(server)) = self.link().as_deref() {
+            server.close();
+        }
     }
 
     /// Whether the servers send messages: every single server does, but a cluster only over RESP3.

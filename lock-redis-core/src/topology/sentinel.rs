@@ -70,6 +70,19 @@ impl<C: Client> Sentinels<C> {
         join_all(asked).await
     }
 
+    /// The primary that most sentinels have named last, and the signal of the next switch. This is
+    /// for a connection that is not ours, so a tie cannot be decided by connecting.
+    pub(super) async fn named_primary(&self) -> Result<(Address, Switch), Failure> {
+        let patience = self.primary.connect_timeout.mul_f64(0.5);
+        let leaders = self.watcher.last_leaders(patience);
+        let leaders = tokio::time::timeout(self.primary.connection_wait, leaders).await;
+        let (leaders, switch) = leaders.map_err(|_| no_answer())??;
+        match <[Address; 1]>::try_from(leaders) {
+            Ok([primary]) => Ok((primary, switch)),
+            Err(leaders) => Err(disagreement(&leaders)),
+        }
+    }
+
     /// Connects to the primary as `primary` says, and returns its endpoint and the signal of
     /// the next switch. While there is no primary, this tries again for as long as a request waits.
     pub(super) async fn connect(
@@ -133,11 +146,7 @@ impl<C: Client> Sentinels<C> {
         let (mut only, mut last) = (None, Continue(no_answer()));
         for attempt in join_all(attempts).await {
             match attempt {
-                Ok(_) if only.is_some() => {
-                    let names: Vec<_> = leaders.iter().map(Address::to_string).collect();
-                    let text = format!("the sentinels disagree: they name {}", names.join(" and "));
-                    return Err(Continue(Failure::new(FailureKind::NotSent, text)));
-                }
+                Ok(_) if only.is_some() => return Err(Continue(disagreement(leaders))),
                 Ok(connected) => only = Some(connected),
                 Err(failure) if last.is_continue() => last = failure,
                 Err(_) => {}
@@ -189,6 +198,12 @@ impl<C: Client> Sentinels<C> {
             Err(failure) => Err(failure),
         }
     }
+}
+
+fn disagreement(leaders: &[Address]) -> Failure {
+    let names: Vec<_> = leaders.iter().map(Address::to_string).collect();
+    let text = format!("the sentinels disagree: they name {}", names.join(" and "));
+    Failure::new(FailureKind::NotSent, text)
 }
 
 /// The primary's name and the sentinels' addresses.

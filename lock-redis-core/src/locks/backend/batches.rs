@@ -15,8 +15,8 @@ use std::time::Duration;
 use lock_core::backend::kit::{self, PendingRequest};
 use lock_core::{AcquireRequest, BackendError, BackendErrorKind, LockKey, Owner};
 
+use super::Backend;
 use super::renewals::BY_SLOT;
-use super::{Backend, Transport};
 use crate::driver::Client;
 use crate::locks::arguments::milliseconds;
 use crate::locks::keys::{self, Names};
@@ -85,7 +85,7 @@ impl Batches {
 impl<C: Client> Backend<C> {
     /// Counts a request until the result is dropped. `None` if this backend has no batches.
     pub(super) fn begin_request(&self) -> Option<PendingRequest<'_>> {
-        let has_batches = !self.is_native() && !matches!(self.transport, Transport::External(_));
+        let has_batches = !self.is_native() && self.deployment().is_some();
         has_batches.then(|| self.batches.open.begin())
     }
 
@@ -148,9 +148,7 @@ impl<C: Client> Backend<C> {
 
     /// What `key` must have in common with the others of its batch. `None` if it can have none.
     fn slot_for_batch(&self, key: &LockKey) -> Option<u16> {
-        let Transport::Managed(deployment) = &self.transport else {
-            return None;
-        };
+        let deployment = self.deployment()?;
         let slot = self.shared_slot(key)?;
         // Without a hash tag, two keys hardly ever have the same slot.
         let has_others = slot == 0 || keys::hash_tag(key.as_str()).is_some();

@@ -20,7 +20,14 @@ impl<C: Client> Backend<C> {
     /// See [`ForceRelease::diagnose`](lock_core::ForceRelease::diagnose).
     pub async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
         let mut findings = Vec::new();
-        if let Transport::Managed(deployment) = &self.transport {
+        if let Transport::Lent(lent) = &self.transport {
+            if let (false, Ok(beside)) = (lent.has_route(), self.fence(key)) {
+                // The check of the permissions reports an error.
+                drop(lent.probe(&beside).await);
+            }
+            findings.extend(lent.diagnose());
+        }
+        if let Some(deployment) = self.deployment() {
             if let Err(error) = deployment.connect().await {
                 findings.push(Finding::not_connected(&error));
                 // Sentinels of different stores can be the cause.

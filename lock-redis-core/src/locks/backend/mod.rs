@@ -16,13 +16,14 @@ use std::time::Duration;
 use lock_core::{BackendError, Capabilities, LockKey, Moment, Wakeups};
 
 use crate::connect::settings::DEFAULT_SUBSCRIPTIONS_AT_MOST;
-use crate::driver::{Client, ExternalConnection};
+use crate::driver::{ApplicationClient, Client, ExternalConnection};
 use crate::locks::arguments::milliseconds;
 use crate::locks::keys;
 use crate::locks::native::Native;
 use crate::locks::replicas::Replicas;
 use crate::locks::scripts;
 use crate::topology::Deployment;
+use crate::topology::lent::Lent;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
 
@@ -64,6 +65,14 @@ enum Transport<C: Client> {
     Managed(Arc<Deployment<C>>),
     /// A connection that the application made and repairs.
     External(Arc<dyn ExternalConnection>),
+    /// Connections with the settings of the application's client, or else those of that client.
+    Lent(Arc<Lent<C>>),
+}
+
+/// The connections that carry a backend's requests at the moment.
+enum Carrier<'a, C: Client> {
+    Own(&'a Deployment<C>),
+    Application(&'a dyn ExternalConnection),
 }
 
 impl<C: Client> Clone for Backend<C> {
@@ -72,6 +81,7 @@ impl<C: Client> Clone for Backend<C> {
             transport: match &self.transport {
                 Transport::Managed(deployment) => Transport::Managed(Arc::clone(deployment)),
                 Transport::External(connection) => Transport::External(Arc::clone(connection)),
+                Transport::Lent(lent) => Transport::Lent(Arc::clone(lent)),
             },
             wakeups: self.wakeups.clone(),
             native: self.native.clone(),
@@ -88,9 +98,9 @@ impl<C: Client> Clone for Backend<C> {
 /// Host and port of the servers, and nothing else.
 impl<C: Client> fmt::Display for Backend<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.transport {
-            Transport::Managed(deployment) => write!(f, "{deployment}"),
-            Transport::External(_) => f.write_str("a given connection"),
+        match self.deployment() {
+            Some(deployment) => write!(f, "{deployment}"),
+            None => f.write_str("a given connection"),
         }
     }
 }
@@ -124,16 +134,14 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Uses a connection of the application's, and wakes waiters over connections of its own to
-    /// `server`.
-    pub fn external_with_wakeups(
-        connection: impl ExternalConnection,
-        server: Deployment<C>,
-    ) -> Self {
-        let wakeups = RedisWakeups::new(&Arc::new(server), DEFAULT_SUBSCRIPTIONS_AT_MOST);
+    /// Opens its own connections to `server`, which has the settings of `clients`. If those reach
+    /// another database than the clients do, it sends over the clients. `server` is no cluster.
+    #[must_use]
+    pub fn lent(clients: Vec<Box<dyn ApplicationClient>>, server: Deployment<C>) -> Self {
+        let server = Arc::new(server);
         Self {
-            wakeups: Some(wakeups),
-            ..Self::external(connection, false)
+            wakeups: Some(RedisWakeups::new(&server, DEFAULT_SUBSCRIPTIONS_AT_MOST)),
+            ..Self::new(Transport::Lent(Arc::new(Lent::new(clients, server))))
         }
     }
 
@@ -204,7 +212,7 @@ impl<C: Client> Backend<C> {
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {
         match &self.transport {
             Transport::Managed(deployment) => deployment.connect().await,
-            Transport::External(_) => Ok(()),
+            Transport::External(_) | Transport::Lent(_) => Ok(()),
         }
     }
 
@@ -225,17 +233,29 @@ impl<C: Client> Backend<C> {
 
     /// The IP address and port of the open connection, if they identify its server.
     pub(crate) fn peer(&self) -> Option<String> {
+        self.deployment()?.peer().map(|peer| peer.to_string())
+    }
+
+    fn carrier(&self) -> Carrier<'_, C> {
         match &self.transport {
-            Transport::Managed(deployment) => deployment.peer().map(|peer| peer.to_string()),
-            Transport::External(_) => None,
+            Transport::Managed(deployment) => Carrier::Own(deployment),
+            Transport::External(connection) => Carrier::Application(&**connection),
+            Transport::Lent(lent) => lent
+                .own()
+                .map_or(Carrier::Application(&**lent), Carrier::Own),
+        }
+    }
+
+    /// Our own connections, if they carry the requests.
+    fn deployment(&self) -> Option<&Deployment<C>> {
+        match self.carrier() {
+            Carrier::Own(deployment) => Some(deployment),
+            Carrier::Application(_) => None,
         }
     }
 
     fn is_cluster(&self) -> bool {
-        match &self.transport {
-            Transport::Managed(deployment) => deployment.is_cluster(),
-            Transport::External(_) => false,
-        }
+        self.deployment().is_some_and(Deployment::is_cluster)
     }
 }
 
@@ -251,6 +271,7 @@ impl<C: Client> Backend<C> {
             .with_any_ttl(!self.is_native())
             .with_survives_restart(self.survives_restart)
             .with_resends(self.resends)
+            // lock-core reads this before a lent client has chosen its route.
             .with_any_runtime(matches!(self.transport, Transport::Managed(_)))
             .with_order(self.is_ordered())
             .with_unqueued_waiters(true)
@@ -271,7 +292,7 @@ impl<C: Client> Backend<C> {
     pub fn address(&self) -> Option<String> {
         match &self.transport {
             Transport::Managed(deployment) => Some(deployment.to_string()),
-            Transport::External(_) => None,
+            Transport::External(_) | Transport::Lent(_) => None,
         }
     }
 }

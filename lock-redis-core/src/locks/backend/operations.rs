@@ -18,6 +18,7 @@ use crate::locks::native::AclCheck;
 use crate::locks::replicas::{Granted, Replicas};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
+use crate::topology::lent::Probed;
 use crate::wakeups::Parking;
 
 /// The operations of [`LockBackend`](lock_core::LockBackend). The client crates' types implement
@@ -28,6 +29,13 @@ use crate::wakeups::Parking;
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::try_acquire`](lock_core::LockBackend::try_acquire).
     pub async fn try_acquire(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
+        // An attempt can take several requests, which must all use the same route.
+        if let Some(lent) = self.without_route()
+            && let Probed::NotWritable(error) =
+                Box::pin(lent.probe(&self.fence(request.key)?)).await?
+        {
+            return Err(error);
+        }
         if self.can_take_plainly(&request) && Box::pin(self.take_plainly(&request)).await? {
             return Ok(Attempt::Granted(Grant::default()));
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use futures_util::future::join_all;
 use lock_core::{AcquireRequest, BackendError};
 
-use super::{Backend, Transport};
+use super::{Backend, Carrier, Transport};
 use crate::driver::Client;
 use crate::errors::failure::{Failure, after_earlier_copy};
 use crate::errors::{request_failed, request_to_single_server_failed};
@@ -15,6 +15,7 @@ use crate::locks::scripts::Script;
 use crate::reply::Reply;
 use crate::topology::Dispatch;
 use crate::topology::connection::not_sent;
+use crate::topology::lent::Lent;
 
 impl<C: Client> Backend<C> {
     /// Runs a script by its digest, and by its source if the server does not know that.
@@ -58,12 +59,25 @@ impl<C: Client> Backend<C> {
         keys: &[&str],
         command: &[&str],
     ) -> Result<Result<Reply, Failure>, BackendError> {
-        match &self.transport {
-            Transport::Managed(deployment) => {
+        if let (Some(lent), Some(beside)) = (self.without_route(), keys.last()) {
+            // If the server accepts no writes, the application's connection can still inspect and
+            // release a lock.
+            Box::pin(lent.probe(beside)).await?;
+        }
+        match self.carrier() {
+            Carrier::Own(deployment) => {
                 let key = keys.first().copied().unwrap_or_default();
                 deployment.send_script(key, command).await
             }
-            Transport::External(connection) => Ok(connection.send(command).await),
+            Carrier::Application(connection) => Ok(connection.send(command).await),
+        }
+    }
+
+    /// The application's client, if the route of its requests is not chosen yet.
+    pub(super) fn without_route(&self) -> Option<&Lent<C>> {
+        match &self.transport {
+            Transport::Lent(lent) if !lent.has_route() => Some(lent),
+            _ => None,
         }
     }
 
@@ -86,7 +100,7 @@ impl<C: Client> Backend<C> {
         &self,
         request: &AcquireRequest<'_>,
     ) -> Result<bool, BackendError> {
-        let Transport::Managed(deployment) = &self.transport else {
+        let Some(deployment) = self.deployment() else {
             return Ok(false);
         };
         self.check_key(request.key)?;
@@ -103,13 +117,13 @@ impl<C: Client> Backend<C> {
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
-        match &self.transport {
-            Transport::Managed(deployment) => {
+        match self.carrier() {
+            Carrier::Own(deployment) => {
                 deployment
                     .send_all("", commands, Dispatch::Independent)
                     .await
             }
-            Transport::External(connection) => {
+            Carrier::Application(connection) => {
                 Ok(join_all(commands.iter().map(|command| connection.send(command))).await)
             }
         }

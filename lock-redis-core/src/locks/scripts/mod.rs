@@ -91,6 +91,9 @@ scripts! {
     /// KEYS: a helper key that never exists. No arguments.
     ROLE: "role";
 
+    /// KEYS: the marker of `topology/lent.rs`. No arguments.
+    PROBE: "probe";
+
     /// No keys, no arguments.
     EVICTION: "prelude", "eviction";
     PERSISTENCE: "persistence";

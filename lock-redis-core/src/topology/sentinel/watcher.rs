@@ -74,6 +74,21 @@ impl<C: Client> Watcher<C> {
         self.state.leaders(patience).await
     }
 
+    /// Like [`leaders`](Self::leaders), for an open connection: its primary stays while no
+    /// sentinel responds.
+    pub(super) async fn last_leaders(
+        &self,
+        patience: Duration,
+    ) -> Result<(Vec<Address>, Switch), Failure> {
+        self.start()?;
+        let mut switch = self.state.leaders.subscribe();
+        let leaders = switch.borrow_and_update().clone();
+        if leaders.is_empty() {
+            return self.state.leaders(patience).await;
+        }
+        Ok((leaders, Switch(switch)))
+    }
+
     /// Starts the task if it does not run.
     fn start(&self) -> Result<(), Failure> {
         let no_thread = || Failure::new(FailureKind::NotSent, "the system has no thread left");

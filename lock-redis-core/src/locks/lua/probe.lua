@@ -1,0 +1,6 @@
+-- Reads: nothing.
+-- Sets: nothing.
+--
+-- Deletes a marker that was written over another connection. KEYS: the marker. Returns found if
+-- both connections lead to the same database, or else absent.
+return {redis.call('DEL', KEYS[1]) == 1 and 'found' or 'absent'}

@@ -1,0 +1,262 @@
+//! A client that the application has passed in, and that lends its settings.
+//!
+//! Connections of our own can be replaced after a stall or a failover. The application's cannot,
+//! because its client would send the application's pending commands again. But the settings may
+//! not tell where the client is: it may have sent `SELECT` or `AUTH` after it connected.
+//!
+//! So the first request chooses a [`Route`] for all requests. It writes a marker over the
+//! application's connection, and deletes it over ours. **Our connections carry requests only after
+//! they have found such a marker,** because otherwise two processes could keep the same lock in
+//! two databases.
+
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::BoxFuture;
+use lock_core::backend::force::{Finding, Verdict};
+use lock_core::backend::kit::{Connect, PerRuntime, Reconnecting, warn};
+use lock_core::{BackendError, BackendErrorKind, Owner};
+
+use super::Deployment;
+use crate::driver::{ApplicationClient, Client, ExternalConnection};
+use crate::errors::failure::{Failure, FailureKind};
+use crate::errors::request_to_single_server_failed;
+use crate::locks::arguments::milliseconds;
+use crate::locks::scripts;
+use crate::reply::Reply;
+
+/// What a user loses on [`Route::Application`].
+const SHARING_LIMIT: &str = "locks share the connection of the application's client, \
+    which is not replaced when it hangs or stays on a former primary";
+
+/// How a user gets [`Route::Own`].
+const SHARING_ADVICE: &str = "put the database, the user and the password into the \
+    client's `Config`, or connect with a URL";
+
+/// Which connections carry the requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Route {
+    /// Those that we open with the client's settings.
+    Own,
+    /// Those of the application.
+    Application,
+}
+
+/// The application's clients, and the connections that we open with their settings.
+pub(crate) struct Lent<C: Client> {
+    routes: Arc<Routes<C>>,
+    /// The kit runs one probe for all callers of a runtime, in a task that outlives them. A caller
+    /// whose timeout ends first gets a transient error, because its request was not sent.
+    probes: PerRuntime<Reconnecting<Probe<C>>>,
+}
+
+struct Routes<C: Client> {
+    own: Arc<Deployment<C>>,
+    clients: Vec<Box<dyn ApplicationClient>>,
+    next_client: AtomicUsize,
+    chosen: OnceLock<Route>,
+}
+
+/// Chooses the route, with a marker whose name begins with `beside`.
+struct Probe<C: Client> {
+    routes: Arc<Routes<C>>,
+    beside: String,
+}
+
+/// The result of a probe that has reached the server.
+#[derive(Clone)]
+pub(crate) enum Probed {
+    Chosen,
+    /// The server accepts no writes at the moment, for example because it is full.
+    NotWritable(BackendError),
+}
+
+impl<C: Client> Lent<C> {
+    pub(crate) fn new(clients: Vec<Box<dyn ApplicationClient>>, own: Arc<Deployment<C>>) -> Self {
+        Self {
+            routes: Arc::new(Routes {
+                own,
+                clients,
+                next_client: AtomicUsize::new(0),
+                chosen: OnceLock::new(),
+            }),
+            probes: PerRuntime::default(),
+        }
+    }
+
+    /// `None` until a probe has chosen one.
+    fn route(&self) -> Option<Route> {
+        self.routes.chosen.get().copied()
+    }
+
+    pub(crate) fn has_route(&self) -> bool {
+        self.route().is_some()
+    }
+
+    /// A warning if the application's connections are the route.
+    pub(crate) fn diagnose(&self) -> Option<Finding> {
+        (self.route() == Some(Route::Application)).then(|| {
+            Finding::new(
+                "connection",
+                Verdict::Warning,
+                SHARING_LIMIT,
+                SHARING_ADVICE,
+            )
+        })
+    }
+
+    /// Our connections, if they are the route.
+    pub(crate) fn own(&self) -> Option<&Deployment<C>> {
+        (self.route() == Some(Route::Own)).then_some(&self.routes.own)
+    }
+
+    /// Chooses the route. `beside` is a key that the user may write. An error is transient, and the
+    /// next call tries again.
+    pub(crate) async fn probe(&self, beside: &str) -> Result<Probed, BackendError> {
+        let probe = self.probes.get(|| {
+            Reconnecting::new(Probe {
+                routes: Arc::clone(&self.routes),
+                beside: beside.to_owned(),
+            })
+        })?;
+        Ok(Probed::clone(&*probe.get().await?))
+    }
+}
+
+impl<C: Client> ExternalConnection for Lent<C> {
+    fn send<'a>(&'a self, command: &'a [&'a str]) -> BoxFuture<'a, Result<Reply, Failure>> {
+        Box::pin(self.routes.send(command))
+    }
+}
+
+impl<C: Client> Routes<C> {
+    /// Sends a command over the next client that is connected. Behind Sentinel, it must be
+    /// connected to the primary that the sentinels name: a former primary accepts writes for
+    /// seconds, and the client stays there.
+    async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
+        let Some(sentinels) = self.own.sentinels() else {
+            let client = self.connected().next().ok_or_else(not_connected)?;
+            return client.send(command).await;
+        };
+        let (primary, switch) = sentinels.named_primary().await?;
+        let mut connected = self.connected().peekable();
+        connected.peek().ok_or_else(not_connected)?;
+        let is_at_primary =
+            |client: &dyn ApplicationClient| client.primary().as_ref() == Some(&primary);
+        let Some(client) = connected.find(|client| is_at_primary(*client)) else {
+            let text = format!("the client has not followed the sentinels to {primary} yet");
+            return Err(Failure::new(FailureKind::NotSent, text));
+        };
+        let reply = client.send(command).await?;
+        if switch.has_happened() || !is_at_primary(client) {
+            let text = "the primary has changed before the reply came";
+            return Err(Failure::new(FailureKind::Timeout, text));
+        }
+        Ok(reply)
+    }
+
+    /// The clients that have a connection. Each call begins with another one.
+    fn connected(&self) -> impl Iterator<Item = &dyn ApplicationClient> {
+        let next = self.next_client.fetch_add(1, Ordering::Relaxed);
+        let next = next.checked_rem(self.clients.len()).unwrap_or_default();
+        let (later, first) = self.clients.split_at(next);
+        let in_turn = first.iter().chain(later).map(Box::as_ref);
+        in_turn.filter(|client| client.is_connected())
+    }
+
+    /// Chooses the application's connections, unless the probe of another runtime was first.
+    fn share(&self, reason: &dyn fmt::Display) -> Probed {
+        if self.chosen.set(Route::Application).is_ok() {
+            let server = &self.own;
+            warn(&format!(
+                "on {server}, {SHARING_LIMIT}. The cause: {reason}. To avoid this, {SHARING_ADVICE}"
+            ));
+        }
+        if self.chosen.get() == Some(&Route::Application) {
+            self.own.disconnect();
+        }
+        Probed::Chosen
+    }
+}
+
+impl<C: Client> Connect for Probe<C> {
+    type Connection = Probed;
+
+    async fn connect(&self) -> Result<Probed, BackendError> {
+        let routes = &*self.routes;
+        match routes.own.connect().await {
+            Err(error) if error.kind() == BackendErrorKind::Permanent => {
+                return Ok(routes.share(&error));
+            }
+            connected => connected?,
+        }
+        // Random bits from the system: a marker of another process would prove nothing.
+        let unique =
+            Owner::fresh(None).map_err(|error| BackendError::transient(error.to_string()))?;
+        let marker = format!("{}:probe:{}", self.beside, unique.expose());
+        let ttl = milliseconds(routes.own.connect_timeout);
+        if let Err(failure) = routes.send(&["SET", &marker, "probe", "PX", &ttl]).await {
+            return match request_to_single_server_failed(&failure).kind() {
+                _ if !failure.is_answer() => Err(not_chosen(&failure)),
+                BackendErrorKind::Permanent => Ok(routes.share(&"the server rejects a test key")),
+                _ => Ok(Probed::NotWritable(not_chosen(&failure))),
+            };
+        }
+        let reason = match self.delete_over_own(&marker).await {
+            Ok(reply) if reply.after_word("found").is_some() => {
+                routes.chosen.get_or_init(|| Route::Own);
+                return Ok(Probed::Chosen);
+            }
+            Err(failure) if !failure.is_answer() => return Err(not_chosen(&failure)),
+            Ok(reply) if reply.after_word("absent").is_some() => {
+                "the client's settings lead to another database than its connection"
+            }
+            _ => "the server rejects a script over a connection with the client's settings",
+        };
+        // A restart, a failover or an eviction may have deleted the marker.
+        match routes.send(&["DEL", &marker]).await {
+            Ok(Reply::Number(1)) => Ok(routes.share(&reason)),
+            Ok(_) => Err(BackendError::transient(format!(
+                "cannot connect to {self}: a test key has disappeared"
+            ))),
+            Err(failure) if failure.is_missing_command() => Ok(routes.share(&reason)),
+            Err(failure) => Err(not_chosen(&failure)),
+        }
+    }
+
+    /// A probe that has chosen no route must run again.
+    fn is_usable(&self, _: &Probed) -> bool {
+        self.routes.chosen.get().is_some()
+    }
+}
+
+impl<C: Client> Probe<C> {
+    /// Uses a script, so that a user who may not run scripts is noticed too.
+    async fn delete_over_own(&self, marker: &str) -> Result<Reply, Failure> {
+        let own = &self.routes.own;
+        let command = ["EVAL", &scripts::PROBE.source, "1", marker];
+        match tokio::time::timeout(own.probe_timeout, own.send_script(marker, &command)).await {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(error)) => Err(super::not_sent(&error)),
+            Err(_) => Err(Failure::new(FailureKind::Timeout, "no reply")),
+        }
+    }
+}
+
+impl<C: Client> fmt::Display for Probe<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.routes.own)
+    }
+}
+
+fn not_connected() -> Failure {
+    let text = "the client has no connection at the moment. If it has used up its reconnect \
+                policy, initialise it again";
+    Failure::new(FailureKind::NotSent, text)
+}
+
+/// The probe has failed. The caller's own request was not sent, whatever became of the marker.
+fn not_chosen(failure: &Failure) -> BackendError {
+    request_to_single_server_failed(failure).with_kind(BackendErrorKind::Transient)
+}
