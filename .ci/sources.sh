@@ -25,6 +25,7 @@ formatting() {
     cargo fmt --version || rustup component add rustfmt
     cargo fmt --all --check
     cargo fmt --manifest-path benches/compare/Cargo.toml --check
+    cargo fmt --manifest-path tests/fred-features/Cargo.toml --check
     # rustfmt does not wrap comments. Table rows may be longer, and so may a single word, such as a
     # link. Chinese characters are wider, so that README is wrapped by hand.
     local kind status text='\s*+([-*] )?+[^|\s]\S*+\s+\S'

@@ -92,6 +92,16 @@ batches() {
 
 of_batches() { matching '/it |^tools' | matching -e "$(protocol_cases)" -e 'proxied::soak|with_both_clients'; }
 
+# An application whose fred has TLS and a resolver. It needs a build of its own, with the versions of
+# our Cargo.lock.
+fred_features() {
+    local package=(--manifest-path tests/fred-features/Cargo.toml)
+    use_servers "${newest_servers[@]}"
+    cp Cargo.lock tests/fred-features
+    # Lints and builds in one pass.
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings cargo test "${package[@]}"
+}
+
 # One build for the clients that the gate only lints.
 with_all_clients() { scripts/test --all --package={fencelock,lock-{cli,kubernetes,mongodb,object-store,postgres},released,tools} "$@"; }
 

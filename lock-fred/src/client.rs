@@ -131,10 +131,6 @@ fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
     // No check shows that a cluster is the application's. Older versions look up its nodes with the
     // system's resolver, and all versions must reach the same cluster.
     let lender = Some(client.clone()).filter(|client| !client.is_clustered());
-    #[cfg(feature = "tls")]
-    let tls = config.tls.is_some();
-    #[cfg(not(feature = "tls"))]
-    let tls = false;
     Endpoint {
         address,
         host_name: None,
@@ -149,7 +145,7 @@ fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
             Protocol::Resp2
         },
         may_fall_back: false,
-        tls,
+        tls: config.uses_tls(),
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
         login_timeout: LoginTimeout::growing(DEFAULT_CONNECT_TIMEOUT),
         login_pauses: LoginPauses::default(),
@@ -192,24 +188,46 @@ fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
         Address::Unix(_) => {
             return Err(Failure::new(FailureKind::Config, "no Unix sockets"));
         }
-        Address::Tcp(host, port) => {
-            let written = if host.contains(':') {
-                format!("[{host}]")
-            } else {
-                host.clone()
-            };
-            #[allow(unused_mut, reason = "without the feature `tls`")]
-            let mut node = Server::new(written, *port);
-            #[cfg(feature = "tls")]
-            {
-                let host = server.host_name.as_ref().unwrap_or(host);
-                let name = template.and_then(|config| crate::tls::server_name(config, host, *port));
-                node.tls_server_name = Some(name.unwrap_or_else(|| host.clone()).into());
-            }
-            ServerConfig::Centralized { server: node }
-        }
+        Address::Tcp(host, port) => ServerConfig::Centralized {
+            server: node(server, host, *port),
+        },
     };
     Ok(config)
+}
+
+/// The server at the address that was looked up, with the name for its certificate.
+#[cfg(feature = "tls")]
+fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
+    let name = server.host_name.as_deref().unwrap_or(host);
+    let template = server.library.template.as_deref();
+    let mapped = template.and_then(|config| crate::tls::server_name(config, name, port));
+    let mut node = Server::new(in_brackets(host), port);
+    node.tls_server_name = Some(mapped.as_deref().unwrap_or(name).into());
+    node
+}
+
+/// The server at the address that was looked up. The application's client can use TLS although this
+/// crate has none. fred then gets the host name, because we cannot set `tls_server_name`.
+#[cfg(not(feature = "tls"))]
+fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
+    let Some(template) = server.library.template.as_deref().filter(|_| server.tls) else {
+        return Server::new(in_brackets(host), port);
+    };
+    let name = in_brackets(server.host_name.as_deref().unwrap_or(host));
+    // A server of the settings may have its own `tls_server_name`.
+    let mut known = template.server.hosts().into_iter();
+    known
+        .find(|node| *node.host == *name && node.port == port)
+        .unwrap_or_else(|| Server::new(name, port))
+}
+
+/// fred joins host and port with a colon, so an IPv6 address needs brackets.
+fn in_brackets(host: &str) -> String {
+    if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
+    }
 }
 
 /// Opens a connection that keeps so many messages until they are read.
