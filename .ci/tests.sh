@@ -92,8 +92,8 @@ batches() {
 
 of_batches() { matching '/it |^tools' | matching -e "$(protocol_cases)" -e 'proxied::soak|with_both_clients'; }
 
-# An application whose fred has TLS and a resolver. It needs a build of its own, with the versions of
-# our Cargo.lock.
+# An application that turns on more features of fred. It needs a build of its own, with the versions
+# of our Cargo.lock.
 fred_features() {
     local package=(--manifest-path tests/fred-features/Cargo.toml)
     use_servers "${newest_servers[@]}"

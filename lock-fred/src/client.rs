@@ -21,8 +21,8 @@ use tokio::sync::watch;
 
 use crate::connection::{FredConnection, connect_failure};
 use crate::hello::{can_be_inlined, say_hello};
-use crate::resolver;
 use crate::subscriber::FredSubscriber;
+use crate::{resolver, sentinel_credentials};
 
 /// How many messages a connection keeps until they are read.
 const MAX_MESSAGES: usize = 128;
@@ -84,22 +84,12 @@ pub(crate) fn deployment(client: &FredClient) -> Deployment<Fred> {
             let first = first.unwrap_or_else(|| address("", 0));
             Deployment::from_cluster(nodes, endpoint(client, first))
         }
-        ServerConfig::Sentinel {
-            service_name,
-            #[cfg(feature = "sentinel-auth")]
-            username,
-            #[cfg(feature = "sentinel-auth")]
-            password,
-            ..
-        } => {
+        ServerConfig::Sentinel { service_name, .. } => {
             let primary = endpoint(client, address(service_name, 0));
+            let (username, password) = sentinel_credentials::of(&config);
             let sentinel = Endpoint {
-                // fred sends the primary's credentials to its sentinels too, unless it has separate
-                // ones for them.
-                #[cfg(feature = "sentinel-auth")]
-                username: username.clone(),
-                #[cfg(feature = "sentinel-auth")]
-                password: password.clone(),
+                username,
+                password,
                 database: 0,
                 protocol: Protocol::Resp2,
                 ..primary.clone()

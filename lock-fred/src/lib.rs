@@ -28,9 +28,6 @@
 //!   other requests on it is unknown.
 //! - `network-logs`: fred logs all that it sends and receives at the level `trace`, with passwords
 //!   and owners. Do not use it where logs are kept.
-//! - `sentinel-auth`: fred no longer sends the primary's credentials to sentinels, but separate
-//!   ones. If your client is made so, turn on the feature `sentinel-auth` of this crate. Otherwise
-//!   its sentinels are sent the primary's credentials.
 //!
 //! # Permissions
 //!
@@ -42,6 +39,7 @@ mod connection;
 mod external;
 mod hello;
 mod resolver;
+mod sentinel_credentials;
 mod subscriber;
 #[cfg(feature = "tls")]
 mod tls;
@@ -98,8 +96,7 @@ impl FredBackend {
     /// - While the client has no connection, requests go to another one of its pool, or fail. A
     ///   client that has used up its reconnect policy must be initialised again.
     /// - Behind Sentinel, requests fail unless the client is connected to the primary that the
-    ///   sentinels name. If the sentinels have their own password, enable the feature
-    ///   `sentinel-auth`, so that the backend can ask them.
+    ///   sentinels name.
     ///
     /// **Warning:** The client's connection is not replaced when it hangs. Without Sentinel, it can
     /// also stay on a demoted primary, and grant locks there for as long as that accepts writes.

@@ -1,4 +1,5 @@
-//! lock-fred, without its feature `tls`, on a client that has TLS or its own resolver.
+//! lock-fred, without any of its features, on a client that has TLS, its own resolver, or a separate
+//! password for sentinels.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +15,9 @@ use fred::types::config::{Server, TlsConnector};
 use lock_core::backend::force::Verdict;
 use lock_core::{ForceRelease, LockBackend, LockKey, Locks};
 use lock_fred::FredBackend;
-use lock_testkit::server::{Authority, Port, RedisCluster, RedisOptions, RedisServer};
+use lock_testkit::server::{
+    Authority, Port, RedisCluster, RedisOptions, RedisSentinel, RedisServer,
+};
 
 /// Returns one address for every name.
 struct Fixed(SocketAddr);
@@ -113,4 +116,17 @@ async fn the_resolver_of_the_client_is_used() {
         client.set_resolver(Arc::new(Fixed(address))).await;
         assert_works(client).await;
     }
+}
+
+#[tokio::test]
+async fn sentinels_get_their_own_password() {
+    let password = "sentinel-secret";
+    let sentinel = RedisSentinel::start_with_password(password);
+    let config = ServerConfig::Sentinel {
+        hosts: vec![Server::new("127.0.0.1", sentinel.sentinels[0].port())],
+        service_name: RedisSentinel::NAME.to_owned(),
+        username: None,
+        password: Some(password.to_owned()),
+    };
+    assert_works(client(config, None)).await;
 }
