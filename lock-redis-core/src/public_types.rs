@@ -349,9 +349,8 @@ macro_rules! public_types {
                 self
             }
 
-            /// How long a reply may take. Default: 10 s, or 1.9 s from a sentinel or over a fred
-            /// client of the application's. It must be greater than zero. The timeout of an
-            /// operation can end the wait earlier.
+            /// How long a reply may take. Default: 10 s, or 1.9 s from a sentinel. It must be
+            /// greater than zero. The timeout of an operation can end the wait earlier.
             pub const fn with_response_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.response_timeout = timeout;
                 self.0.settings.probe_timeout = timeout;
