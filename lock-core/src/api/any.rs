@@ -1,11 +1,15 @@
 //! Any one of several locks.
 
 use std::collections::HashSet;
+use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use tokio::task::coop::has_budget_remaining;
 
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
@@ -175,7 +179,7 @@ impl AnyLock {
 async fn wait_for_first(choices: &[Choice<'_>]) -> Result<AnyLockGuard, LockError> {
     let mut waits = FuturesUnordered::new();
     for (index, acquirer) in choices {
-        waits.push(async move { (*index, acquirer.acquire().await) });
+        waits.push(async move { (*index, yield_without_budget(pin!(acquirer.acquire())).await) });
     }
     let mut errors = Vec::new();
     while let Some((index, result)) = waits.next().await {
@@ -193,6 +197,21 @@ async fn wait_for_first(choices: &[Choice<'_>]) -> Result<AnyLockGuard, LockErro
         .into_iter()
         .min_by_key(|error| (error.is_retryable(), error.is_busy()));
     Err(worst.unwrap_or_else(no_names))
+}
+
+/// Polls `future` only while the task has some of tokio's cooperative budget left.
+///
+/// Without a budget, tokio's timers and channels return `Pending` and defer their wake-up, which
+/// `FuturesUnordered` does not see. It would poll all ready futures each time that a few of them
+/// can make progress, which is quadratic. An immediate wake-up makes it yield instead.
+fn yield_without_budget<F: Future>(mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    poll_fn(move |context| {
+        if has_budget_remaining() {
+            return future.as_mut().poll(context);
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
 }
 
 fn no_names() -> LockError {

@@ -17,6 +17,7 @@
 
 mod abandoned_waiters;
 mod acquire;
+mod any_cost;
 mod attempts;
 mod auto_traits;
 mod cancel;
