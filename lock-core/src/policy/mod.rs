@@ -13,7 +13,9 @@ pub use guard::GuardPolicy;
 pub use handoff::{LocalHandoff, PassingOn};
 pub use options::{LockOptions, MAX_TTL, MIN_TTL};
 pub use renewal::RenewalPolicy;
-pub(crate) use resolved::{MAX_EXTENDED_TIMEOUT, ResolvedOptions, Timeouts, check_ttl, validity};
+pub(crate) use resolved::{
+    MAX_EXTENDED_TIMEOUT, MAX_OP_TIMEOUT, ResolvedOptions, Timeouts, check_ttl, validity,
+};
 pub(crate) use retry::MIN_DELAY;
 pub use retry::{Delays, RetryPolicy};
 pub(crate) use retry_counter::RetryCounter;

@@ -8,7 +8,7 @@ use crate::types::error::LockError;
 use crate::types::owner::check_label;
 
 /// The longest default operation timeout.
-const MAX_OP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const MAX_OP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest [`Timeouts::extended`], and the longest timeout of a renewal.
 pub(crate) const MAX_EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,6 +14,31 @@ tokio::task_local! {
     static CONGESTION: Congestion;
 }
 
+/// When further attempts start.
+#[derive(Clone, Copy)]
+pub(super) struct Pace {
+    /// The time between two regular attempts.
+    pub(super) interval: Duration,
+    /// When one extra attempt starts within the first interval. It does not delay the regular ones,
+    /// which would notice the end of a longer outage later.
+    pub(super) extra_after: Option<Duration>,
+}
+
+impl Pace {
+    const fn steady(interval: Duration) -> Self {
+        Self {
+            interval,
+            extra_after: None,
+        }
+    }
+
+    /// The two delays into which the extra attempt splits the first interval.
+    fn early_delays(self) -> impl Iterator<Item = Duration> {
+        let split = move |extra| [extra, self.interval.saturating_sub(extra)];
+        self.extra_after.into_iter().flat_map(split)
+    }
+}
+
 /// Runs `opening`, in which only first attempts run while there is `congestion`.
 pub(super) fn minding<F: Future>(
     congestion: Congestion,
@@ -40,7 +65,8 @@ pub async fn hedged<T, E, F: Future<Output = Result<T, E>>>(
     max_attempts: usize,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
-    hedge(has_capacity, pause, max_attempts, WhenFull::Wait, attempt).await
+    let pace = Pace::steady(pause);
+    hedge(has_capacity, pace, max_attempts, WhenFull::Wait, attempt).await
 }
 
 /// Like [`hedged`], but attempts go on starting until the first one ends, with at most `at_once` at
@@ -61,7 +87,7 @@ pub async fn keep_hedging<T, E, F: Future<Output = Result<T, E>>>(
     at_once: usize,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
-    hedge_while(has_capacity, pause, at_once, attempt).await
+    hedge_while(has_capacity, Pace::steady(pause), at_once, attempt).await
 }
 
 fn has_capacity() -> bool {
@@ -71,7 +97,7 @@ fn has_capacity() -> bool {
 /// Like [`keep_hedging`]. Only the first attempt runs while `may_hedge` is false.
 pub(super) async fn hedge_while<T, E, F: Future<Output = Result<T, E>>>(
     may_hedge: impl Fn() -> bool,
-    pause: Duration,
+    pace: Pace,
     at_once: usize,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
@@ -80,7 +106,7 @@ pub(super) async fn hedge_while<T, E, F: Future<Output = Result<T, E>>>(
     } else {
         WhenFull::Wait
     };
-    hedge(may_hedge, pause, at_once, when_full, attempt).await
+    hedge(may_hedge, pace, at_once, when_full, attempt).await
 }
 
 /// What happens after a pause if no further attempt may run.
@@ -92,12 +118,13 @@ enum WhenFull {
 
 async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
     may_hedge: impl Fn() -> bool,
-    pause: Duration,
+    pace: Pace,
     at_once: usize,
     when_full: WhenFull,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
     let mut attempts = Vec::new();
+    let mut early_delays = pace.early_delays();
     loop {
         let is_first = attempts.is_empty();
         if !is_first && !may_hedge() {
@@ -120,7 +147,8 @@ async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
         if is_full && when_full == WhenFull::Wait {
             return first.await;
         }
-        if let Some(result) = timer::timeout(pause, first).await {
+        let delay = early_delays.next().unwrap_or(pace.interval);
+        if let Some(result) = timer::timeout(delay, first).await {
             return result;
         }
         if is_full {

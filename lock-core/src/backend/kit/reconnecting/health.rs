@@ -10,9 +10,10 @@
 //! 1. A connection is *suspect* if a caller gives up after a silence. It is also suspect after an
 //!    unknown error or a refused permission, at a limited rate. The next request starts a login.
 //! 2. Another login starts beside a slow one at the [`pace`](Health::pace).
-//! 3. Requests wait for the successor for a short [`grace`](Health::grace), and then use the
-//!    suspect connection. If that has gone silent, renewals and background releases fail as soon as
-//!    the successor opens, and are retried. Other requests wait for their replies.
+//! 3. Requests wait for the successor for a [`grace`](Health::grace) in which a usual login ends,
+//!    and then use the suspect connection. If that has gone silent, renewals and background
+//!    releases fail as soon as the successor opens, and are retried. Other requests wait for their
+//!    replies.
 //! 4. A reply ends the suspicion and the hedging. It does not cure a refused permission.
 //! 5. A connection is closed after a long silence and a failed login, because it may occupy the
 //!    last slot of the server.
@@ -21,9 +22,10 @@
 
 use std::time::Duration;
 
-use crate::policy::MAX_EXTENDED_TIMEOUT;
+use crate::backend::kit::hedging::Pace;
+use crate::policy::{MAX_EXTENDED_TIMEOUT, MAX_OP_TIMEOUT};
 use crate::runtime::clock::{Deadline, Moment};
-use crate::runtime::duration::divide;
+use crate::runtime::duration::{divide, scale};
 
 /// The time that a login to a healthy server may take.
 const QUICK_LOGIN: Duration = Duration::from_millis(500);
@@ -38,6 +40,8 @@ pub(super) struct Health {
     last_reply: Option<Moment>,
     /// How long the last reply took.
     latency: Duration,
+    /// How long the last successful login took.
+    login_time: Duration,
     /// Before this time, no error makes a connection suspect.
     next_error: Option<Deadline>,
     /// A leaky bucket for the logins after refused permissions: the time at which it is empty.
@@ -79,7 +83,8 @@ impl Health {
         }
     }
 
-    pub(super) fn opened(&mut self, now: Moment) {
+    pub(super) fn opened(&mut self, login_time: Duration, now: Moment) {
+        self.login_time = login_time;
         if self.is_denied {
             let level = self.denial_level(now).saturating_add(MAX_EXTENDED_TIMEOUT);
             self.denials = Some(now.after(level));
@@ -136,16 +141,48 @@ impl Health {
         self.doubts.login == Login::Failed && silence >= MAX_EXTENDED_TIMEOUT
     }
 
-    /// The time between two hedged logins. Each takes about five round trips, and delays the
-    /// requests of a slow server.
-    pub(super) fn pace(&self, timeout: Duration) -> Duration {
-        let pace = self.latency.saturating_mul(5);
-        pace.clamp(divide(timeout, 2), timeout).max(QUICK_LOGIN)
+    /// When hedged logins start. Each takes about five round trips, and delays the requests of a
+    /// slow server.
+    ///
+    /// One extra login starts after the store's `hedge_after`, because a single hung login is
+    /// common behind a load balancer. But the server may be overloaded instead, and extra logins
+    /// from all its clients prolong that. So there is none unless it at least halves the wait, and
+    /// none if the old connection is silent too.
+    pub(super) fn pace(&self, timeout: Duration, hedge_after: Duration) -> Pace {
+        let round_trips = self.latency.saturating_mul(5);
+        let interval = round_trips.clamp(divide(timeout, 2), timeout);
+        let interval = interval.max(QUICK_LOGIN);
+        let early = round_trips.max(hedge_after).max(QUICK_LOGIN);
+        let is_worthwhile = early <= divide(interval, 2) && !self.doubts.is_silent;
+        Pace {
+            interval,
+            extra_after: is_worthwhile.then_some(early),
+        }
     }
 
     /// For how long after the start of a login requests wait for it.
-    pub(super) fn grace(&self, timeout: Duration) -> Duration {
+    pub(super) fn grace(&self, timeout: Duration, longest_wait: Duration) -> Duration {
         let grace = QUICK_LOGIN.min(divide(timeout, 2));
-        grace.saturating_sub(self.latency)
+        let grace = grace.saturating_sub(self.latency);
+        grace.max(self.slow_login_grace(timeout, longest_wait))
+    }
+
+    /// The grace for a server whose logins are always slow: 1.5 times the last login. It is zero if
+    /// a request cannot afford to wait so long.
+    ///
+    /// The login may hang while the suspect connection works again. So the grace ends in time for a
+    /// request to use that connection: before its `longest_wait`, and before the default operation
+    /// timeout, which other requests in its batch may have.
+    fn slow_login_grace(&self, timeout: Duration, longest_wait: Duration) -> Duration {
+        let expected = divide(self.login_time.saturating_mul(3), 2);
+        let limit = MAX_OP_TIMEOUT
+            .saturating_sub(self.latency)
+            .min(longest_wait);
+        let limit = scale(limit, 0.9);
+        if expected <= divide(timeout, 4) && self.login_time < limit {
+            expected.min(limit)
+        } else {
+            Duration::ZERO
+        }
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 
 use self::health::Health;
 pub use self::pending::PendingReply;
-use super::hedging::{hedge_while, minding};
+use super::hedging::{Pace, hedge_while, minding};
 use super::{Congestion, current_runtime, lock};
 use crate::runtime::clock::Moment;
 use crate::runtime::threads::SharedRuntime;
@@ -45,6 +45,9 @@ pub trait Connect: Display + Send + Sync + 'static {
     ///
     /// In a call for a lock, the time between two attempts follows from its ttl. Otherwise it is
     /// this time, or up to twice that after a slow reply. It is at least half a second.
+    ///
+    /// If the ttl gives at least twice this time, one extra attempt starts after this time, unless
+    /// the old connection was slow or silent.
     fn hedge_after(&self) -> Option<Duration> {
         None
     }
@@ -238,11 +241,15 @@ impl<C: Connect> Reconnecting<C> {
             None => current_runtime()?,
         };
         let hedge_after = self.0.connector.hedge_after();
+        let hung_after = hedge_after.unwrap_or(Duration::MAX);
         let timeout = Caller::current()
             .renewal_timeout
-            .unwrap_or_else(|| hedge_after.unwrap_or(Duration::MAX).saturating_mul(2));
+            .unwrap_or_else(|| hung_after.saturating_mul(2));
+        // A store may stop waiting for a connection when the login counts as hung.
+        let longest_wait = hung_after.min(timer::request_limit().unwrap_or(Duration::MAX));
         let mut state = lock(&self.0.state);
-        let (pace, grace) = (state.health.pace(timeout), state.health.grace(timeout));
+        let pace = state.health.pace(timeout, hung_after);
+        let grace = state.health.grace(timeout, longest_wait);
         // Another task has opened it since the caller looked.
         if let Some(open) = self.0.healthy(&state) {
             return Ok((watch::channel(Some(Ok(open))).1, grace));
@@ -296,8 +303,12 @@ impl<C: Connect> Slot<C> {
 
     /// The first login runs to its end, also if the old connection answers again. MySQL blocks a
     /// host after many logins that were broken off.
-    async fn open(&self, pace: Option<Duration>) -> Result<Arc<Open<C::Connection>>, BackendError> {
-        let login = || minding(self.congestion.clone(), self.connector.connect());
+    async fn open(&self, pace: Option<Pace>) -> Result<Arc<Open<C::Connection>>, BackendError> {
+        let login = || async {
+            let start = Moment::now();
+            let connection = minding(self.congestion.clone(), self.connector.connect()).await;
+            connection.map(|connection| (connection, start.elapsed()))
+        };
         let is_needed = || self.healthy(&lock(&self.state)).is_none();
         let result = match pace {
             Some(pace) => hedge_while(is_needed, pace, MAX_LOGINS, login).await,
@@ -305,13 +316,13 @@ impl<C: Connect> Slot<C> {
         };
         let mut state = lock(&self.state);
         state.opening = None;
-        let connection = result.inspect_err(|_| state.health.login_failed())?;
+        let (connection, login_time) = result.inspect_err(|_| state.health.login_failed())?;
         let (open, was_silent) = (
             Arc::new(Open { connection }),
             state.health.has_gone_silent(),
         );
         let old = state.open.replace(Arc::clone(&open));
-        state.health.opened(Moment::now());
+        state.health.opened(login_time, Moment::now());
         drop((state, old));
         if was_silent {
             self.replaced.notify_waiters();

@@ -21,6 +21,8 @@ const RENEWER: Caller = Caller {
 struct Server {
     attempts: AtomicU32,
     refuses: AtomicBool,
+    /// The time that a login takes in addition to [`OPENING`].
+    login_delay: Duration,
     /// Whether a login that begins now never ends.
     hangs: AtomicBool,
     /// The connections up to this one are closed.
@@ -41,7 +43,7 @@ impl Connect for Server {
         if self.hangs.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
-        sleep(OPENING).await;
+        sleep(OPENING.saturating_add(self.login_delay)).await;
         if self.refuses.load(Ordering::SeqCst) {
             return Err(BackendError::transient("refused"));
         }
@@ -182,6 +184,18 @@ async fn a_request_outlasts_the_replacement_of_a_connection_that_has_never_answe
     let reply = pin!(pending.unless_replaced(sleep(4 * SECOND)));
     RENEWER.run(reply).await.unwrap();
     assert_ne!(number(&connection).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_stops_waiting_for_a_slow_login_before_its_own_timeout() {
+    let connection = Reconnecting::new(Server {
+        login_delay: 8 * OPENING,
+        ..Server::default()
+    });
+    give_up(&connection, SECOND).await;
+    connection.connector().hangs.store(true, Ordering::SeqCst);
+    let open = timer::request_timeout(None, SECOND, pin!(connection.get())).await;
+    assert_eq!(**open.unwrap().unwrap(), 1);
 }
 
 /// An open connection to a server at which all further logins hang.
