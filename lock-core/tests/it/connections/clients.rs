@@ -1,10 +1,12 @@
-//! The applications of a run: they hold locks through the faults, and count their losses.
+//! The applications of a run: they hold locks through the faults, and count their losses and their
+//! failed calls.
 
 use std::sync::Arc;
 
 use lock_core::backend::kit::lock;
 use lock_core::{LockOptions, Locks, RenewalPolicy};
 use tokio::runtime::Handle;
+use tokio::select;
 use tokio::time::{sleep, timeout};
 
 use super::schedule::Schedule;
@@ -39,15 +41,38 @@ async fn client(world: Arc<World>, design: Design, index: usize) {
             lock(&world.score).lost += 1;
         });
     }
-    if !has_traffic {
-        return;
+    if has_traffic {
+        send_traffic(&world, &locks, index, ttl / 20.0).await;
     }
-    for number in 0..usize::MAX {
-        sleep(secs(ttl / 20.0)).await;
-        if let Ok(guard) = locks.lock(("free", index, number)).try_acquire().await {
-            let _ = guard.release().await;
+}
+
+/// Takes and releases a free lock after each `interval`, until the end of the run.
+pub(super) async fn send_traffic(world: &World, locks: &Locks, client: usize, interval: f64) {
+    let mut last_success = world.now();
+    let mut record_call = |is_ok: bool| {
+        let mut score = lock(&world.score);
+        score.failed_calls += usize::from(!is_ok);
+        score.longest_gap = score.longest_gap.max(world.now() - last_success);
+        if is_ok {
+            last_success = world.now();
         }
+    };
+    let calls = async {
+        for number in 0..usize::MAX {
+            sleep(secs(interval)).await;
+            let attempt = locks.lock(("free", client, number)).try_acquire().await;
+            record_call(attempt.is_ok());
+            if let Ok(guard) = attempt {
+                record_call(guard.release().await.is_ok());
+            }
+        }
+    };
+    select! { biased;
+        () = world.until(world.schedule.end()) => {}
+        () = calls => {}
     }
+    // A gap that lasts until the end counts too.
+    record_call(true);
 }
 
 pub(super) fn in_virtual_time<T>(seed: u64, run: impl Future<Output = T>) -> T {
@@ -65,10 +90,12 @@ pub(super) fn in_virtual_time<T>(seed: u64, run: impl Future<Output = T>) -> T {
 pub(super) fn run(schedule: &Schedule, design: Design, jitter: u64) -> Score {
     in_virtual_time(schedule.seed ^ (jitter << 32), async {
         let world = World::new(schedule);
-        for index in 0..schedule.clients {
-            Handle::current().spawn(client(Arc::clone(&world), design, index));
+        let start = |index| Handle::current().spawn(client(Arc::clone(&world), design, index));
+        let clients: Vec<_> = (0..schedule.clients).map(start).collect();
+        world.until(schedule.end()).await;
+        for client in clients {
+            client.await.unwrap();
         }
-        world.until(schedule.calm() + 1.5 * schedule.ttl).await;
         let mut score = lock(&world.score).clone();
         score.logins -= schedule.clients * schedule.connections();
         score

@@ -7,6 +7,7 @@
 mod clients;
 mod families;
 mod named;
+mod recovery;
 mod replacement;
 mod schedule;
 mod store;

@@ -23,6 +23,7 @@ pub(super) fn library(ttl: f64, held: usize, faults: &[(Fault, f64, f64)]) -> Sc
         held,
         has_traffic: false,
         round_trip: 0.002,
+        login_delay: 0.0,
         faults: faults.to_vec(),
     }
 }
@@ -35,7 +36,7 @@ fn command(ttl: f64, faults: &[(Fault, f64, f64)]) -> Schedule {
 }
 
 impl Schedule {
-    fn on_redis(mut self) -> Self {
+    pub(super) fn on_redis(mut self) -> Self {
         self.shape = Shape::Redis;
         self
     }

@@ -59,6 +59,8 @@ pub(super) struct Schedule {
     /// Whether each client also takes and releases a free lock 20 times per ttl.
     pub(super) has_traffic: bool,
     pub(super) round_trip: f64,
+    /// The time that each login takes in addition to its round trips, also without a fault.
+    pub(super) login_delay: f64,
     /// Each fault with its start and its duration.
     pub(super) faults: Vec<(Fault, f64, f64)>,
 }
@@ -98,6 +100,7 @@ impl Schedule {
             },
             has_traffic: !is_command && picks.bool(),
             round_trip: [0.002, 0.002, 0.02, 0.1][picks.usize(..4)],
+            login_delay: 0.0,
             faults: Vec::new(),
         };
         // A random part of the ttl.
@@ -167,6 +170,17 @@ impl Schedule {
         it
     }
 
+    /// Like [`random`](Self::random). In a third of the schedules, logins are slow but healthy from
+    /// the start, as with TLS to another continent.
+    pub(super) fn random_with_slow_logins(seed: u64) -> Self {
+        let mut schedule = Self::random(seed);
+        let mut picks = fastrand::Rng::with_seed(seed.wrapping_mul(0xd1b5_4a32_d192_ed03));
+        if picks.u8(..3) == 0 {
+            schedule.login_delay = picks.f64() * (schedule.ttl / 10.0).min(1.5);
+        }
+        schedule
+    }
+
     /// The faults of the family "mix". A `slow` step takes so long.
     fn unrelated_faults(&self, slow: f64) -> [Fault; 14] {
         let write = slow / self.calls_at_once();
@@ -210,8 +224,9 @@ impl Schedule {
         if self.shape == Shape::Redis { 2 } else { 1 }
     }
 
-    /// The end of the last fault.
-    pub(super) fn calm(&self) -> f64 {
-        self.faults.iter().map(|it| it.1 + it.2).fold(0.0, f64::max)
+    /// The end of the run. A lock that the last fault has doomed is lost by then.
+    pub(super) fn end(&self) -> f64 {
+        let calm = self.faults.iter().map(|it| it.1 + it.2).fold(0.0, f64::max);
+        calm + 1.5 * self.ttl
     }
 }

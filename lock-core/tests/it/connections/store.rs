@@ -139,6 +139,8 @@ impl Store {
             listener: Reconnecting::new(dialer),
         };
         for request in [Request::Ping, Request::Renew(Vec::new())] {
+            // A slow login can take longer than a request waits.
+            store.connection_for(&request).get().await.unwrap();
             store.send(request).await.unwrap();
         }
         store
@@ -148,11 +150,15 @@ impl Store {
         &self.listener.connector().world
     }
 
-    async fn send(&self, request: Request) -> Result<Vec<bool>, BackendError> {
-        let connection = match request {
+    fn connection_for(&self, request: &Request) -> &Reconnecting<Dialer> {
+        match request {
             Request::Renew(_) => self.connections.last().unwrap(),
             _ => &self.connections[0],
-        };
+        }
+    }
+
+    async fn send(&self, request: Request) -> Result<Vec<bool>, BackendError> {
+        let connection = self.connection_for(&request);
         let reply = match connection.connector().design {
             Design::Oracle => loop {
                 let open = connection.get().await?;

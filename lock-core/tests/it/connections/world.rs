@@ -43,6 +43,10 @@ pub(super) struct Score {
     pub(super) logins: usize,
     /// The most logins that one client had in flight.
     pub(super) logins_at_once: usize,
+    /// The attempts and releases of the traffic that returned an error.
+    pub(super) failed_calls: usize,
+    /// The longest time in seconds for which the traffic of one client had no successful call.
+    pub(super) longest_gap: f64,
 }
 
 #[derive(Clone)]
@@ -199,7 +203,7 @@ impl World {
             opened,
             last: Arc::default(),
         };
-        sleep(secs(delay)).await;
+        sleep(secs(delay + self.schedule.login_delay)).await;
         for _ in 0..self.schedule.login_messages() {
             let reply = socket.send(Request::Ping).await;
             reply.map_err(|_| BackendError::transient("the login has failed"))?;
