@@ -84,7 +84,12 @@ impl KubernetesBackend {
     /// yet.
     ///
     /// `send` gets a clone of `client`, and a request with a path but without a server. It adds the
-    /// server and the credentials, and returns the answer with its body unread.
+    /// server and the credentials, and returns the answer with its body unread. The backend
+    /// never reconnects or reconfigures the client.
+    ///
+    /// **Warning:** the client may retry requests, so a rejected release may have been applied. If
+    /// a holder has lost its lock unnoticed, and others have written the Lease four times since,
+    /// `run` logs a warning and does not return `Lost`. A backend for a URL reports that loss.
     ///
     /// ```
     /// use fencelock::KubernetesBackend;

@@ -11,7 +11,7 @@ use http::{Method, StatusCode};
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::warn;
 use lock_core::{BackendError, BackendErrorKind, Capabilities, LockKey, Wakeups};
-use lock_record::{Draft, RecordStore, Stamp, Stored};
+use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -115,6 +115,19 @@ impl RecordStore for Leases {
             StatusCode::NOT_FOUND if expected.is_some() => Ok(None),
             _ => Ok(Some(Arc::new(answer.into_object().map_err(of_all_copies)?))),
         }
+    }
+
+    async fn write_with_outcome(
+        &self,
+        key: &LockKey,
+        expected: Option<&Arc<Value>>,
+        draft: Draft<'_>,
+    ) -> Result<WriteOutcome<Arc<Value>>, BackendError> {
+        Ok(match self.write(key, expected, draft).await? {
+            Some(lease) => WriteOutcome::Applied(lease),
+            None if self.api.retries() => WriteOutcome::InDoubt,
+            None => WriteOutcome::Rejected,
+        })
     }
 
     /// The server timestamps a Lease that it only pretends to create.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use lock_core::backend::MAX_KEY_BYTES;
 use lock_core::{BackendError, BackendErrorKind, LockKey};
-use lock_record::{Draft, REQUEST_LIMIT, Stamp, Stored};
+use lock_record::{Draft, REQUEST_LIMIT, Stamp, Stored, WriteOutcome};
 use mongodb::bson::{Bson, DateTime, Document, doc};
 use mongodb::options::ReadConcern;
 
@@ -50,13 +50,13 @@ pub(crate) fn statement(
 
 /// Sends statements in one command, and returns for each whether it was applied.
 ///
-/// The server only counts the statements that have found their version. If one has not, all count
-/// as refused, and lock-record reads which were applied. The driver does not repeat a command that
-/// it does not know, so each statement is sent once.
+/// The server only counts the statements that have found their version. If only some have, all are
+/// in doubt, and lock-record reads which were applied. The driver does not repeat a command that it
+/// does not know, so each statement is sent once.
 pub(crate) async fn write(
     server: &Server,
     statements: Vec<Document>,
-) -> Result<Vec<Result<bool, BackendError>>, BackendError> {
+) -> Result<Vec<Result<WriteOutcome<()>, BackendError>>, BackendError> {
     let count = statements.len();
     let command = doc! {
         "update": &server.url().collection,
@@ -67,14 +67,26 @@ pub(crate) async fn write(
     };
     let answer = server.command(command, WRITING).await?;
     check_durable(&answer)?;
+    outcomes(&answer, count)
+}
+
+/// The outcome of each statement, from the response to an `update` command with `count` statements.
+fn outcomes(
+    answer: &Document,
+    count: usize,
+) -> Result<Vec<Result<WriteOutcome<()>, BackendError>>, BackendError> {
     let applied = answer.get_i32("n").map_err(|_| strange_answer())?;
     let errors = answer.get_array("writeErrors").into_iter().flatten();
     let errors = errors.map(|error| (number(error, "index"), number(error, "code")));
     let errors: HashMap<_, _> = errors.collect();
-    let others_are_applied = usize::try_from(applied) == Ok(count.saturating_sub(errors.len()));
+    let without_error = match usize::try_from(applied) {
+        Ok(0) => WriteOutcome::Rejected,
+        Ok(applied) if applied == count.saturating_sub(errors.len()) => WriteOutcome::Applied(()),
+        _ => WriteOutcome::InDoubt,
+    };
     let result = |index| match errors.get(&index) {
-        None => Ok(others_are_applied),
-        Some(&DUPLICATE_KEY) => Ok(false),
+        None => Ok(without_error),
+        Some(&DUPLICATE_KEY) => Ok(WriteOutcome::Rejected),
         Some(&code) => Err(from_code(code)),
     };
     Ok((0..).take(count).map(result).collect())
@@ -174,4 +186,22 @@ fn number(error: &Bson, field: &str) -> i32 {
 
 fn millis(time: Duration) -> i64 {
     time.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use WriteOutcome::{Applied, InDoubt, Rejected};
+
+    use super::*;
+
+    #[test]
+    fn only_the_statements_of_a_partly_applied_batch_are_in_doubt() {
+        for (applied, expected) in [(0, Rejected), (1, InDoubt), (2, Applied(()))] {
+            let duplicate = doc! { "index": 1, "code": DUPLICATE_KEY };
+            let response = doc! { "n": applied, "writeErrors": [duplicate] };
+            let outcomes = outcomes(&response, 3).unwrap().into_iter();
+            let outcomes = Vec::from_iter(outcomes.map(Result::unwrap));
+            assert_eq!(outcomes, [expected, Rejected, expected]);
+        }
+    }
 }

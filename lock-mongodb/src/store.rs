@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Batches, explain_timeout};
 use lock_core::{BackendError, Capabilities, LockKey, Wakeups};
-use lock_record::{Draft, FeedWakeups, RecordStore, Stamp, Stored, random_version};
+use lock_record::{Draft, FeedWakeups, RecordStore, Stamp, Stored, WriteOutcome, random_version};
 use mongodb::bson::Document;
 use tokio::sync::OnceCell;
 
@@ -36,7 +36,7 @@ pub(crate) struct Store {
     /// Set once the collection has passed its check.
     checked: OnceCell<()>,
     reads: Batches<(), LockKey, Option<Stored<i64>>>,
-    writes: Batches<(), Document, bool>,
+    writes: Batches<(), Document, WriteOutcome<()>>,
 }
 
 impl Store {
@@ -93,7 +93,7 @@ async fn write_batch(
     server: Server,
     (): (),
     statements: Vec<Document>,
-) -> Vec<Result<bool, BackendError>> {
+) -> Vec<Result<WriteOutcome<()>, BackendError>> {
     let count = statements.len();
     let results = documents::write(&server, statements).await;
     results.unwrap_or_else(|error| vec![Err(error); count])
@@ -121,9 +121,19 @@ impl RecordStore for Store {
         expected: Option<&i64>,
         draft: Draft<'_>,
     ) -> Result<Option<i64>, BackendError> {
+        let outcome = self.write_with_outcome(key, expected, draft).await?;
+        Ok(outcome.into_version())
+    }
+
+    async fn write_with_outcome(
+        &self,
+        key: &LockKey,
+        expected: Option<&i64>,
+        draft: Draft<'_>,
+    ) -> Result<WriteOutcome<i64>, BackendError> {
         let version = random_version()?.cast_signed();
         let statement = documents::statement(key, expected.copied(), version, draft);
-        let is_applied = self.when_ready(async {
+        let outcome = self.when_ready(async {
             if draft.text.len() > MAX_BATCHED_BYTES {
                 let mut results = documents::write(&self.server, vec![statement]).await?;
                 return results.remove(0);
@@ -131,7 +141,11 @@ impl RecordStore for Store {
             let answer = self.writes.join((), statement, &self.server, write_batch);
             answer.ok_or_else(no_runtime)?.await
         });
-        Ok(is_applied.await?.then_some(version))
+        Ok(match outcome.await? {
+            WriteOutcome::Applied(()) => WriteOutcome::Applied(version),
+            WriteOutcome::Rejected => WriteOutcome::Rejected,
+            _ => WriteOutcome::InDoubt,
+        })
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

@@ -5,7 +5,7 @@ use lock_core::backend::SharedRuntime;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::Batches;
 use lock_core::{BackendError, Capabilities, LockKey};
-use lock_record::{Draft, RecordStore, Stamp, Stored};
+use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
 
 use crate::diagnosis::diagnose;
 use crate::table::{Table, Version, Write};
@@ -28,7 +28,7 @@ pub(crate) struct Rows {
     runtime: SharedRuntime,
     reads: Batches<(), LockKey, Option<Stored<Version>>>,
     /// Grouped by whether they create a row.
-    writes: Batches<bool, Write, Option<Version>>,
+    writes: Batches<bool, Write, WriteOutcome<Version>>,
 }
 
 impl Rows {
@@ -41,7 +41,7 @@ impl Rows {
         }
     }
 
-    async fn send(&self, write: Write) -> Result<Option<Version>, BackendError> {
+    async fn send(&self, write: Write) -> Result<WriteOutcome<Version>, BackendError> {
         let (pending, creates) = (self.writes.begin(), write.expected.is_none());
         let bytes = write
             .key
@@ -69,7 +69,7 @@ async fn write_batch(
     table: Table,
     _creates: bool,
     writes: Vec<Write>,
-) -> Vec<Result<Option<Version>, BackendError>> {
+) -> Vec<Result<WriteOutcome<Version>, BackendError>> {
     vec![table.write(&writes).await; writes.len()]
 }
 
@@ -108,6 +108,16 @@ impl RecordStore for Rows {
         expected: Option<&Version>,
         draft: Draft<'_>,
     ) -> Result<Option<Version>, BackendError> {
+        let outcome = self.write_with_outcome(key, expected, draft).await?;
+        Ok(outcome.into_version())
+    }
+
+    async fn write_with_outcome(
+        &self,
+        key: &LockKey,
+        expected: Option<&Version>,
+        draft: Draft<'_>,
+    ) -> Result<WriteOutcome<Version>, BackendError> {
         let write = Write {
             key: key.clone(),
             record: draft.text.to_owned(),
@@ -115,8 +125,8 @@ impl RecordStore for Rows {
             expected: expected.map(|it| it.number),
         };
         let is_held = !write.lasts.is_zero();
-        let mut version = self.send(write).await?;
-        if let Some(version) = &mut version {
+        let mut outcome = self.send(write).await?;
+        if let WriteOutcome::Applied(version) = &mut outcome {
             // A waiter can enter the queue at any time while the lock is held.
             version.is_reserved |= is_held;
         }
@@ -126,7 +136,7 @@ impl RecordStore for Rows {
                 .handle()
                 .spawn(async move { table.clean().await });
         }
-        Ok(version)
+        Ok(outcome)
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

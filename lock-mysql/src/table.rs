@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lock_core::backend::kit::Reconnecting;
 use lock_core::{BackendError, LockKey};
-use lock_record::{Stamp, Stored, random_version};
+use lock_record::{Stamp, Stored, WriteOutcome, random_version};
 
 use crate::error::Failure;
 use crate::pool::{Server, query};
@@ -209,9 +209,12 @@ impl Table {
             .collect()
     }
 
-    /// Sends writes that all create a row, or all replace one. Returns the new version if all were
-    /// applied. Otherwise some may have been, and lock-record finds out which.
-    pub(crate) async fn write(&self, writes: &[Write]) -> Result<Option<Version>, BackendError> {
+    /// Sends writes that all create a row, or all replace one. The statement is sent once, and the
+    /// server only counts its rows. If it has applied some writes, lock-record finds out which.
+    pub(crate) async fn write(
+        &self,
+        writes: &[Write],
+    ) -> Result<WriteOutcome<Version>, BackendError> {
         // MySQL cannot return a version that it has chosen.
         let version = random_version()?;
         let text = if writes.iter().all(|write| write.expected.is_none()) {
@@ -220,14 +223,18 @@ impl Table {
             self.update(writes, version)
         };
         let reply = match self.query(text).await {
-            Err(failure) if failure.is_lost_race() => return Ok(None),
+            Err(failure) if failure.is_lost_race() => return Ok(WriteOutcome::Rejected),
             reply => reply?,
         };
         let version = Version {
             number: version,
             is_reserved: reply.insert_id != 0,
         };
-        Ok((reply.changed.try_into() == Ok(writes.len())).then_some(version))
+        Ok(match usize::try_from(reply.changed) {
+            Ok(0) => WriteOutcome::Rejected,
+            Ok(changed) if changed == writes.len() => WriteOutcome::Applied(version),
+            _ => WriteOutcome::InDoubt,
+        })
     }
 
     fn insert(&self, writes: &[Write], version: u64) -> String {

@@ -64,7 +64,12 @@ lock_record::forward_backend!(ObjectStoreBackend);
 
 impl ObjectStoreBackend {
     /// Uses `folder` in a store of the application. Checks with four writes to probe objects that
-    /// the server honours conditions.
+    /// the server honours conditions. The backend never reconnects or reconfigures the store.
+    ///
+    /// **Warning:** the store may retry requests, so a rejected release may have been applied. If a
+    /// holder has lost its lock unnoticed, and others have written the object four times since,
+    /// `run` logs a warning and does not return `Lost`. A backend for a URL reports that loss,
+    /// unless it had to retry the release.
     ///
     /// ```
     /// # extern crate lock_object_store as fencelock;

@@ -7,13 +7,15 @@ use futures_util::future::{join, try_join3};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 use lock_record::kit::{REQUESTS_AT_ONCE, hashed_name, is_hashed_name};
-use lock_record::{Stamp, Stored};
+use lock_record::{Stamp, Stored, WriteOutcome};
 use object_store::path::Path;
 use object_store::{
-    Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, UpdateVersion,
+    Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions, PutPayload,
+    UpdateVersion,
 };
 use tokio::sync::Semaphore;
 
+use crate::copies::Copies;
 use crate::error::{Effect, failed, is_reset};
 
 /// Clients spread their probes over so many objects, because GCS allows one write a second to each.
@@ -59,20 +61,19 @@ impl Folder {
             e_tag: Some("\"0x8D0000000000000\"".to_owned()),
             version: Some("1".to_owned()),
         });
-        let put = async |path: &Path, mode| self.put(path, random_text(), mode, Effect::None).await;
         let on_existing = async {
             let probe = self.any_probe();
             let version = self.create_if_missing(&probe).await?;
             try_join3(
-                put(&probe, PutMode::Create),
-                put(&probe, wrong.clone()),
+                self.put_probe(&probe, PutMode::Create),
+                self.put_probe(&probe, wrong.clone()),
                 self.change(&probe, version),
             )
             .await
         };
         // The object stays if the server creates it, and then tells all later clients.
         let on_missing = async {
-            put(&missing, wrong.clone()).await?;
+            self.put_probe(&missing, wrong.clone()).await?;
             self.exists(&missing).await
         };
         let (on_existing, swaps_missing) = join(on_existing, on_missing).await;
@@ -127,10 +128,10 @@ impl Folder {
         path: &Path,
         expected: Option<UpdateVersion>,
         text: String,
-    ) -> Result<Option<UpdateVersion>, BackendError> {
+    ) -> Result<WriteOutcome<UpdateVersion>, BackendError> {
         let _turn = self.turns.acquire().await;
         if self.swaps_missing && expected.is_some() && !self.exists(path).await? {
-            return Ok(None);
+            return Ok(WriteOutcome::Rejected);
         }
         let mode = expected.map_or(PutMode::Create, PutMode::Update);
         self.put(path, text, mode, Effect::Write).await
@@ -174,10 +175,7 @@ impl Folder {
 
     /// The write comes first, because the answer to a `HEAD` has no body that explains a refusal.
     async fn create_if_missing(&self, probe: &Path) -> Result<UpdateVersion, BackendError> {
-        let version = match self
-            .put(probe, random_text(), PutMode::Create, Effect::None)
-            .await?
-        {
+        let version = match self.put_probe(probe, PutMode::Create).await? {
             None => self.version(probe).await?,
             created => created,
         };
@@ -190,10 +188,7 @@ impl Folder {
         // A server may refuse a write because of another one at the same time.
         for _ in 0..3 {
             let mode = PutMode::Update(version.clone());
-            if self
-                .put(probe, random_text(), mode, Effect::None)
-                .await?
-                .is_some()
+            if self.put_probe(probe, mode).await?.is_some()
                 || self
                     .version(probe)
                     .await?
@@ -210,28 +205,43 @@ impl Folder {
     }
 
     /// `None` if the server refuses the condition.
+    async fn put_probe(
+        &self,
+        probe: &Path,
+        mode: PutMode,
+    ) -> Result<Option<UpdateVersion>, BackendError> {
+        let outcome = self.put(probe, random_text(), mode, Effect::None).await?;
+        Ok(outcome.into_version())
+    }
+
     async fn put(
         &self,
         path: &Path,
         text: String,
         mode: PutMode,
         effect: Effect,
-    ) -> Result<Option<UpdateVersion>, BackendError> {
+    ) -> Result<WriteOutcome<UpdateVersion>, BackendError> {
         let is_swap = matches!(mode, PutMode::Update(_));
+        let copies = Copies::default();
+        let mut options = PutOptions::from(mode);
+        options.extensions.insert(copies.clone());
         let (payload, mut repeats) = (PutPayload::from(text), 0..REPEATS_AFTER_RESET);
         let answer = loop {
-            let put = self
-                .store
-                .put_opts(path, payload.clone(), mode.clone().into());
+            let put = self.store.put_opts(path, payload.clone(), options.clone());
             match put.await {
                 Err(error) if is_reset(&error) && repeats.next().is_some() => {}
                 answer => break answer,
             }
         };
+        let rejection = if copies.is_single() {
+            WriteOutcome::Rejected
+        } else {
+            WriteOutcome::InDoubt
+        };
         match answer {
-            Ok(written) => Ok(Some(written.into())),
-            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(None),
-            Err(Error::NotFound { .. }) if is_swap => Ok(None),
+            Ok(written) => Ok(WriteOutcome::Applied(written.into())),
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(rejection),
+            Err(Error::NotFound { .. }) if is_swap => Ok(rejection),
             Err(error) => Err(failed(&self.place, &error, effect, repeats.start > 0)),
         }
     }

@@ -15,6 +15,7 @@
 //! | `cloud/` | the URLs, the variables and the HTTP client of the three clouds |
 //! | `diagnosis.rs` | checks the server and the permissions, for operators |
 //! | `folder.rs` | reads, writes and lists objects, and checks the server |
+//! | `copies.rs` | counts how often a write is sent |
 //! | `error.rs` | the errors of object_store, without secrets |
 
 mod backend;
@@ -22,6 +23,7 @@ mod backend;
 mod builder;
 #[cfg(feature = "cloud")]
 mod cloud;
+mod copies;
 mod diagnosis;
 mod error;
 mod folder;

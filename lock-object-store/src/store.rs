@@ -9,7 +9,7 @@ use lock_core::backend::force::Finding;
 #[cfg(feature = "cloud")]
 use lock_core::backend::{SharedRuntime, kit::Reconnecting};
 use lock_core::{BackendError, Capabilities, LockKey};
-use lock_record::{Draft, RecordStore, Stamp, Stored};
+use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
 use object_store::UpdateVersion;
 
 use crate::diagnosis;
@@ -64,6 +64,16 @@ impl RecordStore for Objects {
         expected: Option<&UpdateVersion>,
         draft: Draft<'_>,
     ) -> Result<Option<UpdateVersion>, BackendError> {
+        let outcome = self.write_with_outcome(key, expected, draft).await?;
+        Ok(outcome.into_version())
+    }
+
+    async fn write_with_outcome(
+        &self,
+        key: &LockKey,
+        expected: Option<&UpdateVersion>,
+        draft: Draft<'_>,
+    ) -> Result<WriteOutcome<UpdateVersion>, BackendError> {
         let (expected, text) = (expected.cloned(), draft.text.to_owned());
         let write = self.run(|folder| {
             let path = folder.path_of(key);

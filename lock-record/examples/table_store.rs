@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use lock_core::{BackendError, LockKey, Locks, Moment};
-use lock_record::{Draft, RecordBackend, RecordStore, Stamp, Stored};
+use lock_record::{Draft, RecordBackend, RecordStore, Stamp, Stored, WriteOutcome};
 use tokio::sync::Mutex;
 
 /// Clones share the table, as the clients of one server do.
@@ -63,6 +63,17 @@ impl RecordStore for Table {
         let row = Stored::new(Some(draft.text.to_owned()), revision, Some(self.stamp()));
         rows.insert(key.as_str().to_owned(), row);
         Ok(Some(revision))
+    }
+
+    // This client never retries a request, so a rejected write was not applied.
+    async fn write_with_outcome(
+        &self,
+        key: &LockKey,
+        expected: Option<&u64>,
+        draft: Draft<'_>,
+    ) -> Result<WriteOutcome<u64>, BackendError> {
+        let revision = self.write(key, expected, draft).await?;
+        Ok(revision.map_or(WriteOutcome::Rejected, WriteOutcome::Applied))
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

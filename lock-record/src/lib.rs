@@ -50,7 +50,7 @@ pub use feed::{ChangeFeed, FeedWakeups};
 pub use kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
 pub use lock_core;
 pub use renewals::renew_each;
-pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored};
+pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
 
 /// 64 random bits, for a store that has no versions of its own. A key then never has a version
 /// twice, not even after its record was deleted.

@@ -46,6 +46,24 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         draft: Draft<'_>,
     ) -> Result<Option<Self::Version>, BackendError>;
 
+    /// Like [`write`](Self::write), and also returns whether a rejection is certain. The backend
+    /// sends all its writes through this method. The default calls `write`, and treats each
+    /// rejection as [`InDoubt`](WriteOutcome::InDoubt).
+    ///
+    /// Implement it if the client knows that it has sent a write only once. A record keeps the IDs
+    /// of only its last four writes. With the default, a holder that lost its lock before these
+    /// cannot tell that from its own release: `run` then logs a warning, and does not return
+    /// [`Lost`](lock_core::LockError::Lost).
+    async fn write_with_outcome(
+        &self,
+        key: &LockKey,
+        expected: Option<&Self::Version>,
+        draft: Draft<'_>,
+    ) -> Result<WriteOutcome<Self::Version>, BackendError> {
+        let version = self.write(key, expected, draft).await?;
+        Ok(version.map_or(WriteOutcome::InDoubt, WriteOutcome::Applied))
+    }
+
     /// Returns a timestamp that the store makes during this call, by the clock of
     /// [`Stored::written`].
     ///
@@ -100,6 +118,32 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// See [`LockBackend::address`](lock_core::LockBackend::address).
     fn address(&self) -> Option<String> {
         None
+    }
+}
+
+/// The result of [`RecordStore::write_with_outcome`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WriteOutcome<V> {
+    /// The store has written the record, which has this version.
+    Applied(V),
+    /// The store has rejected the write. No copy of it was applied, and none will be.
+    ///
+    /// **Warning:** if a copy was applied after all, a holder can report the loss of a lock that it
+    /// has released, and a forced release can remove the next holder too.
+    Rejected,
+    /// The store has rejected a request, but may have applied the write: the client has retried it,
+    /// or it belongs to a batch that was partly applied.
+    InDoubt,
+}
+
+impl<V> WriteOutcome<V> {
+    /// The new version if the write was applied, as [`RecordStore::write`] returns it.
+    pub fn into_version(self) -> Option<V> {
+        match self {
+            Self::Applied(version) => Some(version),
+            Self::Rejected | Self::InDoubt => None,
+        }
     }
 }
 

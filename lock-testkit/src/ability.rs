@@ -22,10 +22,24 @@ pub enum Ability {
     /// The operator also sees each holder of a semaphore, and ends one of them. Tested by
     /// [`cases::each_holder`](crate::cases::each_holder).
     EachHolder,
+    /// A release reports that its lock was lost, even if other clients have held the lock since.
+    /// Tested by [`cases::past_loss`](crate::cases::past_loss).
+    ///
+    /// A store of lock-record needs `RecordStore::write_with_outcome` for this.
+    PastLoss,
 }
 
 impl Ability {
-    pub(crate) const ALL: &'static [Self] =
+    pub(crate) const ALL: &'static [Self] = &[
+        Self::Shared,
+        Self::Counted,
+        Self::Mending,
+        Self::EachHolder,
+        Self::PastLoss,
+    ];
+
+    /// The abilities that `RecordBackend` has on any store.
+    pub(crate) const OF_RECORD_STORES: &'static [Self] =
         &[Self::Shared, Self::Counted, Self::Mending, Self::EachHolder];
 
     /// The ability that all cases of `promise` need, if any.
@@ -41,6 +55,7 @@ impl Ability {
             Self::Counted => "counted",
             Self::Mending => "mending",
             Self::EachHolder => "each_holder",
+            Self::PastLoss => "past_loss",
         }
     }
 
@@ -49,7 +64,7 @@ impl Ability {
         match self {
             Self::Shared => capabilities.shared,
             Self::Counted | Self::EachHolder => capabilities.counted,
-            Self::Mending => true,
+            Self::Mending | Self::PastLoss => true,
         }
     }
 

@@ -6,8 +6,8 @@
 //! [`run_case`](crate::run_case), which skips it if the fixture declares a gap. A case panics if
 //! the backend breaks the promise, or lacks something that [`Case::needs`] lists.
 //!
-//! The cases in [`shared`], [`counted`], [`mending`] and [`each_holder`] run only if the fixture
-//! declares the [`Ability`](crate::Ability).
+//! The cases in [`shared`], [`counted`], [`mending`], [`each_holder`] and [`past_loss`] run only if
+//! the fixture declares the [`Ability`](crate::Ability).
 //!
 //! Cases run against real servers, in real time, on busy machines. So a case never asserts that
 //! something happened soon, only that it happened within seconds. It compares the remaining time of
@@ -71,6 +71,7 @@ pub mod mending;
 pub mod names;
 pub mod outages;
 pub mod ownership;
+pub mod past_loss;
 pub mod processes;
 pub mod release;
 pub mod renewal;
@@ -219,6 +220,9 @@ macro_rules! for_each_case {
             each_holder {
                 details_list_each_holder [ForceRelease]
                 force_with_a_label_leaves_the_other_holders [ForceRelease]
+            }
+            past_loss {
+                run_reports_a_loss_after_other_holders_came_and_went [ForceRelease]
             }
             cancellation {
                 a_cancelled_acquire_of_a_free_lock_leaves_nothing_behind

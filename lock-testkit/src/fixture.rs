@@ -35,7 +35,8 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// Whether the backend is a `RecordBackend` of lock-record. Default: `false`.
     ///
     /// It then has [`Gap::Order`] and [`Gap::Expire`] besides its [`GAPS`](Self::GAPS). By default,
-    /// it also has [`Gap::Wakeups`], all [abilities](Self::ALSO), and a resolution of 500 ms.
+    /// it also has [`Gap::Wakeups`], a resolution of 500 ms, and all [abilities](Self::ALSO) except
+    /// [`Ability::PastLoss`].
     const RECORD_STORE: bool = false;
 
     /// What the store cannot do, and which hooks are missing. Default: nothing.
@@ -53,7 +54,7 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     ///
     /// The cases of an [`Ability`] run only if it is declared here, and fail if the store lacks it.
     const ALSO: &'static [Ability] = if Self::RECORD_STORE {
-        Ability::ALL
+        Ability::OF_RECORD_STORES
     } else {
         &[]
     };

@@ -67,7 +67,12 @@ fn directory(key: &LockKey) -> String {
 impl Fixture for Etcd {
     type Backend = EtcdBackend;
     const GAPS: &'static [Gap] = &[];
-    const ALSO: &'static [Ability] = &[Ability::Shared, Ability::Counted, Ability::EachHolder];
+    const ALSO: &'static [Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::EachHolder,
+        Ability::PastLoss,
+    ];
     // etcd counts in seconds, and grants at least two.
     const RESOLUTION: Duration = Duration::from_secs(2);
 

@@ -23,6 +23,7 @@ impl Fixture for Files {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
     // There is no server, and no connection.
     const GAPS: &[Gap] = &[Gap::Stop, Gap::Stall, Gap::CutConnections];

@@ -62,6 +62,7 @@ impl Fixture for Cluster {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
     const GAPS: &[Gap] = &[Gap::Order, Gap::Expire];
 

@@ -37,6 +37,7 @@ impl<const PAUSED: bool, const TIMES: u16> Fixture for Memory<PAUSED, TIMES> {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
     const GAPS: &[Gap] = &[
         Gap::SurvivesRestart,

@@ -8,7 +8,7 @@ use lock_core::{ForceRelease, LockKey};
 use lock_mongodb::MongodbBackend;
 use lock_testkit::server::{MongodbReplicaSet, MongodbServer};
 use lock_testkit::tcp_proxy::TcpProxy;
-use lock_testkit::{Case, Fixture, Gap};
+use lock_testkit::{Ability, Case, Fixture, Gap};
 use mongodb::bson::{Document, doc};
 use tokio::task::block_in_place;
 
@@ -91,6 +91,13 @@ impl<const IS_SET: bool> Mongodb<IS_SET> {
 impl<const IS_SET: bool> Fixture for Mongodb<IS_SET> {
     type Backend = MongodbBackend;
     const RECORD_STORE: bool = true;
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+        Ability::PastLoss,
+    ];
     const GAPS: &[Gap] = if IS_SET { &[] } else { &[Gap::Wakeups] };
     const SLOW: bool = true;
 

@@ -7,7 +7,7 @@ use lock_core::{ForceRelease, LockKey};
 use lock_mysql::MysqlBackend;
 use lock_testkit::server::MysqlServer;
 use lock_testkit::tcp_proxy::TcpProxy;
-use lock_testkit::{Case, Fixture, Gap};
+use lock_testkit::{Ability, Case, Fixture, Gap};
 use tokio::task::block_in_place;
 
 use crate::support::{SHARED, start, url};
@@ -51,6 +51,13 @@ impl Mysql {
 impl Fixture for Mysql {
     type Backend = MysqlBackend;
     const RECORD_STORE: bool = true;
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+        Ability::PastLoss,
+    ];
     const GAPS: &[Gap] = &[];
 
     async fn start() -> Self {

@@ -15,6 +15,7 @@ mod latency;
 mod operations;
 mod plugins;
 mod queue;
+mod rejections;
 mod settings;
 mod support;
 #[cfg(feature = "tls-ring")]

@@ -4,12 +4,17 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use lock_core::backend::kit::read_credentials_file;
 use lock_record::kit::REQUEST_LIMIT;
 use lock_tls::{Advice, Settings, client_config};
-use object_store::client::{HttpClient, HttpConnector};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
+};
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use rustls::ClientConfig;
+
+use crate::copies::Copies;
 
 /// Few and short repetitions, which outlast the limit of GCS: one write a second to an object.
 /// They also hide that a server has closed a connection, which MinIO does at times.
@@ -61,6 +66,22 @@ impl HttpConnector for Connector {
             store: "TLS",
             source,
         };
-        self.client().map(HttpClient::new).map_err(failed)
+        let client = self.client().map_err(failed)?;
+        Ok(HttpClient::new(CountingClient(client)))
+    }
+}
+
+/// Counts the [`Copies`] of each request. reqwest itself resends only a request that it has not
+/// begun to write, or that the server has redirected.
+#[derive(Debug)]
+struct CountingClient(reqwest::Client);
+
+#[async_trait]
+impl HttpService for CountingClient {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if let Some(copies) = request.extensions().get::<Copies>() {
+            copies.add_one();
+        }
+        HttpService::call(&self.0, request).await
     }
 }

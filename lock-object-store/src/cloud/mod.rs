@@ -6,6 +6,9 @@
 
 mod clients;
 mod http;
+#[cfg(test)]
+#[cfg(all(feature = "azure", feature = "gcs", feature = "s3"))]
+mod tests;
 mod tokens;
 mod variables;
 

@@ -62,6 +62,7 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
     const GAPS: &[Gap] = match KINDS[KIND] {
         // MinIO accepts a write with a version for a missing object, so a renewal that is on its

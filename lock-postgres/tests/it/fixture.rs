@@ -105,9 +105,10 @@ impl<K: Kind> Fixture for Postgres<K> {
             Ability::Counted,
             Ability::Mending,
             Ability::EachHolder,
+            Ability::PastLoss,
         ]
     } else {
-        &[Ability::Mending]
+        &[Ability::Mending, Ability::PastLoss]
     };
 
     async fn start() -> Self {

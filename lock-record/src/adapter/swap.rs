@@ -4,7 +4,7 @@ use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{lock, warn};
 use lock_core::{BackendError, BackendErrorKind, LockKey, Moment, Owner};
 use tokio::time::sleep;
 
@@ -13,7 +13,7 @@ use super::clock::{SAMPLE_LASTS, Span};
 use super::view::{OwnWrite, View};
 use crate::format::{Notes, Record, StoredEntry, WRITES_KEPT, conflict, millis_rounded_up};
 use crate::rules::{LockState, Now, Step, stranger};
-use crate::store::{Draft, ForeignWrite, RecordStore, Stamp, Stored};
+use crate::store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
 use crate::{not_applied, random_id};
 
 /// After so many refused writes, a request fails.
@@ -38,6 +38,13 @@ pub(super) enum Purpose<'a> {
 struct Sent<T> {
     writes: Vec<OwnWrite>,
     answers: Vec<T>,
+}
+
+/// A write that the store has rejected.
+struct Rejection {
+    write: OwnWrite,
+    /// Whether the store knows that it has applied no copy of the write.
+    is_certain: bool,
 }
 
 impl<S: RecordStore> RecordBackend<S> {
@@ -66,7 +73,10 @@ impl<S: RecordStore> RecordBackend<S> {
         refused: &mut Sent<T>,
     ) -> Result<T, BackendError> {
         let mut guess = self.guess(key, purpose);
-        let (mut lost, mut last_base, mut removed) = (0_u32, None, Vec::new());
+        let mut lost = 0_u32;
+        // The ID of the last write before ours, while a copy of ours may have been applied.
+        let mut doubted_base = None;
+        let mut removed = Vec::new();
         while lost < MAX_ROUNDS {
             let is_guess = guess.is_some();
             let view = match guess.take() {
@@ -80,12 +90,14 @@ impl<S: RecordStore> RecordBackend<S> {
             // Later writes can push an id out of the record. A repeated force would then hit the
             // next holder, and a repeated release would report a loss. Neither was applied if an
             // entry that it removes is still there. The other requests take their step again.
-            let may_be_applied = last_base.as_ref().is_some_and(|id| !ids.contains(id))
+            let may_be_applied = doubted_base.as_ref().is_some_and(|id| !ids.contains(id))
                 && !view.owners().any(|owner| removed.contains(owner));
             match purpose {
                 Purpose::Force if may_be_applied => break,
                 // With fewer ids, none was pushed out: the record was deleted, and the lock lost.
-                Purpose::Releases(_) if may_be_applied && ids.len() >= WRITES_KEPT => break,
+                Purpose::Releases(_) if may_be_applied && ids.len() >= WRITES_KEPT => {
+                    return Err(self.release_in_doubt());
+                }
                 _ => {}
             }
             let is_new = view.version.is_none() && matches!(purpose, Purpose::Attempt);
@@ -139,12 +151,15 @@ impl<S: RecordStore> RecordBackend<S> {
                 }
                 return Ok(step.answer);
             }
-            let Some(write) = self.write(key, &view, state).await? else {
+            let Some(rejection) = self.write(key, &view, state).await? else {
                 return Ok(step.answer);
             };
-            refused.writes.push(write);
+            refused.writes.push(rejection.write);
             refused.answers.push(step.answer);
-            last_base = ids.first().cloned();
+            // A certain rejection says nothing about an earlier write against the same version. A
+            // late copy of that one may have caused it.
+            let is_in_doubt = !rejection.is_certain || doubted_base.as_ref() == ids.first();
+            doubted_base = ids.first().filter(|_| is_in_doubt).cloned();
             lost = lost.saturating_add(u32::from(!is_guess));
             if lost > 1 {
                 // Without a pause, the holders of a shared lock would all collide again.
@@ -156,6 +171,20 @@ impl<S: RecordStore> RecordBackend<S> {
         Err(BackendError::unknown(
             "other clients change the lock's record too often: try again",
         ))
+    }
+
+    /// The error of a release that may have removed its entry, or may have come after a loss. `run`
+    /// ignores a failed release, so this also logs a warning.
+    fn release_in_doubt(&self) -> BackendError {
+        let message = "the lock may have been lost before its release: the store rejected the \
+                       release, possibly after applying a copy of it, and other clients have \
+                       written the lock's record since";
+        let address = self.store.address();
+        let address = address.as_deref().unwrap_or("its store");
+        warn(&format!(
+            "cannot confirm the release of a lock on {address}: {message}"
+        ));
+        BackendError::unknown(message)
     }
 
     /// The cached view, if a write against it is likely to succeed. That saves the read.
@@ -187,20 +216,23 @@ impl<S: RecordStore> RecordBackend<S> {
         Ok(self.remember(key, record, version, span, own_writes))
     }
 
-    /// Writes `state` if the record is still that of `view`. Returns the write if it is refused.
+    /// Writes `state` if the record is still that of `view`. Returns `None` if it is applied.
     async fn write(
         &self,
         key: &LockKey,
         view: &View<S::Version>,
         state: LockState<Notes>,
-    ) -> Result<Option<OwnWrite>, BackendError> {
+    ) -> Result<Option<Rejection>, BackendError> {
         let (id, holder) = (random_id()?, state.holder());
         let record = next_record(key, &view.record, state, &id);
         let (text, asked) = (record.to_text(), Moment::now());
         let (write, draft) = (OwnWrite { id, asked }, Draft::new(&text, holder.as_ref()));
         view.next_write.get_or_init(|| write.clone());
-        let Some(version) = self.store.write(key, view.version.as_ref(), draft).await? else {
-            return Ok(Some(write));
+        let expected = view.version.as_ref();
+        let outcome = self.store.write_with_outcome(key, expected, draft).await?;
+        let is_certain = matches!(outcome, WriteOutcome::Rejected);
+        let Some(version) = outcome.into_version() else {
+            return Ok(Some(Rejection { write, is_certain }));
         };
         self.remember(key, record, Some(version), Span::since(asked), &[write]);
         Ok(None)

@@ -22,6 +22,7 @@ impl<const FULL: bool> Fixture for Records<FULL> {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
     const GAPS: &[Gap] = {
         let all: &[Gap] = &[
@@ -39,6 +40,7 @@ impl<const FULL: bool> Fixture for Records<FULL> {
     async fn start() -> Self {
         let config = Config {
             has_clock: FULL,
+            has_certain_rejections: true,
             has_watch: FULL,
             repeated: if FULL { 0.3 } else { 0.0 },
             ..USUAL

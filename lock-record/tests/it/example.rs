@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lock_core::{ForceRelease, LockKey};
 use lock_record::RecordBackend;
-use lock_testkit::{Fixture, Gap};
+use lock_testkit::{Ability, Fixture, Gap};
 
 use table_store::{Table, client};
 
@@ -17,6 +17,13 @@ impl Fixture for Table {
     type Backend = RecordBackend<Self>;
     const PAUSED: bool = true;
     const RECORD_STORE: bool = true;
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+        Ability::PastLoss,
+    ];
     const GAPS: &[Gap] = &[
         Gap::Wakeups,
         Gap::SurvivesRestart,

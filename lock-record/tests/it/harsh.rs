@@ -97,7 +97,12 @@ fn late_writes_give_no_second_holder_on_a_quorum() {
 #[test]
 fn a_release_that_counts_as_refused_is_no_loss() {
     let turns = for_seeds(async |seed| {
-        let sim = Sim::new(Config { late: 0.0, ..HARSH }, seed);
+        let config = Config {
+            late: 0.0,
+            has_certain_rejections: seed % 4 < 2,
+            ..HARSH
+        };
+        let sim = Sim::new(config, seed);
         let lock = || sim.process().lock("k").at_most(1 + seed as u32 % 2);
         let (holder, rival, mut turns) = (lock(), lock(), 0);
         let run = holder.run(async |_| {

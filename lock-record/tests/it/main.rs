@@ -17,6 +17,7 @@ mod format;
 mod harsh;
 mod jobs;
 mod planted;
+mod rejections;
 mod renewals;
 mod requests;
 mod sim;

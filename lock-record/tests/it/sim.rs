@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use fastrand::Rng;
 use lock_core::backend::kit::Subscribers;
 use lock_core::{BackendError, LockKey, Locks, Moment, Place, Wakeup, Wakeups};
-use lock_record::{Draft, RecordBackend, RecordStore, Stamp, Stored};
+use lock_record::{Draft, RecordBackend, RecordStore, Stamp, Stored, WriteOutcome};
 use tokio::time::sleep;
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
@@ -47,6 +47,8 @@ pub(crate) struct Config {
     pub(crate) repeated: f64,
     /// The share of writes that get no answer, and arrive up to 20 s later.
     pub(crate) late: f64,
+    /// Whether the store tells which of its rejections are certain.
+    pub(crate) has_certain_rejections: bool,
     pub(crate) has_watch: bool,
     pub(crate) flaw: Option<Flaw>,
 }
@@ -57,6 +59,7 @@ pub(crate) const USUAL: Config = Config {
     skew: Duration::ZERO,
     repeated: 0.0,
     late: 0.0,
+    has_certain_rejections: false,
     has_watch: false,
     flaw: None,
 };
@@ -83,6 +86,8 @@ pub(crate) struct State {
     /// The next write fails with this error, and still arrives after this time. It has the
     /// timestamp of its start, as on MySQL.
     pub(crate) late_write: Option<(BackendError, Duration)>,
+    /// The next write is rejected in doubt, and a copy of it arrives after this time.
+    pub(crate) late_copy: Option<Duration>,
     /// Reads of this key are never answered.
     pub(crate) silent_key: Option<String>,
     /// Reads, writes and samples of the clock.
@@ -243,6 +248,16 @@ impl RecordStore for Sim {
         expected: Option<&String>,
         draft: Draft<'_>,
     ) -> Result<Option<String>, BackendError> {
+        let outcome = self.write_with_outcome(key, expected, draft).await?;
+        Ok(outcome.into_version())
+    }
+
+    async fn write_with_outcome(
+        &self,
+        key: &LockKey,
+        expected: Option<&String>,
+        draft: Draft<'_>,
+    ) -> Result<WriteOutcome<String>, BackendError> {
         let write = Write {
             key: key.as_str().to_owned(),
             expected: expected.cloned(),
@@ -256,6 +271,11 @@ impl RecordStore for Sim {
             self.state().late.push((due, Write { stamp, ..write }));
             return Err(error);
         }
+        let late_copy = self.state().late_copy.take();
+        if let Some(delay) = late_copy {
+            self.state().late.push((self.true_time() + delay, write));
+            return Ok(WriteOutcome::InDoubt);
+        }
         if self.random() < self.config.late {
             let due = self.true_time() + SECOND.mul_f64(20.0 * self.random());
             self.state().late.push((due, write));
@@ -264,11 +284,11 @@ impl RecordStore for Sim {
         if self.has(Flaw::NotAtomic) {
             let version = |state: &State| Some(state.records.get(key.as_str())?.version.clone());
             if version(&self.state()) != write.expected {
-                return Ok(None);
+                return Ok(WriteOutcome::InDoubt);
             }
             self.travel().await;
             self.put(&write.key, &write.text);
-            return Ok(Some(write.text));
+            return Ok(WriteOutcome::Applied(write.text));
         }
         let slow_write = self.state().slow_write.take();
         if let Some(time) = slow_write {
@@ -278,9 +298,15 @@ impl RecordStore for Sim {
         let version = self.call(|state| self.apply(state, write)).await?;
         if let Some(time) = slow_refusal {
             sleep(time).await;
-            return Ok(None);
+            return Ok(WriteOutcome::InDoubt);
         }
-        Ok(version.filter(|_| self.random() >= self.config.repeated))
+        Ok(match version {
+            Some(version) if self.random() >= self.config.repeated => {
+                WriteOutcome::Applied(version)
+            }
+            None if self.config.has_certain_rejections => WriteOutcome::Rejected,
+            _ => WriteOutcome::InDoubt,
+        })
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

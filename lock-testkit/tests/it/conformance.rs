@@ -26,6 +26,7 @@ impl<const LATENCY: u64> Fixture for Honest<LATENCY> {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
 
     async fn start() -> Self {
@@ -79,6 +80,7 @@ impl Fixture for Watched {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
 
     async fn start() -> Self {

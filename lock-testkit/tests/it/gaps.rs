@@ -23,6 +23,7 @@ impl<const DECLARED: bool> Fixture for Least<DECLARED> {
             Ability::Counted,
             Ability::Mending,
             Ability::EachHolder,
+            Ability::PastLoss,
         ]
     };
 

@@ -52,6 +52,7 @@ pub trait Deployment: Send + Sync + 'static {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
     /// If there is one, the user has only the documented permissions, and nothing may be refused.
     const PREFIX: &'static str = "";

@@ -138,6 +138,10 @@ impl LockBackend for Broken {
             (Flaw::ComparesTheTokenOnly, Some(holder)) if same_token(holder) => {
                 self.honest.release(&key, holder).await
             }
+            // As a store does that remembers only the last few changes of a lock.
+            (Flaw::DoubtsLateReleases, None) if self.store.released.lock().unwrap().len() > 2 => {
+                Err(BackendError::unknown("the release may have been applied"))
+            }
             (Flaw::SaysHeldTwice, None) => Ok(Ownership::Held),
             (Flaw::SaysAbsentButDeletes, _) => {
                 self.honest.release(&key, owner).await?;

@@ -161,4 +161,6 @@ pub(crate) enum Flaw {
     ForceGivesNoTokenWithACondition,
     ForceSendsNoWakeUpsWithACondition,
     ForceIgnoresTheLabel,
+    // past loss
+    DoubtsLateReleases,
 }

@@ -44,6 +44,7 @@ impl<const PAUSED: bool> Fixture for BrokenStore<PAUSED> {
         Ability::Counted,
         Ability::Mending,
         Ability::EachHolder,
+        Ability::PastLoss,
     ];
 
     async fn start() -> Self {

@@ -182,6 +182,7 @@ ownership::a_release_frees_the_key | ReleasesAllOfItsOwner | is held and was gra
 ownership::a_stranger_cannot_release | DeletesWithoutComparing | left: Held & right: Taken
 ownership::releasing_twice_is_harmless | DeletesWithoutComparing | left: Held & right: Taken
 ownership::the_whole_owner_is_compared | ComparesTheTokenOnly | left: Held & right: Taken
+past_loss::run_reports_a_loss_after_other_holders_came_and_went | DoubtsLateReleases | the lock was lost, and `run` returned Ok(())
 release::a_grant_with_too_little_validity_is_released | OwnedByTheTask | the late grant is released
 release::a_release_reports_that_the_entry_was_lost | DeletesWithoutComparing | left: Some(Released) & right: Some(TakenOver)
 release::a_release_frees_the_lock_and_says_so | KeepsTheEntryOnRelease | a lock that was released is free: Busy

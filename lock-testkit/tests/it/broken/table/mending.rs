@@ -1,4 +1,4 @@
-//! Flaws in what an operator sees, and in a forced release with a condition.
+//! Flaws in what an operator sees, in a forced release with a condition, and in its report.
 
 use super::Row;
 use crate::broken::Flaw::*;
@@ -29,5 +29,9 @@ pub(super) const MENDING: &[Row] = &[
     (
         ForceIgnoresTheLabel,
         &["each_holder::force_with_a_label_leaves_the_other_holders"],
+    ),
+    (
+        DoubtsLateReleases,
+        &["past_loss::run_reports_a_loss_after_other_holders_came_and_went"],
     ),
 ];
