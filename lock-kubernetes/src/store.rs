@@ -30,6 +30,7 @@ pub(crate) struct Leases {
     pub(crate) watches: Option<Arc<Watches>>,
     /// Only for the times in the spec, which people and other libraries read.
     pub(crate) wall_clock: Arc<dyn Fn() -> Duration + Send + Sync>,
+    /// Whether the server has allowed an update, and has forbidden no write since.
     may_update: AtomicBool,
 }
 
@@ -54,7 +55,9 @@ impl Leases {
         answer.and_then(Answer::into_object).map_err(not_applied)
     }
 
-    /// Without the permission to update, a new Lease could be neither renewed nor released.
+    /// Checks the permission to update with a dry run. Without it, a new Lease could be neither
+    /// renewed nor released. A forbidden real write cannot name the missing permission as a
+    /// permanent error if the client retries, because its outcome is unknown then.
     async fn check_update(&self, name: &str, lease: &Value) -> Result<(), BackendError> {
         if self.may_update.load(Ordering::Relaxed) {
             return Ok(());
@@ -93,12 +96,13 @@ impl RecordStore for Leases {
         let name = name_of(key);
         let (method, path, mut lease) = match expected {
             Some(old) => (Method::PUT, format!("/{name}"), Value::clone(old)),
-            None => {
-                let lease = lease::empty(&json!({"name": name}));
-                self.check_update(&name, &lease).await?;
-                (Method::POST, String::new(), lease)
-            }
+            None => (
+                Method::POST,
+                String::new(),
+                lease::empty(&json!({"name": name})),
+            ),
         };
+        self.check_update(&name, &lease).await?;
         lease::fill(&mut lease, draft, (self.wall_clock)());
         let call = Call::with_lease(method, path + "?fieldManager=fencelock", &lease);
         // The error describes only the last copy, and an earlier one may still be applied.
@@ -110,6 +114,12 @@ impl RecordStore for Leases {
             }
         };
         let answer = self.ask(call).await.map_err(of_all_copies)?;
+        if answer.status == StatusCode::FORBIDDEN {
+            self.may_update.store(false, Ordering::Relaxed);
+        } else if expected.is_some() && answer.status.is_success() {
+            // An admission webhook may reject all dry runs, which must not slow down each renewal.
+            self.may_update.store(true, Ordering::Relaxed);
+        }
         match answer.status {
             StatusCode::CONFLICT => Ok(None),
             StatusCode::NOT_FOUND if expected.is_some() => Ok(None),

@@ -37,8 +37,12 @@ impl Namespace {
 
     /// The client of an application.
     pub(crate) fn kube(&self) -> kube::Client {
+        self.kube_as("admin")
+    }
+
+    pub(crate) fn kube_as(&self, user: &str) -> kube::Client {
         let (server, name) = (self.server, &self.name);
-        let file = Kubeconfig::read_from(server.kubeconfig("admin", server.port(), name));
+        let file = Kubeconfig::read_from(server.kubeconfig(user, server.port(), name));
         let mut config = kube::Config::try_from(file.unwrap()).unwrap();
         config.proxy_url = None;
         config.try_into().unwrap()

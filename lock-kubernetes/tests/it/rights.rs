@@ -1,7 +1,9 @@
 //! The Role of the guide is enough, and a missing permission or namespace is named.
 
+use std::sync::{Arc, Mutex};
+
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{ForceRelease as _, LockBackend as _, LockKey, Released};
+use lock_core::{ForceRelease as _, LockBackend as _, LockError, LockKey, Locks, Released};
 use lock_kubernetes::KubernetesBackend;
 use serde_json::json;
 
@@ -62,6 +64,48 @@ async fn the_first_attempt_names_a_missing_right() {
         let named = format!("cannot {verb} resource \"leases\"");
         assert!(error.to_string().contains(&named), "{error}");
     }
+}
+
+/// A backend on the client that the application has in `client` at the time of each request.
+fn with_application_client(namespace: &Namespace, client: Arc<Mutex<kube::Client>>) -> Locks {
+    let backend = KubernetesBackend::new(&namespace.name, client, |client, request| {
+        let client = client.lock().unwrap().clone();
+        async move { client.send(request.map(Into::into)).await }
+    });
+    patient(backend.unwrap())
+}
+
+async fn assert_names_missing_update(locks: &Locks) {
+    let error = locks.lock("k").try_acquire().await.unwrap_err();
+    assert!(!error.is_retryable(), "{error}");
+    let named = "cannot update resource \"leases\"";
+    assert!(error.to_string().contains(named), "{error}");
+}
+
+#[tokio::test]
+async fn the_client_of_an_application_names_a_missing_update_for_an_existing_lease() {
+    let Some(namespace) = Namespace::new() else {
+        return;
+    };
+    grant(&namespace, "update").await;
+    namespace.locks().run("k", async |_| ()).await.unwrap();
+    let client = Arc::new(Mutex::new(namespace.kube_as("app")));
+    assert_names_missing_update(&with_application_client(&namespace, client)).await;
+}
+
+#[tokio::test]
+async fn the_client_of_an_application_names_a_revoked_update_after_one_unknown_outcome() {
+    let Some(namespace) = Namespace::new() else {
+        return;
+    };
+    grant(&namespace, "update").await;
+    let client = Arc::new(Mutex::new(namespace.kube()));
+    let locks = with_application_client(&namespace, Arc::clone(&client));
+    locks.run("k", async |_| ()).await.unwrap();
+    *client.lock().unwrap() = namespace.kube_as("app");
+    let error = locks.lock("k").try_acquire().await.unwrap_err();
+    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    assert_names_missing_update(&locks).await;
 }
 
 #[tokio::test]
