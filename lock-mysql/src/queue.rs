@@ -25,7 +25,8 @@ use crate::pool::FURTHER_LASTS;
 use crate::table::{Hex, Table};
 use crate::watch::{MAX_INTERVAL, Watcher};
 
-/// Long waits have as many again, so that they do not use up those of short waits.
+/// Short waits and long waits each have this many, so that neither kind can keep the other one out
+/// of the queue.
 const MAX_CONNECTIONS: usize = 5;
 
 /// The other connections stay for waiters.
@@ -40,24 +41,30 @@ struct Shared {
     watcher: Arc<Watcher>,
     /// The subscribers, by place.
     waiters: Subscribers,
-    connections: Arc<Semaphore>,
+    short_connections: Arc<Semaphore>,
+    long_connections: Arc<Semaphore>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     lines: Vec<LineHandle>,
-    /// The connections that wait for their next line.
-    idle: Vec<oneshot::Sender<Line>>,
+    idle: Vec<IdleConnection>,
     failed: Option<Moment>,
     places: u64,
+}
+
+/// A connection that waits for its next line.
+struct IdleConnection {
+    /// Whether it belongs to the connections of long waits.
+    is_long: bool,
+    next_line: oneshot::Sender<Line>,
 }
 
 /// Dropping it ends the line.
 struct LineHandle {
     place: Place,
     started: Moment,
-    is_long: bool,
     /// The token of the first claim that the waiter has seen while it had the turn.
     claim: OnceLock<FencingToken>,
     /// The owner of the lock, once the waiter has it.
@@ -73,7 +80,8 @@ impl Queue {
             table,
             runtime,
             waiters: Subscribers::default(),
-            connections: Arc::new(Semaphore::new(2 * MAX_CONNECTIONS)),
+            short_connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            long_connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             state: Mutex::default(),
         }))
     }
@@ -166,7 +174,7 @@ impl Queue {
     fn state(&self) -> MutexGuard<'_, State> {
         let mut state = lock(&self.0.state);
         state.lines.retain(|line| !line.wish.is_closed());
-        state.idle.retain(|connection| !connection.is_closed());
+        state.idle.retain(|idle| !idle.next_line.is_closed());
         state
     }
 
@@ -174,18 +182,24 @@ impl Queue {
         &self.0.table.server.connector().0
     }
 
+    fn connections(&self, is_long: bool) -> &Arc<Semaphore> {
+        if is_long {
+            &self.0.long_connections
+        } else {
+            &self.0.short_connections
+        }
+    }
+
     fn has_room(&self, state: &State, request: &AcquireRequest<'_>) -> bool {
-        let long = state.lines.iter().filter(|it| it.is_long).count();
-        let free = self.0.connections.available_permits();
-        let has_free = match request.wait_kind {
-            WaitKind::Candidate => return false,
-            WaitKind::Long if long >= MAX_CONNECTIONS => return false,
-            _ => free.saturating_add(long) > MAX_CONNECTIONS,
-        };
+        if request.wait_kind == WaitKind::Candidate {
+            return false;
+        }
+        let is_long = request.wait_kind == WaitKind::Long;
+        let has_free = self.connections(is_long).available_permits() > 0;
         let at_limit = *self.login().at_limit.borrow();
         let may_log_in = state.failed.is_none_or(|at| at.elapsed() > PACE)
             && at_limit.is_none_or(|at| at.elapsed() > FURTHER_LASTS);
-        !state.idle.is_empty() || may_log_in && has_free
+        state.idle_position(is_long).is_some() || may_log_in && has_free
     }
 
     fn start_line(
@@ -212,13 +226,17 @@ impl Queue {
             watcher: Arc::clone(&shared.watcher),
             waiters: shared.waiters.clone(),
         };
-        if let Some(connection) = state.idle.pop() {
-            connection.send(line).ok()?;
+        let is_long = request.wait_kind == WaitKind::Long;
+        if let Some(position) = state.idle_position(is_long) {
+            state.idle.remove(position).next_line.send(line).ok()?;
         } else {
-            let permit = Arc::clone(&shared.connections).try_acquire_owned().ok()?;
+            let permit = Arc::clone(self.connections(is_long))
+                .try_acquire_owned()
+                .ok()?;
             let connection = Connection {
                 login: Arc::clone(self.login()),
                 queue: Arc::downgrade(shared),
+                is_long,
                 _permit: permit,
             };
             let pool_ended = shared.table.server.current()?.ended();
@@ -230,7 +248,6 @@ impl Queue {
         state.lines.push(LineHandle {
             place: place.clone(),
             started: Moment::now(),
-            is_long: request.wait_kind == WaitKind::Long,
             claim: OnceLock::new(),
             holder: None,
             wish,
@@ -241,6 +258,11 @@ impl Queue {
 }
 
 impl State {
+    /// The idle connection for this kind of wait that was used last, so that the others can close.
+    fn idle_position(&self, is_long: bool) -> Option<usize> {
+        self.idle.iter().rposition(|idle| idle.is_long == is_long)
+    }
+
     fn position(&self, place: Option<&Place>) -> Option<usize> {
         let waits_at = |line: &LineHandle| line.holder.is_none() && Some(&line.place) == place;
         self.lines.iter().position(waits_at)
@@ -304,6 +326,7 @@ impl fmt::Debug for Queue {
 struct Connection {
     login: Arc<Login>,
     queue: Weak<Shared>,
+    is_long: bool,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -336,9 +359,12 @@ impl Connection {
         while let Some(current) = line {
             current.run(&mut wire).await?;
             *line = None;
-            let (idle, next) = oneshot::channel();
+            let (next_line, next) = oneshot::channel();
             if let Some(queue) = self.queue.upgrade() {
-                lock(&queue.state).idle.push(idle);
+                let is_long = self.is_long;
+                lock(&queue.state)
+                    .idle
+                    .push(IdleConnection { is_long, next_line });
             } else {
                 break;
             }

@@ -305,18 +305,25 @@ async fn candidates_run_no_long_statement_and_take_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_short_wait_gets_a_place_beside_five_long_ones() {
+async fn five_short_and_five_long_waits_get_places_in_either_order() {
     let server = start();
-    let (holder, locks) = (client(server.port()).await, client(server.port()).await);
-    let mut held = Vec::new();
-    for name in ["a", "b", "c", "d", "e", "k"] {
-        let guard = holder.lock(name).acquire().await.unwrap();
-        let wait = SECOND * if name == "k" { 60 } else { 600 };
-        held.push((guard, wait_for(&locks.clone().with_wait(wait), name)));
-        let is_free = format!(
-            "SELECT IS_FREE_LOCK({})",
-            TURN.replace("/k'", &format!("/{name}'"))
-        );
-        eventually("the waiter is queued", async || server.sql(&is_free) == "0").await;
+    let holder = client(server.port()).await;
+    for waits in [[60, 600], [600, 60]] {
+        let locks = client(server.port()).await;
+        let mut held = Vec::new();
+        for (wait, number) in waits
+            .iter()
+            .flat_map(|wait| (0..5).map(move |n| (*wait, n)))
+        {
+            let name = format!("{}-{wait}-{number}", waits[0]);
+            let guard = holder.lock(&name).acquire().await.unwrap();
+            held.push((
+                guard,
+                wait_for(&locks.clone().with_wait(wait * SECOND), &name),
+            ));
+            let turn = TURN.replace("/k'", &format!("/{name}'"));
+            let is_queued = async || server.sql(&format!("SELECT IS_FREE_LOCK({turn})")) == "0";
+            eventually(&format!("the waiter for {name} is queued"), is_queued).await;
+        }
     }
 }
