@@ -1,5 +1,6 @@
 //! One request: read the record, take a step, write the record, and repeat that if it is refused.
 
+use std::collections::HashSet;
 use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +77,7 @@ impl<S: RecordStore> RecordBackend<S> {
         let mut lost = 0_u32;
         // The ID of the last write before ours, while a copy of ours may have been applied.
         let mut doubted_base = None;
-        let mut removed = Vec::new();
+        let mut removed = HashSet::new();
         while lost < MAX_ROUNDS {
             let is_guess = guess.is_some();
             let view = match guess.take() {
@@ -143,7 +144,9 @@ impl<S: RecordStore> RecordBackend<S> {
             // Another program may have made the record, as Helm does with a Lease.
             let is_first = view.record.tokens.is_none() && matches!(purpose, Purpose::Attempt);
             let step = step(&mut state, self.now(is_first))?;
-            removed.retain(|owner| state.entries.iter().all(|it| it.owner != *owner));
+            for entry in &state.entries {
+                removed.remove(&entry.owner);
+            }
             if !step.is_changed {
                 // Only the store can tell whether a guess is right, and it checks only writes.
                 if is_guess {

@@ -8,6 +8,7 @@
 //! The holder counts its deadline from before its request, so both bounds reach the ttl later. A
 //! takeover is a swap against the version that was judged, so it fails after a renewal.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -60,12 +61,22 @@ impl<V> View<V> {
     ) -> Self {
         // Of two requests at the same time, either may have seen the newer version.
         let earlier = previous.filter(|view| span.asked.until(&view.span.answered).is_zero());
+        let known_times: HashMap<_, _> = previous
+            .into_iter()
+            .flat_map(Self::entries)
+            .map(|(entry, time)| ((&entry.owner, &entry.notes.write), *time))
+            .collect();
+        let known_time = |entry: &StoredEntry| {
+            known_times
+                .get(&(&entry.owner, &entry.notes.write))
+                .copied()
+        };
         let time_of = |entry: &StoredEntry| {
             let mut own_writes = own_writes
                 .iter()
                 .chain(previous.and_then(|it| it.next_write.get()));
             let own = own_writes.find(|own| own.id == entry.notes.write);
-            let known = previous.and_then(|view| view.time_of(entry));
+            let known = known_time(entry);
             let earlier = earlier.map(|view| view.span.asked);
             known.filter(|_| own.is_none()).unwrap_or(WriteTime {
                 after: own.map(|own| own.asked).or(earlier),
@@ -73,9 +84,16 @@ impl<V> View<V> {
                 is_own: own.is_some(),
             })
         };
-        let is_same = |view: &&Self| record.entries.iter().all(|it| view.time_of(it).is_some());
+        let is_same = record
+            .entries
+            .iter()
+            .all(|entry| known_time(entry).is_some());
         Self {
-            judged_at: Mutex::new(earlier.filter(is_same).and_then(|it| *lock(&it.judged_at))),
+            judged_at: Mutex::new(
+                earlier
+                    .filter(|_| is_same)
+                    .and_then(|it| *lock(&it.judged_at)),
+            ),
             writes: record.entries.iter().map(time_of).collect(),
             record,
             version,
@@ -92,14 +110,6 @@ impl<V> View<V> {
         self.record.entries.iter().map(|entry| &entry.owner)
     }
 
-    fn time_of(&self, entry: &StoredEntry) -> Option<WriteTime> {
-        let is_same = |known: &StoredEntry| {
-            known.notes.write == entry.notes.write && known.owner == entry.owner
-        };
-        let found = self.entries().find(|(known, _)| is_same(known));
-        found.map(|(_, time)| *time)
-    }
-
     /// Whether the record is likely to be unchanged, because no other client holds the lock.
     pub(super) fn is_good_guess(&self) -> bool {
         self.version.is_some()
@@ -109,10 +119,9 @@ impl<V> View<V> {
 
     /// Whether this client has made the last write of the entry of each owner.
     pub(super) fn has_written(&self, owners: &[Owner]) -> bool {
-        owners.iter().all(|owner| {
-            self.entries()
-                .any(|(entry, time)| time.is_own && entry.owner == *owner)
-        })
+        let own_entries = self.entries().filter(|(_, time)| time.is_own);
+        let written: HashSet<_> = own_entries.map(|(entry, _)| &entry.owner).collect();
+        owners.iter().all(|owner| written.contains(owner))
     }
 
     /// A moment after the last write of each entry.

@@ -1,5 +1,6 @@
 //! The steps of an operator: seeing all holders and waiters, and ending some of the holders.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use lock_core::BackendError;
@@ -42,7 +43,7 @@ impl<N: Default> LockState<N> {
         };
         let all = self.entries.iter();
         let all = all.map(|entry| (entry.owner.clone(), self.describe(entry)));
-        let (owners, holders): (Vec<_>, Vec<_>) =
+        let (owners, holders): (HashSet<_>, Vec<_>) =
             all.filter(|(_, holder)| condition.matches(holder)).unzip();
         if holders.is_empty() {
             return Ok(Step::unchanged(ForceOutcome::NoMatch(longest)));

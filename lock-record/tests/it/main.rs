@@ -16,6 +16,8 @@ mod feed;
 mod format;
 mod harsh;
 mod jobs;
+#[cfg(target_os = "linux")]
+mod many_holders;
 mod planted;
 mod rejections;
 mod renewals;
