@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::fmt;
 use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +16,7 @@ use lock_core::backend::kit::{Connect, LoginPauses, Reconnecting};
 use lock_core::backend::plaintext_password::{self, is_local};
 use lock_core::backend::{BackendErrorCause, SharedRuntime};
 use lock_core::{BackendError, BackendErrorKind};
-use lock_record::kit::{REQUEST_LIMIT, send_over};
+use lock_record::kit::{REQUEST_LIMIT, check_file_size, send_over};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -48,21 +49,44 @@ impl Cluster {
     fn config(&self) -> Result<Config, BackendError> {
         let is_named = self.kubeconfig.is_some() || self.context.is_some();
         let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-        let in_home = std::env::home_dir().is_some_and(|it| it.join(".kube/config").exists());
+        let in_home = default_kubeconfig().is_some_and(|path| path.exists());
         if !is_named && !is_set("KUBECONFIG") && !in_home {
             let what = "there is no kubeconfig file, and no service account of a pod";
             return Config::incluster().map_err(|error| self.unusable(what, &error));
         }
-        let file = self.kubeconfig.as_ref();
-        let file = file.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
-        let file =
-            file.map_err(|error| self.unusable("cannot read the kubeconfig file", &error))?;
+        let file = self.read_kubeconfig()?;
         let options = KubeConfigOptions {
             context: self.context.clone(),
             ..KubeConfigOptions::default()
         };
         let config = Handle::current().block_on(Config::from_custom_kubeconfig(file, &options));
         config.map_err(|error| self.unusable("cannot use the kubeconfig file", &error))
+    }
+
+    /// kube reads the kubeconfig files, and the files that they name, without a size limit. So this
+    /// checks each of them first.
+    fn read_kubeconfig(&self) -> Result<Kubeconfig, BackendError> {
+        let check = |what: &str, path: &Path| {
+            check_file_size(path)
+                .map_err(|error| self.unusable(&format!("cannot read {what}"), &error))
+        };
+        let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
+        let paths = match (&self.kubeconfig, listed) {
+            (Some(path), _) => vec![PathBuf::from(path)],
+            (None, Some(list)) => std::env::split_paths(&list).collect(),
+            (None, None) => Vec::from_iter(default_kubeconfig()),
+        };
+        for path in paths {
+            check("the kubeconfig file", &path)?;
+        }
+        let file = self.kubeconfig.as_ref();
+        let file = file.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
+        let file =
+            file.map_err(|error| self.unusable("cannot read the kubeconfig file", &error))?;
+        for (field, path) in named_files(&file) {
+            check(field, Path::new(path))?;
+        }
+        Ok(file)
     }
 
     /// Blocks: it reads files, and may run a credential plugin.
@@ -119,6 +143,27 @@ impl Cluster {
             _ => failure,
         }
     }
+}
+
+fn default_kubeconfig() -> Option<PathBuf> {
+    Some(std::env::home_dir()?.join(".kube/config"))
+}
+
+/// The fields of a kubeconfig file that name another file, with its path.
+fn named_files(file: &Kubeconfig) -> impl Iterator<Item = (&'static str, &String)> {
+    let clusters = file.clusters.iter().flat_map(|named| &named.cluster);
+    let users = file.auth_infos.iter().flat_map(|named| &named.auth_info);
+    let of_clusters =
+        clusters.map(|cluster| ("certificate-authority", &cluster.certificate_authority));
+    let of_users = users.flat_map(|user| {
+        [
+            ("client-certificate", &user.client_certificate),
+            ("client-key", &user.client_key),
+            ("tokenFile", &user.token_file),
+        ]
+    });
+    let fields = of_clusters.chain(of_users);
+    fields.filter_map(|(field, path)| Some((field, path.as_ref()?)))
 }
 
 impl fmt::Display for Cluster {

@@ -26,7 +26,7 @@
 //! | `detached.rs` | requests that outlast their callers |
 //! | `feed.rs` | wake-ups from a stream of changes |
 //! | `check.rs` | the check of a store |
-//! | `kit/` | names, URLs and requests, for the stores that speak HTTP |
+//! | `kit/` | names, URLs, files and requests, for the stores that speak HTTP |
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
 
 mod adapter;

@@ -12,6 +12,7 @@
 mod client_go;
 mod common;
 mod conformance;
+mod files;
 mod leases;
 mod limits;
 mod rights;

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use lock_core::{BackendError, BackendErrorKind};
+use lock_record::kit::check_file_size;
 use object_store::ObjectStore;
 
 use super::http::{Connector, RETRIES};
@@ -24,6 +25,8 @@ pub(super) fn s3(bucket: &Bucket) -> Client {
         return Err(bucket.invalid(why));
     }
     bucket.check_variables("AWS_")?;
+    bucket.check_token_file("AWS_WEB_IDENTITY_TOKEN_FILE")?;
+    bucket.check_token_file("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
     let mut builder = AmazonS3Builder::new();
     let in_url = [(Key::S3Endpoint, "endpoint"), (Key::Region, "region")];
     let in_url = in_url.map(|(key, option)| Some((key, url.option(option)?)));
@@ -75,6 +78,7 @@ pub(super) fn azure(bucket: &Bucket) -> Client {
 
     let Bucket { url, variables, .. } = bucket;
     bucket.check_variables("AZURE_STORAGE_")?;
+    bucket.check_token_file("AZURE_FEDERATED_TOKEN_FILE")?;
     let connection = variables.get("AZURE_STORAGE_CONNECTION_STRING");
     let field = |name: &str| {
         let mut fields = connection?.split(';').filter_map(|it| it.split_once('='));
@@ -133,6 +137,12 @@ impl Bucket {
             Some(name) => Err(self.invalid(format!("{name} has a control character"))),
             None => Ok(()),
         }
+    }
+
+    /// object_store reads the file that `variable` names without a size limit.
+    fn check_token_file(&self, variable: &str) -> Result<(), BackendError> {
+        let checked = self.variables.get(variable).map_or(Ok(()), check_file_size);
+        checked.map_err(|error| self.invalid(format!("cannot read {variable}: {error}")))
     }
 
     fn check_endpoint(&self, endpoint: Option<String>) -> Result<(), BackendError> {

@@ -10,6 +10,7 @@
 )]
 
 mod conformance;
+mod files;
 mod requests;
 mod servers;
 mod urls;
