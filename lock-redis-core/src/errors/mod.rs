@@ -179,14 +179,27 @@ pub(crate) fn tls_is_disabled(client: &str) -> BackendError {
 
 /// Whether one of our scripts reports that the server is no working primary.
 pub(crate) fn reports_demotion(reply: &Reply) -> bool {
+    script_reports(reply, is_demoted)
+}
+
+/// Whether the server has rejected a request, or a command inside its script, with an error for
+/// which `matches` is true.
+pub(crate) fn is_rejected_with(result: &Result<Reply, Failure>, matches: fn(&str) -> bool) -> bool {
+    match result {
+        Ok(reply) => script_reports(reply, matches),
+        Err(failure) => failure.server_error().is_some_and(matches),
+    }
+}
+
+fn script_reports(reply: &Reply, matches: fn(&str) -> bool) -> bool {
     let Reply::List(items) = reply else {
         return false;
     };
     match items.as_slice() {
         [Reply::Text(word), _, Reply::Text(text)] if *word == b"failed" || *word == b"left" => {
-            is_demoted(without_script_position(&String::from_utf8_lossy(text)))
+            matches(without_script_position(&String::from_utf8_lossy(text)))
         }
-        _ => items.iter().any(reports_demotion),
+        _ => items.iter().any(|item| script_reports(item, matches)),
     }
 }
 

@@ -62,7 +62,10 @@ pub(crate) fn kind_if_not_applied(text: &str) -> BackendErrorKind {
             BackendErrorKind::Permanent
         }
         _ if is_missing_permission(text) => BackendErrorKind::Permanent,
-        "ERR" if !is_full(text) && !is_cluster_down(text) => BackendErrorKind::Permanent,
+        "ERR" if is_full(text) || is_cluster_down(text) || is_slot_moving(text) => {
+            BackendErrorKind::Transient
+        }
+        "ERR" => BackendErrorKind::Permanent,
         _ => BackendErrorKind::Transient,
     }
 }
@@ -88,10 +91,15 @@ pub(crate) fn is_unknown_command(text: &str) -> bool {
     known.iter().any(|words| text.contains(words))
 }
 
-/// Whether a command in a script was refused because the cluster is down or the slot is moving.
-/// Outside scripts such refusals have codes.
-fn is_cluster_down(text: &str) -> bool {
-    text.contains("cluster is down") || text.contains("a non local key in a cluster node")
+/// Whether the node considers its cluster down. With `cluster-allow-reads-when-down`, it starts a
+/// script and rejects the first write, and that error has no code of its own.
+pub(crate) fn is_cluster_down(text: &str) -> bool {
+    code(text) == "CLUSTERDOWN" || text.contains("cluster is down")
+}
+
+/// Whether a command in a script was rejected because its slot is moving.
+fn is_slot_moving(text: &str) -> bool {
+    text.contains("a non local key in a cluster node")
 }
 
 /// Whether the server has no room for this connection, in the words of Redis and Upstash. It runs

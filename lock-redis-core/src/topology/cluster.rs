@@ -231,7 +231,7 @@ impl<C: Client> Cluster<C> {
             node.connection.send_all(&open, &commands).await
         };
         pending
-            .finish(result)
+            .finish_all(result)
             .map(|replies| (Arc::clone(&node), replies))
     }
 

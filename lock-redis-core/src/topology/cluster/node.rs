@@ -8,6 +8,9 @@ use lock_core::BackendError;
 use crate::connect::endpoint::Address;
 use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
+use crate::errors::is_rejected_with;
+use crate::errors::server_error::is_cluster_down;
+use crate::reply::Reply;
 use crate::topology::connection::{ManagedConnection, OpenConnection};
 use crate::topology::opening::open_for_request;
 
@@ -55,14 +58,30 @@ impl<'a, C: Client> PendingNode<'a, C> {
         Self { node, demotions }
     }
 
-    /// A reply of a former primary counts as missing: the new one may lack the change.
-    pub(super) fn finish<T>(self, result: Result<T, Failure>) -> Result<T, Failure> {
+    /// Notes the result of one command.
+    pub(super) fn finish(self, result: Result<Reply, Failure>) -> Result<Reply, Failure> {
+        let is_down = is_rejected_with(&result, is_cluster_down);
+        self.record(result, is_down)
+    }
+
+    /// Notes the results of commands that were sent together.
+    pub(super) fn finish_all(
+        self,
+        result: Result<Vec<Result<Reply, Failure>>, Failure>,
+    ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
+        let mut replies = result.iter().flatten();
+        let is_down = replies.any(|reply| is_rejected_with(reply, is_cluster_down));
+        self.record(result, is_down)
+    }
+
+    /// A reply of a former primary counts as missing: the new one may lack the change. A node that
+    /// reports that the cluster `is_down` may be cut off from it, so it becomes suspect.
+    fn record<T>(self, result: Result<T, Failure>, is_down: bool) -> Result<T, Failure> {
         if result.is_ok() && self.node.demotions.load(Ordering::Relaxed) != self.demotions {
             let text = "the node has lost its slots before the reply came";
             return Err(Failure::new(FailureKind::Timeout, text));
         }
-        let is_answer = |failure: &Failure| failure.is_answer() && !failure.has_code("CLUSTERDOWN");
-        if result.as_ref().err().is_none_or(is_answer) {
+        if !is_down && result.as_ref().err().is_none_or(Failure::is_answer) {
             self.node.suspect.store(false, Ordering::Relaxed);
             std::mem::forget(self);
         }

@@ -4,6 +4,8 @@
 mod by_url;
 #[cfg(feature = "cluster")]
 mod cluster;
+#[cfg(feature = "cluster")]
+mod cut_off;
 mod distance;
 mod late_copies;
 mod native;
