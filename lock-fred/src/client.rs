@@ -59,6 +59,16 @@ impl Client for Fred {
         false
     }
 
+    #[cfg(feature = "tls")]
+    fn can_verify_other_name(server: &Endpoint<Settings>) -> bool {
+        match (&server.library.template, &server.address) {
+            (Some(config), Address::Tcp(host, port)) => {
+                crate::tls::server_name(config, host, *port).is_none()
+            }
+            _ => true,
+        }
+    }
+
     async fn connect(server: &Endpoint<Settings>) -> Result<FredConnection, Failure> {
         open(server, 1).await
     }
@@ -124,6 +134,7 @@ fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
     Endpoint {
         address,
         host_name: None,
+        cluster_names: Vec::new(),
         resolver: lender.as_ref().map_or_else(Resolver::default, resolver::of),
         username: config.username.clone(),
         password: config.password.clone(),

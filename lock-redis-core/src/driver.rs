@@ -30,6 +30,12 @@ pub trait Client: Send + Sync + 'static {
     /// Whether the application gave certificates.
     fn has_certificates(settings: &Self::Settings) -> bool;
 
+    /// Whether the library would connect to the address of `server`, and verify its certificate for
+    /// another [`host_name`](Endpoint::host_name). False if the application has chosen that name.
+    fn can_verify_other_name(_server: &Endpoint<Self::Settings>) -> bool {
+        Self::HAS_TLS
+    }
+
     /// Opens a connection for commands. It never reconnects, and never sends a command twice.
     fn connect(
         server: &Endpoint<Self::Settings>,

@@ -128,6 +128,7 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
     Endpoint {
         address,
         host_name: None,
+        cluster_names: Vec::new(),
         resolver: Resolver::default(),
         username: settings.username().map(str::to_owned),
         password: settings.password().map(str::to_owned),

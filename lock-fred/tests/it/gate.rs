@@ -14,5 +14,7 @@
 
 #[allow(dead_code, reason = "each test target needs a part")]
 mod client;
+#[cfg(feature = "tls")]
+mod host_mapping;
 #[path = "../../../lock-redis-core/tests/suite/gate.rs"]
 mod suite;

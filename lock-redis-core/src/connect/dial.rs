@@ -1,5 +1,7 @@
 //! Opening one connection to a server whose host is known.
 
+use std::borrow::Cow;
+
 use futures_util::stream::BoxStream;
 
 use crate::connect::addresses::connect_to_any;
@@ -17,7 +19,7 @@ pub(crate) async fn connect<C: Client>(
     endpoint: &Endpoint<C::Settings>,
 ) -> Result<Connected<C>, Failure> {
     let open = |server: Endpoint<_>| async move { C::connect(&server).await };
-    open_any(endpoint, open).await
+    open_verified::<C, _, _>(endpoint, open).await
 }
 
 pub(crate) async fn subscriber<C: Client>(
@@ -25,8 +27,32 @@ pub(crate) async fn subscriber<C: Client>(
     channels: ChannelKind,
 ) -> Result<Subscription<C>, Failure> {
     let open = |server: Endpoint<_>| async move { C::subscriber(&server, channels).await };
-    let (subscription, _) = open_any(endpoint, open).await?;
+    let (subscription, _) = open_verified::<C, _, _>(endpoint, open).await?;
     Ok(subscription)
+}
+
+/// Like [`open_any`]. If the certificate of a cluster node does not have the node's IP address, it
+/// is verified for the host names in the URL. Some services have one certificate for all nodes.
+async fn open_verified<C: Client, T, F>(
+    endpoint: &Endpoint<C::Settings>,
+    open: impl Fn(Endpoint<C::Settings>) -> F,
+) -> Result<(T, Endpoint<C::Settings>), Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    let mut names = endpoint.cluster_names.iter();
+    let mut server = Cow::Borrowed(endpoint);
+    loop {
+        let failure = match open_any(&server, &open).await {
+            Err(failure) if failure.is_name_mismatch() => failure,
+            opened => return opened,
+        };
+        if endpoint.address.host_name().is_some() || !C::can_verify_other_name(endpoint) {
+            return Err(failure);
+        }
+        let name = names.next().ok_or(failure)?;
+        server.to_mut().host_name = Some(name.clone());
+    }
 }
 
 /// Opens a connection to an address of the server that answers, with RESP2 if it refuses RESP3, or

@@ -1,7 +1,7 @@
 //! One server: its address, and how to connect to it.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -24,6 +24,9 @@ pub struct Endpoint<S> {
     pub address: Address,
     /// The host name that was looked up for `address`. The server's certificate has this name.
     pub host_name: Option<String>,
+    /// The host names in the URL of a cluster. The certificate of a node that is known by its IP
+    /// address may have one of them instead of that address.
+    pub cluster_names: Vec<String>,
     /// Looks up host names.
     pub resolver: Resolver,
     /// The user, if it is not the default one.
@@ -72,6 +75,16 @@ pub enum Protocol {
     Resp2,
     /// Redis 6 and later.
     Resp3,
+}
+
+impl Address {
+    /// The host, unless it is an IP address.
+    pub(crate) fn host_name(&self) -> Option<&str> {
+        match self {
+            Self::Tcp(host, _) if host.parse::<IpAddr>().is_err() => Some(host),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for Address {

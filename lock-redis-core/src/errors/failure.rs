@@ -209,6 +209,13 @@ impl Failure {
         self.has_code("NOAUTH")
     }
 
+    /// Whether the server's certificate is for another name. Both clients pass this error of rustls
+    /// on as text only.
+    pub(crate) fn is_name_mismatch(&self) -> bool {
+        let texts = ["not valid for name", "NotValidForName"];
+        self.kind == FailureKind::Config && texts.iter().any(|text| self.text.contains(text))
+    }
+
     pub(crate) fn is_about_credentials(&self) -> bool {
         self.kind == FailureKind::Auth
             || self

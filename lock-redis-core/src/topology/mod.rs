@@ -108,6 +108,8 @@ impl<C: Client> Deployment<C> {
     pub fn from_cluster(nodes: Vec<Address>, mut template: Endpoint<C::Settings>) -> Self {
         // A server that has clusters with their own channels has RESP3.
         template.may_fall_back = false;
+        let hosts = nodes.iter().filter_map(Address::host_name);
+        template.cluster_names = hosts.map(str::to_owned).collect();
         let timeouts = (template.connect_timeout, template.probe_timeout);
         let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
         let endpoints: Vec<_> = nodes.iter().map(|node| template.at(node.clone())).collect();

@@ -68,3 +68,44 @@ async fn nodes_without_a_valid_certificate_are_refused() {
     let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
     is_refused(builder, "not valid for name").await;
 }
+
+/// A cluster of one node that announces its IP address, and whose certificate has only the host
+/// name in its URL.
+fn announced_by_address() -> RedisCluster {
+    let options = RedisOptions::new().with_tls(AUTHORITY.named("localhost"));
+    let options = options.with_args(["--cluster-announce-ip", "127.0.0.1"]);
+    RedisCluster::with(&options, 1, 0)
+}
+
+#[tokio::test]
+async fn a_node_that_announces_its_address_may_have_a_certificate_for_the_host_in_the_url() {
+    let cluster = announced_by_address();
+    let backend = connect(&cluster).await;
+    round_trip(&backend).await;
+    if has_redis_7() {
+        subscribe(&backend, &key("k")).await;
+    }
+    assert_eq!(listing::list(&backend, "").await, []);
+}
+
+#[tokio::test]
+async fn an_announced_node_needs_a_valid_certificate_for_its_address_or_the_host_in_the_url() {
+    let cluster = announced_by_address();
+    let seed = &cluster.nodes[0];
+    for (identity, reason) in [
+        (AUTHORITY.elsewhere(), "not valid for name"),
+        (AUTHORITY.expired(), "expired"),
+        (Authority::new().named("localhost"), "certificate"),
+    ] {
+        let impostor = RedisOptions::new().with_tls(identity).start();
+        let port = impostor.port().to_string();
+        seed.cli(&["CONFIG", "SET", "cluster-announce-tls-port", &port]);
+        eventually("the announced server is rejected", async || {
+            let backend = connect(&cluster).await;
+            let result = backend.inspect(&key("k")).await;
+            let text = result.err().map(|error| error.to_string());
+            text.is_some_and(|text| text.contains(&port) && text.contains(reason))
+        })
+        .await;
+    }
+}
