@@ -14,6 +14,7 @@ use futures_util::future::{BoxFuture, join_all};
 use lock_core::backend::kit::AbortOnDrop;
 use lock_redis_core::{Connection, Failure, FailureKind, Reply, unless_all_failed};
 use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
 
 /// A fred client that never reconnects. So it never sends anything again, and ends with its
 /// connection.
@@ -37,7 +38,10 @@ impl Connection for FredConnection {
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        let sent = join_all(commands.iter().map(|command| self.request(command)));
+        // A task without budget would not hand a command over in its first poll, and `join_all`
+        // polls many futures in the order of their wake-ups afterwards.
+        let request = |command| unconstrained(self.request(command));
+        let sent = join_all(commands.iter().map(Vec::as_slice).map(request));
         unless_all_failed(hold_while_handing_over(sent, || self.gate.write()).await)
     }
 }

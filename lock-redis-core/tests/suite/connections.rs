@@ -240,3 +240,33 @@ async fn resp2_is_used_behind_a_proxy_that_closes_the_connection_on_hello() {
     let error = soon("a refusal", error).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
 }
+
+/// `WAIT` and `ASKING` rely on the order. In tokio, a task without budget yields at each await.
+#[tokio::test]
+async fn commands_that_are_sent_together_keep_their_order_in_a_task_without_budget() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.port()).await;
+    let builder = patient(Backend::builder(proxy.url())).with_native_commands();
+    let backend = builder.connect().await.unwrap();
+    let (sender, received) = std::sync::mpsc::channel();
+    let record =
+        move |request: &[Vec<u8>]| request[0] == b"SET" && sender.send(request[1].clone()).is_ok();
+    let _ = proxy
+        .on(Match::request(record))
+        .always()
+        .action(Action::inject("+OK\r\n"));
+    let keys: Vec<_> = (0..50).map(|n| key(&format!("k{n}"))).collect();
+    let mine = owner();
+    let renewal = |key| RenewRequest::new(key, &mine, TTL, Renew::AtLeast);
+    let renewals: Vec<_> = keys.iter().map(renewal).collect();
+    while tokio::task::coop::has_budget_remaining() {
+        tokio::task::coop::consume_budget().await;
+    }
+    backend
+        .renew(&renewals)
+        .await
+        .into_iter()
+        .for_each(still_held);
+    let sent: Vec<_> = keys.iter().map(|key| key.as_str().as_bytes()).collect();
+    assert_eq!(received.try_iter().collect::<Vec<_>>(), sent);
+}
