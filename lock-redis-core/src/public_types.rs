@@ -414,7 +414,8 @@ macro_rules! public_types {
             ///
             /// A grant that they do not get within a tenth of the ttl, or half of the response
             /// timeout, is undone, and the attempt fails with a transient error. It costs a
-            /// second round trip and a second connection.
+            /// second round trip and a second connection. Grants that arrive during a `WAIT` share
+            /// the next one, so they take up to two round trips to the replicas.
             ///
             /// **Warning:** This makes it less likely that a failover loses a lock, but does not
             /// exclude it. Another replica may be promoted, and renewals do not wait.

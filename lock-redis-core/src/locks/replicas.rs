@@ -1,69 +1,125 @@
 //! Waiting until replicas have a grant.
 //!
 //! `WAIT` waits for what was written over its own connection, and blocks that connection. So it has
-//! one of its own, and a small write in front of it, which replicas receive after the grant.
+//! one of its own, and a small write in front of it, which replicas receive after the grant. Grants
+//! share a `WAIT`: see [`Lane`].
+//!
+//! The invariant: **a grant counts only if its write found the entry, and a `WAIT` that followed on
+//! the same connection counted enough replicas.** So a retry always sends both again.
 
+mod lane;
+
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use lock_core::{BackendError, Ownership};
+use lock_core::backend::kit::{current_runtime, lock};
+use lock_core::{BackendError, BackendErrorKind, LockKey, Moment, Owner, Ownership};
+use tokio::runtime::Id;
 
+use self::lane::{Lane, Replies, Request};
+use crate::connect::endpoint::Address;
 use crate::driver::Client;
 use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::locks::script_reply::ScriptReply;
-use crate::locks::scripts;
 use crate::reply::Reply;
-use crate::topology::{Deployment, Dispatch};
+use crate::topology::{Deployment, slot};
 
 /// How many replicas must have a grant, and separate connections to wait for them.
 pub(crate) struct Replicas<C: Client> {
     min: u16,
-    deployment: Deployment<C>,
+    deployment: Arc<Deployment<C>>,
+    /// The lanes on which grants are waiting.
+    lanes: Mutex<Vec<(ConnectionId, Weak<Lane<C>>)>>,
 }
 
+/// A runtime, and the node in a cluster. Each such pair has its own connection.
+type ConnectionId = (Id, Option<Address>);
+
 /// A grant that replicas must have.
-pub(crate) struct Granted<'a> {
-    pub(crate) key: &'a str,
-    pub(crate) fence: &'a str,
-    pub(crate) owner: &'a str,
-    pub(crate) ttl: Duration,
+pub(crate) struct Granted {
+    pub(crate) key: LockKey,
+    pub(crate) fence: String,
+    pub(crate) owner: Owner,
 }
 
 impl<C: Client> Replicas<C> {
     /// `deployment` has connections of its own.
-    pub(crate) const fn new(min: u16, deployment: Deployment<C>) -> Self {
-        Self { min, deployment }
+    pub(crate) fn new(min: u16, deployment: Deployment<C>) -> Self {
+        Self {
+            min,
+            deployment: Arc::new(deployment),
+            lanes: Mutex::default(),
+        }
     }
 
     /// Returns when enough replicas have the grant. If this fails, the lock must be released.
-    pub(crate) async fn wait_for(&self, grant: &Granted<'_>) -> Result<(), BackendError> {
-        let timeout = self.timeout(grant.ttl);
-        let milliseconds = timeout.as_millis().max(1).to_string();
-        let min = self.min.to_string();
-        let commands = |name, script| {
-            let write = [name, script, "2", grant.key, grant.fence, grant.owner];
-            [write.to_vec(), vec!["WAIT", &min, &milliseconds]]
+    pub(crate) async fn wait_for(&self, grant: Granted, ttl: Duration) -> Result<(), BackendError> {
+        let start = Moment::now();
+        let timeout = self.timeout(ttl);
+        let mut request = Request {
+            grant: Arc::new(grant),
+            timeout,
+            sends_source: false,
+            redirected_slot: None,
         };
-        let script = &*scripts::SETTLE;
-        let by_digest = commands("EVALSHA", &script.sha1);
-        let mut replies = self.send(grant.key, &by_digest).await?;
-        if matches!(replies.first(), Some(Err(failure)) if failure.is_no_script()) {
-            let by_source = commands("EVAL", &script.source);
-            replies = self.send(grant.key, &by_source).await?;
+        let mut has_reconnected = false;
+        // Each reason for a retry counts once.
+        loop {
+            let key = request.grant.key.as_str();
+            let replies = self.lane(key).await?.send(request.clone()).await;
+            let rejection = replies
+                .as_ref()
+                .ok()
+                .and_then(|replies| replies.written.as_ref().err());
+            let remaining = timeout.saturating_sub(start.elapsed());
+            if rejection.is_some_and(Failure::is_no_script) && !request.sends_source {
+                request.sends_source = true;
+            } else if rejection.is_some_and(Failure::is_redirection)
+                && request.redirected_slot.is_none()
+            {
+                request.redirected_slot = Some(slot(key));
+            } else if is_reply_lost(&replies) && !has_reconnected && !remaining.is_zero() {
+                has_reconnected = true;
+                request.timeout = remaining;
+            } else {
+                return self.check(replies?, &request.grant, timeout);
+            }
         }
-        let mut replies = replies.into_iter();
-        let (Some(written), Some(waited)) = (replies.next(), replies.next()) else {
-            return Err(unexpected_reply());
-        };
+    }
+
+    /// The lane of the current runtime to the server that has `key`.
+    async fn lane(&self, key: &str) -> Result<Arc<Lane<C>>, BackendError> {
+        let node = self.deployment.node_of(key).await?;
+        let id = (current_runtime()?.id(), node);
+        let mut lanes = lock(&self.lanes);
+        let mut matching = lanes.iter().filter(|(known, _)| *known == id);
+        if let Some(lane) = matching.find_map(|(_, lane)| lane.upgrade()) {
+            return Ok(lane);
+        }
+        let lane = Arc::new(Lane::new(self.min, Arc::clone(&self.deployment)));
+        lanes.retain(|(_, lane)| lane.strong_count() > 0);
+        lanes.push((id, Arc::downgrade(&lane)));
+        Ok(lane)
+    }
+
+    /// Succeeds if `replies` prove that enough replicas have the grant.
+    fn check(
+        &self,
+        replies: Replies,
+        grant: &Granted,
+        timeout: Duration,
+    ) -> Result<(), BackendError> {
         let failed = |failure: Failure| self.deployment.request_failed(&failure);
-        let written = written.map_err(failed)?;
-        if ScriptReply::parse(&written, grant.fence)?.ownership()? != Ownership::Held {
+        let written = replies.written.map_err(failed)?;
+        if ScriptReply::parse(&written, &grant.fence)?.ownership()? != Ownership::Held {
             return Err(BackendError::transient(
                 "the lock was granted, but its entry was gone before a replica had it",
             ));
         }
-        match waited.map_err(failed)? {
-            Reply::Number(count) if count >= i64::from(self.min) => Ok(()),
+        let min = self.min;
+        match replies.waited.map_err(failed)? {
+            Reply::Number(count) if count >= i64::from(min) => Ok(()),
             Reply::Number(count) => Err(BackendError::transient(format!(
                 "the lock was granted, but only {count} of {min} replicas had it within {timeout:?}"
             ))),
@@ -71,18 +127,20 @@ impl<C: Client> Replicas<C> {
         }
     }
 
-    async fn send(
-        &self,
-        key: &str,
-        commands: &[Vec<&str>],
-    ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
-        let sent = self.deployment.send_all(key, commands, Dispatch::SameNode);
-        sent.await
-    }
-
     /// Well below the default timeout of an operation, which is a fifth of the ttl and 2 s at most.
     fn timeout(&self, ttl: Duration) -> Duration {
         let half = self.deployment.probe_timeout.mul_f64(0.5);
         ttl.mul_f64(0.1).min(half)
+    }
+}
+
+/// Whether the connection failed before the reply to `WAIT`.
+fn is_reply_lost(replies: &Result<Replies, BackendError>) -> bool {
+    match replies {
+        Ok(replies) => replies
+            .waited
+            .as_ref()
+            .is_err_and(|failure| !failure.is_answer()),
+        Err(error) => error.kind() == BackendErrorKind::Unknown,
     }
 }

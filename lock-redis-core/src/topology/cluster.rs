@@ -173,7 +173,7 @@ impl<C: Client> Cluster<C> {
                     }
                 }
             }
-            if redirection.is_none() {
+            if redirection.is_none() || dispatch == Dispatch::Direct {
                 break;
             }
         }

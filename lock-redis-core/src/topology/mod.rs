@@ -63,6 +63,9 @@ pub(crate) enum Link<C: Client> {
 pub(crate) enum Dispatch {
     /// All go to the node that accepts the first, directly one after the other.
     SameNode,
+    /// All go to the node that has the slot, directly one after the other. The caller handles
+    /// redirections, so their keys may be in other slots of that node.
+    Direct,
     /// Each goes to the node that accepts it, in order.
     Sequential,
     /// Each goes to the node that accepts it, in any order.

@@ -215,12 +215,11 @@ impl<C: Client> Backend<C> {
         request: &AcquireRequest<'_>,
     ) -> Result<(), BackendError> {
         let grant = Granted {
-            key: request.key.as_str(),
-            fence: &self.fence(request.key)?,
-            owner: request.owner.expose(),
-            ttl: request.ttl,
+            key: request.key.clone(),
+            fence: self.fence(request.key)?,
+            owner: request.owner.clone(),
         };
-        let Err(error) = replicas.wait_for(&grant).await else {
+        let Err(error) = replicas.wait_for(grant, request.ttl).await else {
             return Ok(());
         };
         match self.release(request.key, request.owner).await {

@@ -14,6 +14,7 @@ mod replicas;
 mod sentinel;
 #[cfg(feature = "cluster")]
 mod shard_channels;
+mod shared_waits;
 mod steps;
 #[cfg(feature = "tls")]
 mod tls;

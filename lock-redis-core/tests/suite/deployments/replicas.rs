@@ -98,25 +98,11 @@ async fn the_first_error_names_a_missing_right_to_wait_for_replicas() {
 #[tokio::test]
 async fn a_grant_is_undone_if_the_answer_to_wait_is_lost() {
     let pair = RedisReplicas::start(1);
-    let backend = careful(&pair, 1).await;
-    let (key, mine) = (key("k"), owner());
-    take(&backend, &key, &mine).await;
-    backend.release(&key, &mine).await.unwrap();
-    // Only the connection of WAIT is killed.
-    pair.replicas[0].pause();
-    let kill = async {
-        eventually("WAIT is under way", async || {
-            let blocked = pair.primary.cli(&["INFO", "clients"]).text();
-            blocked.contains("blocked_clients:1")
-        })
-        .await;
-        let clients = pair.primary.cli(&["CLIENT", "LIST"]).text();
-        let waiting = clients.lines().find(|client| client.contains("cmd=wait"));
-        // It begins with `id=7 `.
-        let id = waiting.unwrap().split(['=', ' ']).nth(1).unwrap();
-        pair.primary.cli(&["CLIENT", "KILL", "ID", id]);
-    };
-    let ((), answer) = tokio::join!(kill, attempt(&backend, &key, &mine));
+    let proxy = Proxy::start(pair.primary.port()).await;
+    let backend = builder(&proxy.url(), 1).connect().await.unwrap();
+    let waits = proxy.on(Match::command(["WAIT"])).always();
+    let _ = waits.action(Action::cut_after_forwarding());
+    let answer = soon("an error", attempt(&backend, &key("k"), &owner())).await;
     let error = answer.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
     assert!(!exists(&pair.primary, "k"));
