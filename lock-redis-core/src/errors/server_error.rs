@@ -75,8 +75,10 @@ pub(crate) fn is_permanent(text: &str) -> bool {
 }
 
 /// Before 7.2 a missing permission inside a script has no code of its own.
-fn is_missing_permission(text: &str) -> bool {
-    text.contains("executing the script can't") || text.contains("ACL failure in script")
+pub(crate) fn is_missing_permission(text: &str) -> bool {
+    code(text) == "NOPERM"
+        || text.contains("executing the script can't")
+        || text.contains("ACL failure in script")
 }
 
 /// Whether the server does not have the command, in the words of Redis, Valkey, Envoy and Upstash.

@@ -16,7 +16,8 @@ use tokio::runtime::Handle;
 use crate::connect::endpoint::{Address, Protocol};
 use crate::driver::{Client, Connection as _};
 use crate::errors::failure::{Failure, FailureKind, after_earlier_copy};
-use crate::errors::reports_demotion;
+use crate::errors::server_error::is_missing_permission;
+use crate::errors::{is_rejected_with, reports_demotion};
 use crate::reply::Reply;
 use crate::topology::repetition::{
     endangered_lock, is_release, known_from_second_copy, may_be_repeated, with_source,
@@ -181,7 +182,7 @@ impl<C: Client> ManagedConnection<C> {
     ) -> Result<Reply, Failure> {
         let pending = PendingReply::new(self, open, Some(is_answered));
         let result = open.connection.send(command).await;
-        pending.finish(result.as_ref().err());
+        pending.finish(&result);
         result
     }
 
@@ -209,7 +210,7 @@ impl<C: Client> ManagedConnection<C> {
         }
         let after_pause = pending.after_pause;
         let mut result = pending.wait(pin!(open.connection.send(command))).await;
-        pending.finish(result.as_ref().err());
+        pending.finish(&result);
         if let Err(lost) = &result
             && may_be_repeated(&[command], lost, after_pause)
         {
@@ -236,7 +237,7 @@ impl<C: Client> ManagedConnection<C> {
         // Every user has the right to this command, unlike `PING`.
         let command = ["TYPE", key];
         let result = pending.wait(pin!(open.connection.send(&command))).await;
-        pending.finish(result.as_ref().err());
+        pending.finish(&result);
         self.open().await.map_err(|error| not_sent(&error))
     }
 
@@ -272,14 +273,7 @@ impl<C: Client> ManagedConnection<C> {
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
         let open = pending.open;
         let result = pending.wait(pin!(open.connection.send_all(commands))).await;
-        let is_unknown =
-            |reply: &Result<_, _>| reply.as_ref().is_err_and(Failure::is_unknown_error);
-        pending.finish(match &result {
-            Ok(replies) if replies.iter().all(is_unknown) => {
-                replies.first().and_then(|reply| reply.as_ref().err())
-            }
-            result => result.as_ref().err(),
-        });
+        pending.finish_all(&result);
         if let Ok(replies) = &result {
             let ends = |reply: &Result<_, Failure>| match reply {
                 Ok(reply) => reports_demotion(reply),
@@ -380,7 +374,29 @@ impl<'a, C: Client> PendingReply<'a, C> {
         })
     }
 
-    fn finish(mut self, failure: Option<&Failure>) {
+    /// Notes the result of one command.
+    fn finish(self, result: &Result<Reply, Failure>) {
+        let is_denied = is_rejected_with(result, is_missing_permission);
+        self.record(result.as_ref().err(), is_denied);
+    }
+
+    /// Notes the results of commands that were sent together.
+    fn finish_all(self, result: &Result<Vec<Result<Reply, Failure>>, Failure>) {
+        let is_unknown =
+            |reply: &Result<_, _>| reply.as_ref().is_err_and(Failure::is_unknown_error);
+        let failure = match result {
+            Ok(replies) if replies.iter().all(is_unknown) => {
+                replies.first().and_then(|reply| reply.as_ref().err())
+            }
+            result => result.as_ref().err(),
+        };
+        let mut replies = result.iter().flatten();
+        let is_denied = replies.any(|reply| is_rejected_with(reply, is_missing_permission));
+        self.record(failure, is_denied);
+    }
+
+    /// `is_denied`: the user lacks a permission. The application may have another user by now.
+    fn record(mut self, failure: Option<&Failure>, is_denied: bool) {
         match failure {
             Some(failure) if failure.ends_connection() => self.managed.0.discard(self.open),
             Some(failure) if !failure.is_answer() => return,
@@ -388,6 +404,7 @@ impl<'a, C: Client> PendingReply<'a, C> {
         }
         match self.reply.take() {
             Some(reply) if failure.is_some_and(Failure::is_unknown_error) => reply.fail(),
+            Some(reply) if is_denied => reply.deny(),
             Some(reply) => reply.finish(),
             None => {}
         }

@@ -1,5 +1,9 @@
 //! The password or the permissions of a user change while it holds a lock.
 
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use futures_util::future::join_all;
 
 use crate::suite::support::*;
@@ -128,4 +132,59 @@ async fn scripts_need_no_right_to_load_them_and_eval_only_once() {
     let error = soon("a refusal", lock.try_acquire()).await.unwrap_err();
     assert!(!error.is_retryable(), "{error}");
     assert!(error.to_string().contains("'eval'"), "{error}");
+}
+
+/// A client that logs in as the user `old` once and as `new` afterwards, and its number of logins.
+async fn rotating_client(server: &RedisServer, is_native: bool) -> (Backend, Arc<AtomicUsize>) {
+    for user in ["old", "new"] {
+        server.add_user(user, "pw", "~* &* +@all");
+    }
+    let logins = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&logins);
+    let mut builder = patient(Backend::builder(server.url())).with_credentials(move || {
+        let is_first = counter.fetch_add(1, Ordering::SeqCst) == 0;
+        let user = if is_first { "old" } else { "new" };
+        std::future::ready(Ok::<_, Infallible>((user.to_owned(), "pw".to_owned())))
+    });
+    if is_native {
+        builder = builder.with_native_commands();
+    }
+    (builder.connect().await.unwrap(), logins)
+}
+
+/// The server rejects the script, a command inside the script, or a native command.
+#[tokio::test]
+async fn a_revoked_permission_causes_a_login_with_the_current_credentials() {
+    let server = RedisServer::start();
+    server.cli(&["SET", "k", "other"]);
+    for (revocation, is_native) in [("resetkeys", false), ("-pttl", false), ("-@all", true)] {
+        let (backend, logins) = rotating_client(&server, is_native).await;
+        let inspect = async || backend.inspect(&key("k")).await;
+        inspect().await.unwrap();
+        server.cli(&["ACL", "SETUSER", "old", revocation]);
+        let error = inspect().await.unwrap_err();
+        assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+        eventually("the new user works", async || inspect().await.is_ok()).await;
+        assert_eq!(logins.load(Ordering::SeqCst), 2, "{revocation}");
+    }
+}
+
+/// The locks of a rejected request are renewed one by one, which works with the new user.
+#[tokio::test]
+async fn renewals_still_share_a_request_after_a_revoked_permission() {
+    let server = RedisServer::start();
+    let (backend, _) = rotating_client(&server, false).await;
+    let keys = ["a", "b", "c"].map(key);
+    let mine = owner();
+    for key in &keys {
+        take(&backend, key, &mine).await;
+    }
+    let renewal = |key| RenewRequest::new(key, &mine, TTL, Renew::AtLeast);
+    let renewals = keys.each_ref().map(renewal);
+    let are_renewed = async || backend.renew(&renewals).await.iter().all(Result::is_ok);
+    server.cli(&["ACL", "SETUSER", "old", "resetkeys"]);
+    eventually("the new user renews the locks", &are_renewed).await;
+    let before = calls(&server, "evalsha");
+    assert!(are_renewed().await);
+    assert_eq!(calls(&server, "evalsha") - before, 1);
 }

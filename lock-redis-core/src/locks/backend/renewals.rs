@@ -103,6 +103,8 @@ impl<C: Client> Backend<C> {
         let grouping = match &refusal {
             // The move ends.
             Some(failure) if failure.is_split() => TOGETHER,
+            // The user has changed since, or the forbidden key's lock expires.
+            Some(failure) if failure.has_code("NOPERM") => TOGETHER,
             Some(failure) if failure.has_code("CROSSSLOT") => BY_SLOT,
             _ => ALONE,
         };
