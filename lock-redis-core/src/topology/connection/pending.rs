@@ -1,0 +1,107 @@
+//! Tells the kit what the result of a request says about its connection.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use lock_core::backend::kit;
+use lock_core::{BackendError, Moment};
+
+use super::{ManagedConnection, OpenConnection};
+use crate::driver::Client;
+use crate::errors::failure::{Failure, FailureKind};
+use crate::errors::is_rejected_with;
+use crate::errors::server_error::is_missing_permission;
+use crate::reply::Reply;
+use crate::topology::server::Server;
+
+/// A request that has no reply yet. Dropping it, also because the caller gave up, counts as
+/// unanswered.
+pub(super) struct PendingReply<'a, C: Client> {
+    managed: &'a ManagedConnection<C>,
+    pub(super) open: &'a Arc<OpenConnection<C>>,
+    /// `None` once the request is finished.
+    reply: Option<kit::PendingReply<'a, Server<C>>>,
+    /// Whether there was no reply since a long pause.
+    pub(super) after_pause: bool,
+    /// How the request fails if its connection is replaced before the reply.
+    pub(super) if_replaced: FailureKind,
+    /// Whether another server has answered, if that would do.
+    is_answered: Option<&'a AtomicBool>,
+}
+
+impl<'a, C: Client> PendingReply<'a, C> {
+    pub(super) fn new(
+        managed: &'a ManagedConnection<C>,
+        open: &'a Arc<OpenConnection<C>>,
+        is_answered: Option<&'a AtomicBool>,
+    ) -> Self {
+        let since = Moment::now();
+        Self {
+            managed,
+            open,
+            after_pause: open.begin_request(&since),
+            if_replaced: FailureKind::Timeout,
+            reply: Some(managed.0.pending_reply(open, since)),
+            is_answered,
+        }
+    }
+
+    /// Waits for `reply`, unless the kit ends the request because its connection was replaced.
+    pub(super) async fn wait<T>(
+        &self,
+        reply: impl Future<Output = Result<T, Failure>> + Unpin,
+    ) -> Result<T, Failure> {
+        let replaced = |error: BackendError| Failure::new(self.if_replaced, error.summary());
+        self.open.unless_switched(match &self.reply {
+            Some(pending) => pending.unless_replaced(reply).await.map_err(replaced)?,
+            None => reply.await,
+        })
+    }
+
+    /// Notes the result of one command.
+    pub(super) fn finish(self, result: &Result<Reply, Failure>) {
+        let is_denied = is_rejected_with(result, is_missing_permission);
+        self.record(result.as_ref().err(), is_denied);
+    }
+
+    /// Notes the results of commands that were sent together.
+    pub(super) fn finish_all(self, result: &Result<Vec<Result<Reply, Failure>>, Failure>) {
+        let is_unknown =
+            |reply: &Result<_, _>| reply.as_ref().is_err_and(Failure::is_unknown_error);
+        let failure = match result {
+            Ok(replies) if replies.iter().all(is_unknown) => {
+                replies.first().and_then(|reply| reply.as_ref().err())
+            }
+            result => result.as_ref().err(),
+        };
+        let mut replies = result.iter().flatten();
+        let is_denied = replies.any(|reply| is_rejected_with(reply, is_missing_permission));
+        self.record(failure, is_denied);
+    }
+
+    /// `is_denied`: the user lacks a permission. The application may have another user by now.
+    fn record(mut self, failure: Option<&Failure>, is_denied: bool) {
+        match failure {
+            Some(failure) if failure.ends_connection() => self.managed.0.discard(self.open),
+            Some(failure) if !failure.is_answer() => return,
+            _ => self.open.end_pause(),
+        }
+        match self.reply.take() {
+            Some(reply) if failure.is_some_and(Failure::is_unknown_error) => reply.fail(),
+            Some(reply) if is_denied => reply.deny(),
+            Some(reply) => reply.finish(),
+            None => {}
+        }
+    }
+}
+
+impl<C: Client> Drop for PendingReply<'_, C> {
+    fn drop(&mut self) {
+        let is_answered = self.is_answered;
+        if is_answered.is_some_and(|is_answered| is_answered.load(Ordering::Relaxed))
+            && let Some(reply) = self.reply.take()
+        {
+            reply.ignore();
+        }
+    }
+}
