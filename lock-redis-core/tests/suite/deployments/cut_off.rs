@@ -69,23 +69,24 @@ async fn a_former_primary_that_still_serves_reads_is_left() {
 
 #[tokio::test]
 async fn a_native_command_that_finds_the_cluster_down_makes_the_client_read_the_slot_map() {
-    let options = RedisOptions::new().with_args(["--cluster-announce-ip", "127.0.0.1"]);
-    let cluster = RedisCluster::with(&options, 1, 0);
-    let proxy = proxied(&cluster).await.remove(0);
+    let cluster = RedisCluster::start();
+    let proxies = proxied(&cluster).await;
+    let proxy = &proxies[cluster.master_of(cluster.slot_of("k"))];
     let builder = patient(Backend::cluster([proxy.url()])).with_native_commands();
     let backend = builder.connect().await.unwrap();
     let down =
         Action::inject("-CLUSTERDOWN The cluster is down and only accepts read commands\r\n");
     let _ = proxy.on(Match::command(["SET"])).always().action(down);
-    let reads = proxy.on(Match::command(["CLUSTER"])).count();
-    for _ in 0..2 {
+    let count_reads = |proxy: &Proxy| proxy.on(Match::command(["CLUSTER"])).count();
+    let reads: Vec<_> = proxies.iter().map(count_reads).collect();
+    for _ in 0..10 {
         sleep(150 * MS).await;
         let renewed = renew(&backend, &key("k"), &owner(), TTL, Renew::AtLeast).await;
-        assert_error(
-            &renewed.unwrap_err(),
-            BackendErrorKind::Transient,
-            "CLUSTERDOWN",
-        );
+        let error = renewed.unwrap_err();
+        assert_error(&error, BackendErrorKind::Transient, "CLUSTERDOWN");
+        if reads.iter().any(|reads| reads.count() > 0) {
+            return;
+        }
     }
-    assert!(reads.count() > 0);
+    panic!("the client has not read the slot map");
 }
