@@ -12,7 +12,7 @@ use std::sync::Arc;
 use lock_core::BackendError;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::answers::{failure, query};
+use super::answers::query;
 use crate::driver::Row;
 use crate::error::{Failure, code};
 use crate::statement::{Argument, Preamble, Text};
@@ -38,12 +38,17 @@ impl Borrowed {
     }
 
     pub(crate) async fn execute(&self, text: &str) -> Result<(), Failure> {
+        // In a transaction of the application, their local settings and locks would outlast them.
+        let text = format!(
+            "DO $do$ BEGIN IF current_setting('fencelock.marker', true) IS DISTINCT FROM 'on' \
+             THEN EXECUTE $execute${text}$execute$; END IF; END $do$"
+        );
         let executed = match self {
-            Self::Client(client) => client.batch_execute(text).await,
+            Self::Client(client) => between_markers(client, "", &text).await,
             #[cfg(feature = "deadpool")]
-            Self::Pool(pool) => pooled(pool).await?.batch_execute(text).await,
+            Self::Pool(pool) => between_markers(&*pooled(pool).await?, "", &text).await,
         };
-        executed.map_err(failure)
+        executed.map(drop)
     }
 }
 

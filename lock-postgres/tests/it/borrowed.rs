@@ -38,3 +38,32 @@ async fn requests_change_nothing_in_a_transaction_of_the_application() {
         round_trip(&backend).await;
     }
 }
+
+#[tokio::test]
+async fn a_migration_stays_out_of_a_transaction_that_the_application_begins_meanwhile() {
+    let server = unmigrated_server();
+    let client = Arc::new(connect(&server.url()).await);
+    let backend = PostgresBackend::from_client(Arc::clone(&client));
+    let backend = backend.with_schema("public").unwrap();
+    let state = "SELECT concat_ws(' ', txid_current_if_assigned(), \
+                 current_setting('search_path'), current_setting('lock_timeout'))";
+    let state = async || {
+        client
+            .query_one(state, &[])
+            .await
+            .unwrap()
+            .get::<_, String>(0)
+    };
+    let before = state().await;
+    // `BEGIN` arrives after the table was examined, and before it is changed.
+    let (migrated, begun) = tokio::join!(biased; backend.migrate(), client.batch_execute("BEGIN"));
+    begun.unwrap();
+    assert_eq!(state().await, before);
+    assert_says(&migrated.unwrap_err(), "transaction of the application");
+
+    client.batch_execute("COMMIT").await.unwrap();
+    backend.migrate().await.unwrap();
+    round_trip(&backend).await;
+    assert_eq!(state().await, before);
+    assert_eq!(server.sql("SELECT count(waiters) FROM fencelock"), "0");
+}
