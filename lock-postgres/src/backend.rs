@@ -237,6 +237,13 @@ impl PostgresBackend {
     /// not block the runtime of the connection. A long list of locks delays all other requests of
     /// this client until it is read or dropped.
     ///
+    /// The backend never closes the connection, and changes no setting of its session. It leaves
+    /// prepared statements there, whose names begin with `fencelock_`.
+    ///
+    /// **Warning:** after a failover, the client stays on the old primary for as long as its
+    /// connection is open. Requests fail if that server is read-only. If it still accepts writes, it
+    /// grants locks that the new primary grants too.
+    ///
     /// ```
     /// # use std::sync::Arc;
     /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
@@ -261,6 +268,10 @@ impl PostgresBackend {
     ///
     /// **Warning:** renewals wait for a connection of the pool. If the application keeps all of
     /// them for a ttl, its locks are lost.
+    ///
+    /// **Warning:** after a failover, the pool's open connections stay on the old primary until the
+    /// application or that server closes them. Requests over them fail if the server is read-only. If
+    /// it still accepts writes, it grants locks that the new primary grants too.
     ///
     /// ```
     /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
