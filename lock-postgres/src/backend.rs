@@ -313,6 +313,8 @@ impl PostgresBackend {
     /// A warning says if the server at `url` rejects the connection, or if `url` leads to a pooler
     /// or to another database.
     ///
+    /// If this connection does not work, waiters keep their FIFO order and poll.
+    ///
     /// # Errors
     ///
     /// If the URL is invalid.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use lock_core::backend::Role;
 use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails, Verdict};
 use lock_core::backend::kit::{OPERATOR_TIMEOUT, within};
+use lock_core::backend::{Role, WaitKind};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, ForceRelease, Forced,
     Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
@@ -22,7 +22,9 @@ impl LockBackend for PostgresBackend {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
         let listener = self.listener.as_ref();
         let queueing = match listener.map(|it| (it.hears(), it.channel())) {
-            None | Some((Some(false), _)) => Queueing::Ignores,
+            None => Queueing::Ignores,
+            Some((Some(false), _)) if request.wait_kind == WaitKind::Candidate => Queueing::Ignores,
+            Some((Some(false), channel)) => Queueing::Polls(channel),
             Some((None, channel)) => Queueing::Expects(channel),
             Some((Some(true), channel)) => Queueing::Uses(channel),
         };

@@ -53,7 +53,7 @@ impl Store {
         Ok(row.map(|row| FencingToken::new(row.unsigned(0))))
     }
 
-    async fn unless_locked(
+    pub(super) async fn unless_locked(
         &self,
         statement: &'static Statement,
         arguments: Vec<Argument>,

@@ -110,19 +110,15 @@ async fn an_attempt_behind_a_blocked_waiter_names_the_transaction() {
 }
 
 #[tokio::test]
-async fn a_listener_in_another_database_gives_no_places() {
+async fn a_waiter_polls_in_the_queue_if_its_listener_is_in_another_database() {
     let (server, backend) = server_and_client().await;
     let (k, elsewhere) = (key("k"), server.url_for("postgres", "template1"));
     let backend = backend.with_listener(elsewhere).unwrap();
     take(&backend, &k, &owner()).await;
     let refused = backend.wakeups().unwrap().subscribe(&k, None).await;
     assert_says(&refused.unwrap_err(), "another database");
-    assert_eq!(
-        busy(&backend, AcquireRequest::new(&k, &owner(), TTL))
-            .await
-            .place,
-        None
-    );
+    let busy = busy(&backend, AcquireRequest::new(&k, &owner(), TTL)).await;
+    assert!(busy.place.is_some() && busy.recheck < Some(SECOND));
 }
 
 #[tokio::test]

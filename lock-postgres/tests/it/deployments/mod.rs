@@ -1,5 +1,6 @@
 //! Through a pooler, with clients of the application's, and with TLS.
 
+mod pollers;
 mod stalls;
 #[cfg(feature = "tls-ring")]
 mod tls;
@@ -32,7 +33,7 @@ mod sqlx_0_9 {
 
 use std::sync::Arc;
 
-use lock_core::{AcquireRequest, BackendErrorKind, LockBackend as _, Locks};
+use lock_core::{BackendErrorKind, LockBackend as _, Locks};
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::types::Type;
 use lock_testkit::server::{PgBouncer, PostgresServer};
@@ -59,7 +60,7 @@ async fn a_client_of_the_application_works_without_wakeups() {
 }
 
 #[tokio::test]
-async fn no_session_of_a_pooler_listens_and_its_waiters_get_no_place() {
+async fn no_session_of_a_pooler_listens_and_its_waiters_are_served() {
     let (server, holder) = server_and_client().await;
     let pooler = PgBouncer::start(&server);
     let (backend, k, me) = (client_of(&pooler.url()).await, key("k"), owner());
@@ -69,12 +70,6 @@ async fn no_session_of_a_pooler_listens_and_its_waiters_get_no_place() {
     let listening = "SELECT FROM pg_listening_channels()";
     let other = connect(&pooler.url()).await;
     assert!(other.query_typed(listening, &[]).await.unwrap().is_empty());
-    assert_eq!(
-        busy(&backend, AcquireRequest::new(&k, &owner(), TTL))
-            .await
-            .place,
-        None
-    );
     let waiter = lock(&backend);
     let (next, released) = tokio::join!(waiter.acquire(), holder.release(&k, &me));
     assert!(next.unwrap().is_held() && released.is_ok());

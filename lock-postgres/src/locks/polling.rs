@@ -1,0 +1,187 @@
+//! Waiters that have a place in the queue, but get no wake-ups, as behind a pooler.
+//!
+//! When such a *poller* is first in the queue, a released lock stays free until its next attempt.
+//! So it polls more often as it moves to the front.
+//!
+//! A poll only reads the row (`poll.sql`), so it delays neither the holder's renewals nor its
+//! release. The general statement follows if the lock has room for the poller, or if its place must
+//! be kept alive. A poller therefore writes the row about as often as a waiter that is woken.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lock_core::{AcquireRequest, Attempt, BackendError, Busy, Holder, Moment};
+
+use super::attempts::{Queueing, RECHECK};
+use super::{Found, Store};
+use crate::driver::Row;
+use crate::statement;
+use crate::statement::Argument::Number;
+
+/// The longest turn that a poller expects of each earlier waiter. The estimate is far too long
+/// after a long hold, and the lock would stay free while the poller sleeps.
+const MAX_TURN: Duration = Duration::from_millis(32);
+
+/// What a poll has read.
+#[derive(Default)]
+struct Position {
+    holder: Holder,
+    /// Only the general statement grants the lock, and names a transaction that blocks it.
+    has_room_or_is_stalled: bool,
+    /// The number of earlier waiters.
+    ahead: u32,
+    /// The number of all waiters.
+    length: u32,
+    /// The time until the poller's place expires. Zero if it is not in the queue.
+    remaining: Duration,
+    /// How long the first waiter has waited.
+    longest_wait: Duration,
+    /// The time since the lock was last granted, or since it came free.
+    unchanged_for: Duration,
+}
+
+impl Position {
+    fn read(row: &Row) -> Self {
+        let count = |column| u32::try_from(row.unsigned(column)).unwrap_or(u32::MAX);
+        let time = |column| Duration::from_micros(row.unsigned(column));
+        // Tokens are ahead of a clock that was set back, and then tell no time.
+        let has_grant_time = row.number(9).is_some_and(|time| time >= 0);
+        Self {
+            holder: Found::read(row).holder().unwrap_or_default(),
+            has_room_or_is_stalled: row.is_true(4),
+            ahead: count(5),
+            length: count(6),
+            remaining: time(7),
+            longest_wait: time(8),
+            unchanged_for: if has_grant_time { time(9) } else { time(8) },
+        }
+    }
+
+    /// The pause until the next poll: half of the time that the earlier waiters probably need, and
+    /// a quarter of a hold. So the lock stays free for about a quarter of a hold at most.
+    fn pause(&self) -> Duration {
+        let divide = |time: Duration, by| time.checked_div(by).unwrap_or_default();
+        // Little's law: a queue of steady length is served once during the wait of its first waiter.
+        let turn = divide(self.longest_wait, self.length).clamp(RECHECK.0, MAX_TURN);
+        let until_first = divide(turn.saturating_mul(self.ahead), 2);
+        let part_of_hold = divide(self.unchanged_for.max(turn), 4);
+        until_first.saturating_add(part_of_hold)
+    }
+
+    /// Whether the poller can pause without writing the row. A place is written at least once in
+    /// the longest pause, because the rest of `max_silence` is for the way to the server.
+    fn can_skip_write(&self, pause: Duration, max_silence: Duration) -> bool {
+        let since_write = max_silence.saturating_sub(self.remaining);
+        !self.has_room_or_is_stalled
+            && !self.remaining.is_zero()
+            && since_write.saturating_add(pause) < RECHECK.1
+    }
+}
+
+impl Store {
+    /// The attempt of a poller that has the place `place`.
+    pub(super) async fn poll(
+        &self,
+        request: &AcquireRequest<'_>,
+        place: i64,
+        queueing: Queueing,
+    ) -> Result<Attempt, BackendError> {
+        let sent = Moment::now();
+        let note_latency = || {
+            let needed = sent.elapsed().saturating_mul(4);
+            let is_slow = request.patience.is_some_and(|timeout| needed > timeout);
+            self.is_too_slow_to_poll.store(is_slow, Ordering::Relaxed);
+        };
+        // A poll and the general statement would time out together, each time.
+        if self.is_too_slow_to_poll.load(Ordering::Relaxed) {
+            let attempt = self.attempt_in_turn(request, queueing).await?;
+            note_latency();
+            return Ok(attempt);
+        }
+        let limit = Number(request.at_most.into());
+        let arguments = vec![request.key.into(), Number(place), limit];
+        let row = self.unless_locked(&statement::POLL, arguments).await?;
+        note_latency();
+        let position = row.as_ref().map(Position::read).unwrap_or_default();
+        // A server that responds slowly gets fewer polls.
+        let pause = position.pause().max(sent.elapsed());
+        let pause = pause.clamp(RECHECK.0, RECHECK.1);
+        let mut busy = if position.can_skip_write(pause, request.max_silence) {
+            let mut busy = Busy::new(position.holder);
+            busy.place = request.place.cloned();
+            busy
+        } else {
+            match self.attempt_in_turn(request, queueing).await? {
+                Attempt::Busy(busy) => busy,
+                granted => return Ok(granted),
+            }
+        };
+        busy.recheck = Some(busy.recheck.map_or(pause, |recheck| recheck.min(pause)));
+        // Only a process that ignores the queue can overtake the first waiter. It would do so each
+        // time, unless that waiter claims its turn.
+        busy.is_queued = position.ahead > 0;
+        Ok(Attempt::Busy(busy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// A queue of 64 waiters that each hold the lock for `hold`, at the end of a hold.
+    fn steady(hold: Duration, ahead: u32) -> Position {
+        Position {
+            ahead,
+            length: 64,
+            longest_wait: hold.saturating_mul(64),
+            unchanged_for: hold,
+            ..Position::default()
+        }
+    }
+
+    #[test]
+    fn a_poller_is_late_for_its_turn_by_at_most_a_quarter_of_a_hold() {
+        for hold in [2 * MS, 10 * MS, 40 * MS, 1000 * MS] {
+            for ahead in 0..64 {
+                let pause = steady(hold, ahead).pause();
+                assert!(pause <= hold * ahead + hold / 4, "{hold:?} {ahead}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_long_queue_polls_a_few_times_for_each_turn() {
+        for hold in [2 * MS, 10 * MS, 40 * MS] {
+            let polls = (0..64).map(|ahead| hold.div_duration_f64(steady(hold, ahead).pause()));
+            let polls: f64 = polls.sum();
+            assert!(polls < 16.0, "{polls} for {hold:?}");
+        }
+    }
+
+    #[test]
+    fn short_holds_after_a_long_one_end_the_long_pauses() {
+        let position = Position {
+            unchanged_for: MS,
+            ..steady(60_000 * MS, 3)
+        };
+        assert!(position.pause() < 100 * MS);
+    }
+
+    #[test]
+    fn a_place_is_written_at_least_once_a_second() {
+        for (remaining, pause, can_skip) in [
+            (2900, 100, true),
+            (2900, 950, false),
+            (2050, 100, false),
+            (0, 2, false),
+        ] {
+            let position = Position {
+                remaining: remaining * MS,
+                ..Position::default()
+            };
+            assert_eq!(position.can_skip_write(pause * MS, 3000 * MS), can_skip);
+        }
+    }
+}
