@@ -20,13 +20,14 @@ use crate::locks::{Queueing, Store, read_place};
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for PostgresBackend {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
-        let listener = self.listener.as_ref();
-        let queueing = match listener.map(|it| (it.hears(), it.channel())) {
+        let queueing = match &self.listener {
             None => Queueing::Ignores,
-            Some((Some(false), _)) if request.wait_kind == WaitKind::Candidate => Queueing::Ignores,
-            Some((Some(false), channel)) => Queueing::Polls(channel),
-            Some((None, channel)) => Queueing::Expects(channel),
-            Some((Some(true), channel)) => Queueing::Uses(channel),
+            Some(listener) => match listener.hears() {
+                None => Queueing::Expects(listener.channel()),
+                Some(false) if request.wait_kind == WaitKind::Candidate => Queueing::Ignores,
+                Some(false) => Queueing::Polls(listener.channel()),
+                Some(true) => Queueing::Uses(listener.channel(), listener.presence()),
+            },
         };
         self.store.attempt(&request, queueing).await
     }

@@ -8,6 +8,10 @@
 //!
 //! The server wakes every session that listens, for each release of any lock. So a process without
 //! waiters stops listening when messages keep coming, and keeps the connection for its next waiter.
+//!
+//! The session also holds a shared advisory lock, its *presence lock*. The server releases that when
+//! the process dies, because an idle session notices a closed connection immediately. A parked
+//! attempt checks it: see `locks/parking.rs`.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::connections::{Route, Server, Session};
 use crate::database::Database;
-use crate::driver::{OnMessage, Row};
+use crate::driver::{Direct, OnMessage, Row};
 use crate::error::Failure;
 use crate::statement::{self, Layout, hash};
 
@@ -33,6 +37,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How many messages in a row a process without waiters ignores before it stops listening. Its own
 /// release sends two, and it may wait again right after that.
 const IGNORED_MESSAGES: u32 = 2;
+
+/// The upper half of the number of each presence lock: "fenc" in ASCII. The lower half is the number
+/// of the listener's channel.
+const PRESENCE_CLASS: i64 = 0x6665_6e63 << 32;
 
 /// The payload of the messages for `key`. Keys with the same one wake each other, which is
 /// harmless.
@@ -59,6 +67,8 @@ struct Waiters {
     demand_changed: Arc<Notify>,
     /// Whether listening works, but for outages. `None` before the first attempt.
     hears: Mutex<Option<bool>>,
+    /// Whether the server has granted the presence lock to the present connection.
+    is_present: AtomicBool,
     /// The server is behind a pooler, so there is no further attempt.
     is_pooled: AtomicBool,
     was_used: AtomicBool,
@@ -95,6 +105,7 @@ impl Listener {
             listening: watch::Sender::new(None),
             demand_changed: Arc::default(),
             hears: Mutex::default(),
+            is_present: AtomicBool::new(false),
             is_pooled: AtomicBool::new(false),
             was_used: AtomicBool::new(false),
         }))
@@ -111,6 +122,12 @@ impl Listener {
 
     pub(crate) fn channel(&self) -> u32 {
         self.0.channel
+    }
+
+    /// The number of the presence lock, while the listener holds it.
+    pub(crate) fn presence(&self) -> Option<i64> {
+        let is_present = self.0.is_present.load(Ordering::Relaxed);
+        is_present.then(|| self.0.presence_lock())
     }
 
     pub(crate) async fn subscribe(
@@ -143,6 +160,10 @@ impl fmt::Debug for Listener {
 }
 
 impl Waiters {
+    fn presence_lock(&self) -> i64 {
+        PRESENCE_CLASS | i64::from(self.channel)
+    }
+
     /// Starts the task if it does not run.
     fn start_task(self: &Arc<Self>) {
         let mut task = lock(&self.task);
@@ -151,6 +172,7 @@ impl Waiters {
                 waiters: Arc::downgrade(self),
                 server: self.server.clone(),
                 listen: format!("LISTEN fencelock; LISTEN fencelock_{}", self.channel),
+                presence_lock: self.presence_lock(),
                 subscribers: self.subscribers.clone(),
                 demand_changed: Arc::clone(&self.demand_changed),
             };
@@ -204,6 +226,7 @@ struct Receiver {
     server: Server,
     /// The statements that start listening.
     listen: String,
+    presence_lock: i64,
     subscribers: Subscribers<Subscriber>,
     demand_changed: Arc<Notify>,
 }
@@ -217,6 +240,7 @@ impl Receiver {
                 backoff.reset();
             }
             let is_over = self.with_waiters(|waiters| {
+                waiters.is_present.store(false, Ordering::Relaxed);
                 waiters.report(failure.map(Err));
                 waiters.end_idle_task() || waiters.is_pooled.load(Ordering::Relaxed)
             });
@@ -253,9 +277,16 @@ impl Receiver {
             );
             return Err(BackendError::permanent(text));
         }
-        let listen = session.connection.execute(&self.listen);
-        self.server.in_time(listen).await?;
-        self.with_waiters(|waiters| waiters.report(Some(Ok(()))));
+        let start = async {
+            let listen = session.connection.execute(&self.listen);
+            let (listening, is_present) = tokio::join!(listen, self.take_presence_lock(&session));
+            listening.map(|()| is_present)
+        };
+        let is_present = self.server.in_time(start).await?;
+        self.with_waiters(|waiters| {
+            waiters.is_present.store(is_present, Ordering::Relaxed);
+            waiters.report(Some(Ok(())));
+        });
         tokio::select! {
             _ = self.check(&session) => {}
             _ = self.pause_while_idle(&session) => {}
@@ -263,6 +294,18 @@ impl Receiver {
             () = session.epoch_ended() => {}
         }
         Ok(())
+    }
+
+    /// Returns whether the session has the lock. Wake-ups work without it. A pooler keeps a session
+    /// open after its client has died, so only a direct one takes the lock.
+    async fn take_presence_lock(&self, session: &Session) -> bool {
+        let direct = session.connection.as_direct();
+        if !direct.is_some_and(Direct::has_advisory_locks) {
+            return false;
+        }
+        let take = format!("SELECT pg_try_advisory_lock_shared({})", self.presence_lock);
+        let rows = session.connection.query(&take).await.unwrap_or_default();
+        rows.first().is_some_and(|row| row.is_true(0))
     }
 
     /// Stops and resumes listening. Returns when that fails. `check` limits the time.

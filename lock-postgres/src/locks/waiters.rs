@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use lock_core::{AcquireRequest, FencingToken, Holder};
 
-use super::{Found, Store};
+use super::{Found, Queueing, Store};
 use crate::connections::Route;
 use crate::driver::Row;
 use crate::error::Failure;
@@ -39,14 +39,18 @@ impl Store {
         &self,
         request: &AcquireRequest<'_>,
         place: i64,
+        queueing: Queueing,
     ) -> Result<Option<FencingToken>, Failure> {
-        let arguments = vec![
+        let mut arguments = vec![
             request.key.into(),
             request.owner.into(),
             request.ttl.into(),
             Number(place),
         ];
-        if let Some(permit) = self.permit_to_park(request) {
+        if let Queueing::Uses(_, Some(presence)) = queueing
+            && let Some(permit) = self.permit_to_park(request)
+        {
+            arguments.push(Number(presence));
             return self.park(request, arguments, permit).await;
         }
         let row = self.unless_locked(&statement::TAKE, arguments).await?;

@@ -1,5 +1,6 @@
 -- take.sql, after a wait for the holder's bell, if it has one.
--- $1: key, $2: owner, $3: ttl in microseconds, $4: place.
+-- $1: key, $2: owner, $3: ttl in microseconds, $4: place,
+-- $5: the advisory lock that the listener of the waiter holds.
 -- Returns the token and the one before it, or no row if nothing has changed.
 WITH waited AS MATERIALIZED (
   SELECT token,
@@ -19,6 +20,8 @@ ON CONFLICT (key) DO UPDATE SET
 WHERE CASE
   WHEN l.owner IS NULL
     AND NOT jsonb_path_exists(l.waiters, '$[*] ? (@.place < $p)', jsonb_build_object('p', $4))
+    -- The server does not notice that the client of a blocked statement has died.
+    AND NOT pg_try_advisory_xact_lock($5)
     -- A new token needs the row lock that conflicts with the check in a transaction.
     AND EXISTS (SELECT FROM :table WHERE key = $1 FOR UPDATE SKIP LOCKED) THEN true
   -- Only a grant must wait for the disk.

@@ -1,5 +1,6 @@
 //! The parked attempt, which waits in the server for the holder's advisory lock: its bell.
 
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
@@ -18,8 +19,14 @@ use crate::support::*;
 
 const TAKE_BELL: &str =
     "SELECT pg_advisory_lock(hashtextextended(encode(key, 'hex'), token)) FROM fencelock";
-const ADVISORY_LOCKS: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+/// All but those of listeners.
+const ADVISORY_LOCKS: &str =
+    "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND classid <> x'66656e63'::int";
 const PARKED: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
+
+/// The sessions of the waiter but the parked one. Its listener is among them.
+const IDLE_SESSIONS: &str =
+    "FROM pg_stat_activity WHERE application_name = 'waiter' AND state = 'idle'";
 
 /// With a token ahead of the clock, each turn counts as short, also on a slow machine.
 const SHORTEN_TURNS: &str = "UPDATE fencelock SET token = 9e15";
@@ -32,6 +39,8 @@ struct Parked {
     bell: Client,
     /// The network of the waiter.
     proxy: TcpProxy,
+    /// The backend of the waiter.
+    waiting: PostgresBackend,
     waiter: JoinHandle<Result<LockGuard, LockError>>,
 }
 
@@ -49,8 +58,12 @@ impl Parked {
         );
         bell.batch_execute(TAKE_BELL).await.unwrap();
         let proxy = TcpProxy::start(server.port());
-        let url = format!("postgres://postgres@{}/postgres", proxy.address());
-        let next = lock(&client_of(&url).await).with_label("parked");
+        let url = format!(
+            "postgres://postgres@{}/postgres?application_name=waiter",
+            proxy.address()
+        );
+        let waiting = client_of(&url).await;
+        let next = lock(&waiting).with_label("parked");
         let waiter = Handle::current().spawn(async move { next.acquire().await });
         eventually(
             "the waiter parks after a wake-up for the key `k`",
@@ -70,8 +83,16 @@ impl Parked {
             holder,
             bell,
             proxy,
+            waiting,
             waiter,
         }
+    }
+
+    /// Leads the waiter's new connections to the returned socket, which never responds.
+    fn hang_new_logins(&self) -> TcpListener {
+        let nowhere = TcpListener::bind("127.0.0.1:0").unwrap();
+        self.proxy.redirect(nowhere.local_addr().unwrap());
+        nowhere
     }
 }
 
@@ -131,20 +152,52 @@ async fn the_grant_of_a_dropped_waiter_is_released() {
 }
 
 #[tokio::test]
-async fn a_frozen_or_killed_waiter_blocks_the_lock_for_at_most_its_ttl() {
-    for fault in [TcpProxy::silence, TcpProxy::cut] {
-        let it = Parked::start().await;
-        let nowhere = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        it.proxy.redirect(nowhere.local_addr().unwrap());
-        fault(&it.proxy);
-        it.holder.release().await.unwrap();
-        ring(&it.server, it.bell).await;
-        let holder = it.backend.inspect(&key("k")).await.unwrap().unwrap();
-        assert_eq!(holder.label.as_deref(), Some("parked"));
-        assert!(holder.remaining.unwrap() <= TTL);
-        it.server.sql("UPDATE fencelock SET ends = now()");
-        assert!(Some(take(&it.backend, &key("k"), &owner()).await) > holder.fencing);
+async fn a_frozen_waiter_blocks_the_lock_for_at_most_its_ttl() {
+    let it = Parked::start().await;
+    let _nowhere = it.hang_new_logins();
+    it.proxy.silence();
+    it.holder.release().await.unwrap();
+    ring(&it.server, it.bell).await;
+    let holder = it.backend.inspect(&key("k")).await.unwrap().unwrap();
+    assert_eq!(holder.label.as_deref(), Some("parked"));
+    assert!(holder.remaining.unwrap() <= TTL);
+    it.server.sql("UPDATE fencelock SET ends = now()");
+    assert!(Some(take(&it.backend, &key("k"), &owner()).await) > holder.fencing);
+}
+
+#[tokio::test]
+async fn a_killed_waiter_is_not_granted_the_lock() {
+    let it = Parked::start().await;
+    let _nowhere = it.hang_new_logins();
+    it.proxy.cut();
+    until(&it.server, &format!("SELECT count(*) {IDLE_SESSIONS}"), "0").await;
+    assert_eq!(it.server.sql(PARKED), "1");
+    let token = it.holder.fencing_token().unwrap().get();
+    it.holder.release().await.unwrap();
+    ring(&it.server, it.bell).await;
+    let state = "SELECT token, owner FROM fencelock WHERE key = 'k'";
+    assert_eq!(it.server.sql(state), format!("{token}|"));
+}
+
+#[tokio::test]
+async fn a_parked_waiter_that_loses_its_listener_is_served_and_parks_no_more() {
+    let it = Parked::start().await;
+    let _nowhere = it.hang_new_logins();
+    it.server
+        .sql(&format!("SELECT pg_terminate_backend(pid) {IDLE_SESSIONS}"));
+    until(&it.server, &format!("SELECT count(*) {IDLE_SESSIONS}"), "0").await;
+    it.holder.release().await.unwrap();
+    ring(&it.server, it.bell).await;
+    let guard = it.waiter.await.unwrap().unwrap();
+
+    // A parked attempt would wait for this bell without a time limit.
+    let bell = connect(&it.server.url()).await;
+    bell.batch_execute(TAKE_BELL).await.unwrap();
+    // The first attempt enters the queue.
+    for _ in 0..2 {
+        assert!(!is_granted(&it.waiting, &owner(), &Place::new("1")).await);
     }
+    assert!(guard.is_held());
 }
 
 #[tokio::test]
@@ -209,6 +262,23 @@ async fn the_wait_for_the_bell_of_a_frozen_holder_ends() {
 }
 
 #[tokio::test]
+async fn a_listener_without_the_permission_for_its_advisory_lock_wakes_and_parks_nothing() {
+    let (server, _) = server_and_client().await;
+    server.sql(
+        "CREATE USER app; REVOKE ALL ON FUNCTION pg_try_advisory_lock_shared(int8) FROM public",
+    );
+    let backend = client_of(&server.url()).await;
+    let backend = backend
+        .with_listener(server.url_for("app", "postgres"))
+        .unwrap();
+    let (me, mut next) = take_in_turn(&server, &backend).await;
+    let advisory_locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+    assert_eq!(server.sql(advisory_locks), "0");
+    backend.release(&key("k"), &me).await.unwrap();
+    timeout(60 * SECOND, next.notified()).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_user_that_loses_the_permission_for_advisory_locks_is_served() {
     let (server, _) = server_and_client().await;
     server.sql("CREATE USER app; GRANT ALL ON fencelock TO app");
@@ -240,7 +310,9 @@ async fn assert_keeps_advisory_lock(
     let (me, _next) = take_in_turn(server, &backend).await;
     backend.release(&key("k"), &me).await.unwrap();
     assert_eq!(
-        server.sql("SELECT objid FROM pg_locks WHERE locktype = 'advisory'"),
+        server.sql(
+            "SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND classid <> x'66656e63'::int"
+        ),
         "7"
     );
 }
