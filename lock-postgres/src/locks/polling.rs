@@ -61,20 +61,21 @@ impl Position {
     /// a quarter of a hold. So the lock stays free for about a quarter of a hold at most.
     fn pause(&self) -> Duration {
         let divide = |time: Duration, by| time.checked_div(by).unwrap_or_default();
-        // Little's law: a queue of steady length is served once during the wait of its first waiter.
+        // Little's law: during the wait of its first waiter, a steady queue is served once.
         let turn = divide(self.longest_wait, self.length).clamp(RECHECK.0, MAX_TURN);
         let until_first = divide(turn.saturating_mul(self.ahead), 2);
         let part_of_hold = divide(self.unchanged_for.max(turn), 4);
         until_first.saturating_add(part_of_hold)
     }
 
-    /// Whether the poller can pause without writing the row. A place is written at least once in
-    /// the longest pause, because the rest of `max_silence` is for the way to the server.
-    fn can_skip_write(&self, pause: Duration, max_silence: Duration) -> bool {
+    /// The time until the general statement is needed. It writes a place once in the longest pause,
+    /// because the rest of `max_silence` is for the way to the server.
+    fn until_write(&self, max_silence: Duration) -> Duration {
+        if self.has_room_or_is_stalled || self.remaining.is_zero() {
+            return Duration::ZERO;
+        }
         let since_write = max_silence.saturating_sub(self.remaining);
-        !self.has_room_or_is_stalled
-            && !self.remaining.is_zero()
-            && since_write.saturating_add(pause) < RECHECK.1
+        RECHECK.1.saturating_sub(since_write)
     }
 }
 
@@ -88,11 +89,14 @@ impl Store {
     ) -> Result<Attempt, BackendError> {
         let sent = Moment::now();
         let note_latency = || {
-            let needed = sent.elapsed().saturating_mul(4);
-            let is_slow = request.patience.is_some_and(|timeout| needed > timeout);
+            let limit = request
+                .max_silence
+                .min(request.patience.unwrap_or(Duration::MAX));
+            let is_slow = sent.elapsed().saturating_mul(4) > limit;
             self.is_too_slow_to_poll.store(is_slow, Ordering::Relaxed);
         };
-        // A poll and the general statement would time out together, each time.
+        // A poll and the general statement together would time out each time, or come too late to
+        // keep the place.
         if self.is_too_slow_to_poll.load(Ordering::Relaxed) {
             let attempt = self.attempt_in_turn(request, queueing).await?;
             note_latency();
@@ -105,9 +109,9 @@ impl Store {
         let position = row.as_ref().map(Position::read).unwrap_or_default();
         // A server that responds slowly gets fewer polls.
         let pause = position.pause().max(sent.elapsed());
-        let pause = pause.clamp(RECHECK.0, RECHECK.1);
-        let mut busy = if position.can_skip_write(pause, request.max_silence) {
-            let mut busy = Busy::new(position.holder);
+        let until_write = position.until_write(request.max_silence);
+        let mut busy = if until_write > RECHECK.0 {
+            let mut busy = Busy::new(position.holder).with_recheck(until_write);
             busy.place = request.place.cloned();
             busy
         } else {
@@ -116,7 +120,8 @@ impl Store {
                 granted => return Ok(granted),
             }
         };
-        busy.recheck = Some(busy.recheck.map_or(pause, |recheck| recheck.min(pause)));
+        let latest = busy.recheck.unwrap_or(RECHECK.1);
+        busy.recheck = Some(pause.min(latest).max(RECHECK.0));
         // Only a process that ignores the queue can overtake the first waiter. It would do so each
         // time, unless that waiter claims its turn.
         busy.is_queued = position.ahead > 0;
@@ -170,18 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_written_at_least_once_a_second() {
-        for (remaining, pause, can_skip) in [
-            (2900, 100, true),
-            (2900, 950, false),
-            (2050, 100, false),
-            (0, 2, false),
-        ] {
+    fn a_place_is_written_once_a_second() {
+        for (remaining, until_write) in [(3000, 1000), (2100, 100), (1900, 0), (0, 0)] {
             let position = Position {
                 remaining: remaining * MS,
                 ..Position::default()
             };
-            assert_eq!(position.can_skip_write(pause * MS, 3000 * MS), can_skip);
+            assert_eq!(position.until_write(3000 * MS), until_write * MS);
         }
     }
 }

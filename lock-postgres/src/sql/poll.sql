@@ -1,6 +1,6 @@
 -- Reads a waiter's position in the queue of a migrated table, and locks no row.
 -- $1: key, $2: place, $3: limit of holders. After the four columns of a holder it returns:
---   whether the lock has room for the waiter, or is stalled;
+--   whether the lock has room for the waiter, or has been free for longer than any poller pauses;
 --   the numbers of earlier waiters and of all waiters;
 --   the microseconds until the place expires, or null if it is not in the queue;
 --   the microseconds for which the first waiter has waited;
@@ -10,7 +10,7 @@ WITH l AS MATERIALIZED (
 )
 SELECT l.token, holder.*,
   held.count + queue.ahead < least(held.at_most, queue.at_most, $3)
-    OR held.count = 0 AND l.t - l.ends >= :passing,
+    OR held.count = 0 AND l.t - l.ends >= interval '1 s',
   queue.ahead, queue.length,
   (date_part('epoch', queue.own_end - l.t) * 1e6)::bigint,
   -- A place is a time with three random digits behind it, and a token is the time of its grant.
