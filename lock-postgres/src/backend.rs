@@ -241,8 +241,8 @@ impl PostgresBackend {
     /// prepared statements there, whose names begin with `fencelock_`.
     ///
     /// **Warning:** after a failover, the client stays on the old primary for as long as its
-    /// connection is open. Requests fail if that server is read-only. If it still accepts writes, it
-    /// grants locks that the new primary grants too.
+    /// connection is open. Requests fail if that server is read-only. If it still accepts writes,
+    /// it grants locks that the new primary grants too.
     ///
     /// ```
     /// # use std::sync::Arc;
@@ -270,8 +270,8 @@ impl PostgresBackend {
     /// them for a ttl, its locks are lost.
     ///
     /// **Warning:** after a failover, the pool's open connections stay on the old primary until the
-    /// application or that server closes them. Requests over them fail if the server is read-only. If
-    /// it still accepts writes, it grants locks that the new primary grants too.
+    /// application or that server closes them. Requests over them fail if the server is read-only.
+    /// If it still accepts writes, it grants locks that the new primary grants too.
     ///
     /// ```
     /// # use lock_postgres::{PostgresBackend, lock_core::Locks};

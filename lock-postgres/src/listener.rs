@@ -9,8 +9,8 @@
 //! The server wakes every session that listens, for each release of any lock. So a process without
 //! waiters stops listening when messages keep coming, and keeps the connection for its next waiter.
 //!
-//! The session also holds a shared advisory lock, its *presence lock*. The server releases that when
-//! the process dies, because an idle session notices a closed connection immediately. A parked
+//! The session also holds a shared advisory lock, its *presence lock*. The server releases that
+//! when the process dies, because an idle session notices a closed connection immediately. A parked
 //! attempt checks it: see `locks/parking.rs`.
 
 use std::fmt;
@@ -38,8 +38,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// release sends two, and it may wait again right after that.
 const IGNORED_MESSAGES: u32 = 2;
 
-/// The upper half of the number of each presence lock: "fenc" in ASCII. The lower half is the number
-/// of the listener's channel.
+/// The upper half of the number of each presence lock: "fenc" in ASCII. The lower half is the
+/// number of the listener's channel.
 const PRESENCE_CLASS: i64 = 0x6665_6e63 << 32;
 
 /// The payload of the messages for `key`. Keys with the same one wake each other, which is
