@@ -102,7 +102,7 @@ packages() {
         sed -n '/^\[profile/,$p' Cargo.toml
     } >"$folder/Cargo.toml"
     cp Cargo.lock "$folder"
-    for name in 2dd6463 c76189f df5f7b8 fe7698c 6c28837; do
+    for name in 2dd6463 c76189f df5f7b8 fe7698c 6c28837 20176c1; do
         released_programs "$name" "$folder"
     done
     # With the features and profiles of the documentation, so that no dependency is built again.
@@ -120,6 +120,9 @@ released_programs() {
     git archive "$release" ':(glob)lock-*/examples/**' | tar -x -C "$folder" --strip-components 1
     # This recipe has tests, and no `main`.
     [ ! -e "$folder/examples/testing.rs" ] || echo 'fn main() {}' >>"$folder/examples/testing.rs"
+    # This recipe is a library.
+    [ ! -d "$folder/examples/two_locks" ] ||
+        { cat "$folder/examples/two_locks/mod.rs" && echo 'fn main() {}'; } >"$folder/examples/two_locks/main.rs"
     [ ! -d "$folder/examples/quickstart" ] || mv "$folder"/examples/quickstart/{quickstart,main}.rs
     awk '/^```rust/ { print "mod code" ++n " {"; on = 1; next } /^```$/ && on { print "}"; on = 0 } on' \
         "$folder/README.md" >"$folder/src/lib.rs"

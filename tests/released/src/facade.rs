@@ -24,7 +24,7 @@ same! {
     LossHandle, LossReason, Moment, NameWriter<'_>, Owner, Ownership, PassingOn, Place, Released,
     Renew, RenewRequest<'_>, RenewalPolicy, RetryPolicy, StaleToken, Ticket,
     Election, Leader, LeaderWatch, LocalHandoff, LockSet, LockSetGuard, Quorum, Term, Candidate,
-    AnyLock, AnyLockGuard, CandidateObserver, CheckStatement,
+    AnyLock, AnyLockGuard, CandidateObserver, CheckStatement, CurrentLeader,
 }
 
 /// The module `backend`.
@@ -64,8 +64,8 @@ const _: [fn() -> String; 2] = [fencelock::process_label, lock_core::process_lab
 #[cfg(feature = "calendar")]
 same! {
     fencelock, lock_core:
-    JobEvent, JobFailure, JobHistory, JobOutcome, JobRun, JobState, OncePer, Per, Period,
-    PeriodGuard,
+    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobState, OncePer, Per,
+    Period, PeriodGuard,
 }
 
 fn with_lock() {

@@ -2,6 +2,7 @@
 //! wake each other, and issue growing fencing tokens, in the released table.
 
 mod migrated;
+mod parked;
 mod queued;
 mod released;
 

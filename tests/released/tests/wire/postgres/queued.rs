@@ -12,17 +12,17 @@ use super::{Stage, key, token};
 use crate::{SOON, TTL};
 
 /// Places are the server's time in nanoseconds. These two are in the years 2020 and 2255.
-const EARLY: i64 = 1_600_000_000_000_000_000;
-const LATE: i64 = 9_000_000_000_000_000_000;
+pub(super) const EARLY: i64 = 1_600_000_000_000_000_000;
+pub(super) const LATE: i64 = 9_000_000_000_000_000_000;
 
-async fn start() -> Stage {
+pub(super) async fn start() -> Stage {
     let stage = Stage::start().await;
     stage.server.sql(include_str!("format2/migration.sql"));
     stage
 }
 
 /// The fencing token, if the lock is granted. Otherwise the process waits on the channel 7.
-async fn attempt(stage: &Stage, at_most: i64, place: i64) -> Option<u64> {
+pub(super) async fn attempt(stage: &Stage, at_most: i64, place: i64) -> Option<u64> {
     let (owner, ttl, from) = (OWNER.as_bytes(), ttl(), &b""[..]);
     let arguments = [
         (&KEY as _, Type::BYTEA),
@@ -39,7 +39,7 @@ async fn attempt(stage: &Stage, at_most: i64, place: i64) -> Option<u64> {
     (row.get::<_, &str>(4) == "granted").then(|| row.get::<_, i64>(0).unsigned_abs())
 }
 
-async fn renew_and_release(stage: &Stage) {
+pub(super) async fn renew_and_release(stage: &Stage) {
     let (keys, owners, ttls) = (vec![KEY], vec![OWNER.as_bytes()], vec![ttl()]);
     let (exactly, places, payloads) = (vec![false], vec![0_i64], vec![PAYLOAD]);
     let mut arguments = [

@@ -1,4 +1,4 @@
-//! The list of candidates, which version 0.1.4 added: a shared lock under a helper key, on which
+//! The list of candidates, which 20176c1 added: a shared lock under a helper key, on which
 //! each candidate is a holder with its label.
 
 use std::time::Duration;
