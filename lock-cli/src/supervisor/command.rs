@@ -40,6 +40,8 @@ const SEARCH_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration
 pub(crate) struct Plan<'a> {
     pub(crate) command: &'a [OsString],
     pub(crate) environment: Vec<(&'static str, String)>,
+    /// The variables of this process that the command does not inherit.
+    pub(crate) not_inherited: &'a [&'a str],
     /// What the enforcer needs to release the locks if this process is killed.
     pub(crate) orphan: String,
     /// How long before the deadline the command gets SIGTERM.
@@ -80,6 +82,9 @@ impl Running {
         let (socket, starter_end) = UnixStream::pair().map_err(failed)?;
         let starter = own_program("start")
             .and_then(|mut starter| {
+                for name in plan.not_inherited {
+                    starter.env_remove(name);
+                }
                 starter
                     .arg("--")
                     .args(plan.command)

@@ -115,3 +115,17 @@ fn a_single_attempt_waits_for_the_connections_to_a_majority() {
     set_delay(std::time::Duration::ZERO);
     assert_eq!(tool.code(), 5);
 }
+
+#[test]
+fn a_command_on_a_quorum_does_not_inherit_the_token_of_an_outer_lock() {
+    let stage = Stage::new();
+    let servers = [0, 1, 2].map(|_| RedisServer::start());
+    let urls = servers.each_ref().map(RedisServer::url);
+    let inner = r#"$FENCELOCK run --key inner --url "$QUORUM" -- env"#;
+    let mut outer = stage.run("", inner);
+    outer.env("QUORUM", urls.join(" "));
+    let variables = printed(outer);
+    assert!(variables.contains("FENCELOCK_KEY=inner\n"));
+    assert!(variables.contains("FENCELOCK_TOKENS="));
+    assert!(!variables.contains("FENCELOCK_TOKEN="));
+}

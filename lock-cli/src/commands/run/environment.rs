@@ -10,6 +10,9 @@ use crate::commands::run::nesting::{PREFIX, TOKENS, mark};
 use crate::failure::Failure;
 use crate::options::run_args::Run;
 
+/// The variable with the fencing tokens of the command's own locks.
+pub(crate) const TOKEN: &str = "FENCELOCK_TOKEN";
+
 /// Refuses so many keys that Linux would not start the command with their variables.
 pub(crate) fn check_size(run: &Run) -> Result<(), Failure> {
     const MAX_VARIABLE_BYTES: usize = 128 << 10;
@@ -55,7 +58,7 @@ pub(crate) fn environment(run: &Run, held: &Held) -> Vec<(&'static str, String)>
     });
     let (tokens, marks): (Vec<_>, Vec<_>) = grants.unzip();
     if !tokens.is_empty() {
-        environment.push(("FENCELOCK_TOKEN", tokens.join("\n")));
+        environment.push((TOKEN, tokens.join("\n")));
         let outer = env::var(TOKENS).map(|outer| outer + ",");
         environment.push((TOKENS, outer.unwrap_or_default() + &marks.join(",")));
     }

@@ -187,6 +187,8 @@ async fn hold(
     let plan = Plan {
         command: &run.hold.command,
         environment: environment(run, &guard),
+        // A resource would take the token of an outer lock for that of this one.
+        not_inherited: &[environment::TOKEN],
         orphan: orphan::message(run, store),
         grace,
         margin: divide(grace, 4).clamp(MARGIN.0, MARGIN.1),
