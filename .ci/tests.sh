@@ -150,6 +150,17 @@ simulations() {
     scripts/test --gate --long --only=fencelock --test it -- once::{repeat,windows,years}
 }
 
+# The parsers on damaged input, which follows from the seed.
+mutations() {
+    scripts/test --gate --long --tests \
+        --only=fencelock,lock-cli,lock-etcd,lock-mysql,lock-postgres,lock-record,lock-redis-core -- damaged_
+}
+
+# The same for the stores that the gate only lints.
+other_mutations() {
+    with_all_clients --long --tests --only=lock-kubernetes,lock-mongodb,lock-object-store -- damaged_
+}
+
 at_full_size() { scripts/test --gate --long --test it --only=fencelock,lock-redis,lock-postgres,lock-etcd,lock-files -- "$@"; }
 
 # Minutes of random faults, on the store that the seed chooses.

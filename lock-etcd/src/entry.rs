@@ -277,7 +277,9 @@ mod tests {
     #[test]
     fn a_damaged_value_is_refused_or_is_written_as_it_was_read() {
         let valid = "fencelock limit=1 owner=a:b\nttl=30 term=2 tokens=3 first=0 fixed=false";
-        for value in lock_testkit::mutations(valid).filter_map(|it| Value::decode(it.as_bytes())) {
+        for value in
+            lock_testkit::seeded_mutations(valid).filter_map(|it| Value::decode(it.as_bytes()))
+        {
             let again = Value::decode(&value.encode()).unwrap();
             assert_eq!(
                 (again.encode(), again.fencing()),

@@ -242,7 +242,7 @@ pub use held_locks::HeldLocks;
 pub use history::{Attempted, End, Held, History, Hold, Violation};
 pub use honest::{Entry, Honest, HonestStore};
 pub use leak::LeakCheck;
-pub use mutations::mutations;
+pub use mutations::{mutations, seeded_mutations};
 pub use report::Report;
 pub use run::{__run_test, run_case};
 pub use scripted::Scripted;

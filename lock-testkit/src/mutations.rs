@@ -1,5 +1,9 @@
 //! Bad input for parsers.
 
+use crate::cases::steps::scaled;
+
+const COUNT: usize = 2000;
+
 const PIECES: [&str; 28] = [
     "",
     ":",
@@ -33,8 +37,22 @@ const PIECES: [&str; 28] = [
 
 /// 2,000 copies of `valid`, each with up to three changes. They are the same in each run.
 pub fn mutations(valid: &str) -> impl Iterator<Item = String> {
-    let mut random = fastrand::Rng::with_seed(1);
-    (0..2000).map(move |_| {
+    mutate(valid, 1, COUNT)
+}
+
+/// Like [`mutations`], but the changes follow from the [`seed`](crate::seed) of the run. With the
+/// environment variable `FENCELOCK_LONG`, there are 200,000 copies.
+///
+/// # Panics
+///
+/// If `FENCELOCK_SEED` is not a number.
+pub fn seeded_mutations(valid: &str) -> impl Iterator<Item = String> {
+    mutate(valid, crate::seed(), scaled(COUNT, 100 * COUNT))
+}
+
+fn mutate(valid: &str, seed: u64, count: usize) -> impl Iterator<Item = String> {
+    let mut random = fastrand::Rng::with_seed(seed);
+    (0..count).map(move |_| {
         let mut text: Vec<_> = valid.chars().collect();
         for _ in 0..random.u8(1..=3) {
             let start = random.usize(..=text.len());

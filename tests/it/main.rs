@@ -24,6 +24,7 @@ mod captures;
 mod client;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod connect;
+mod damaged;
 #[cfg(all(feature = "postgres", feature = "redis", target_os = "linux"))]
 mod election;
 #[cfg(all(feature = "fred", feature = "redis", unix))]

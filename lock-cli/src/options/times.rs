@@ -124,11 +124,11 @@ mod tests {
     }
 
     #[test]
-    fn no_text_panics_and_each_duration_is_that_of_humantime() {
+    fn a_damaged_duration_is_rejected_or_is_that_of_humantime() {
         assert!(duration("18446744073709551615s 1000ms").is_err());
         for text in ["1h 30m", "0.5s", "7days12h"]
             .into_iter()
-            .flat_map(lock_testkit::mutations)
+            .flat_map(lock_testkit::seeded_mutations)
         {
             if let Ok(time) = duration(&text)
                 && text.contains(char::is_alphabetic)

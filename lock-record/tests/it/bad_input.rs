@@ -1,7 +1,7 @@
 //! Damaged records cause no panic.
 
 use lock_core::LockError;
-use lock_testkit::mutations;
+use lock_testkit::seeded_mutations;
 
 use crate::sim::{Sim, USUAL};
 
@@ -11,7 +11,7 @@ async fn a_damaged_record_is_read_or_is_a_conflict() {
     let guard = sim.process().lock("k").shared().acquire().await.unwrap();
     let valid = sim.text("k");
     guard.release().await.unwrap();
-    for text in mutations(&valid) {
+    for text in seeded_mutations(&valid) {
         sim.put("k", &text);
         let status = sim.process().lock("k").status().await;
         assert!(
