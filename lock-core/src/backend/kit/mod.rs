@@ -33,6 +33,8 @@ mod jobs;
 mod login_pauses;
 mod login_timeout;
 mod logins;
+#[doc(hidden)]
+pub mod misplaced_password;
 mod operators;
 mod per_runtime;
 mod reconnecting;
