@@ -197,22 +197,3 @@ fn the_future_can_be_spawned() {
     fn is_send(_: impl Send + 'static) {}
     is_send(connect(String::new()));
 }
-
-/// Nothing connects here.
-#[test]
-fn no_error_of_a_damaged_redis_url_has_its_password() {
-    for (scheme, rest) in [
-        ("redis", "app:hunter2@127.0.0.1:1/2?protocol=resp2"),
-        ("redis-cluster", "app:hunter2@127.0.0.1:1,[::1]:2"),
-        (
-            "redis-sentinel",
-            "app:hunter2@127.0.0.1:1/2?sentinelServiceName=main",
-        ),
-    ] {
-        for rest in lock_testkit::mutations(rest) {
-            if let Err(error) = Connector::new(format!("{scheme}://{rest}")).connect_lazy() {
-                assert!(!error.to_string().contains("hunter2"), "{rest}: {error}");
-            }
-        }
-    }
-}

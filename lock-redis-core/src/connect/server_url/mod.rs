@@ -7,7 +7,7 @@ mod tls_parameters;
 use std::borrow::Cow;
 
 use lock_core::BackendError;
-use lock_core::backend::kit::LoginPauses;
+use lock_core::backend::kit::{LoginPauses, misplaced_password};
 use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};
 
@@ -18,6 +18,10 @@ use tls_parameters::asks_for_tls;
 
 const SERVER_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
+
+/// Azure and StackExchange.Redis write `host:6380,password=KEY,ssl=True`.
+const SETTING_AS_HOST: &str = "a setting such as `password=` or `ssl=` follows a wrong separator: \
+                               write rediss://:PASSWORD@host:6380, or redis:// without TLS";
 
 /// What a URL names.
 pub(crate) enum Target<S> {
@@ -74,6 +78,9 @@ pub(crate) fn parse<S: Clone>(
         }
         let authority = without_repeated_credentials(authority);
         let (credentials, named) = authority.rsplit_once('@').unwrap_or(("", &*authority));
+        if named.contains('=') || misplaced_password::is_in_credentials(credentials) {
+            return Err(invalid_url(SETTING_AS_HOST));
+        }
         if matches!(kind, Kind::Cluster | Kind::Sentinel) && names_host(credentials) {
             return Err(invalid_url(
                 "all hosts of a list have the same user and password: write \
@@ -103,10 +110,12 @@ pub(crate) fn parse<S: Clone>(
         return Err(invalid_url(wrong_part(ParseError::EmptyHost)));
     };
     // Errors repeat these parts.
-    let shown = [url.path(), parameters.primary.as_deref().unwrap_or("")]
-        .concat()
-        .to_ascii_lowercase();
-    if shown.contains("pass=") || shown.contains("password=") {
+    let shown = [url.path(), parameters.primary.as_deref().unwrap_or("")].concat();
+    let mut users = parameters
+        .username
+        .iter()
+        .chain(&parameters.sentinel_username);
+    if has_password(&shown) || users.any(|user| has_password(user)) {
         return Err(invalid_url(
             "a password follows a wrong separator: write redis+unix:///path?db=1&pass=PASSWORD",
         ));
@@ -225,6 +234,11 @@ fn names_host(credentials: &str) -> bool {
     first.is_some_and(|(_, rest)| rest.contains(','))
 }
 
+/// Whether `text` contains a parameter with a password. Redis also has the short name `pass`.
+fn has_password(text: &str) -> bool {
+    misplaced_password::is_in(text) || text.to_ascii_lowercase().contains("pass=")
+}
+
 /// Whether the last parameter, if there is one, is a setting of Lettuce and no password.
 fn ends_with_a_setting(url: &Url) -> bool {
     let last = url.query_pairs().last();
@@ -292,6 +306,7 @@ impl Parameters {
                 "user" | "username" => (&mut self.username, "user"),
                 "pass" | "password" => (&mut self.password, "password"),
                 "protocol" => (&mut self.protocol, "protocol"),
+                "node" | "addr" if value.contains('=') => return Err(invalid_url(SETTING_AS_HOST)),
                 "node" | "addr" => {
                     self.hosts.extend(value.split(',').map(str::to_owned));
                     continue;

@@ -275,3 +275,62 @@ fn other_parameters_leave_tls_to_the_scheme() {
     #[cfg(unix)]
     assert!(!server("unix:///s?ssl=true").tls);
 }
+
+#[test]
+fn no_error_of_a_damaged_url_has_its_password() {
+    for (scheme, rest) in [
+        ("redis", "app:hunter2@127.0.0.1:1/2?protocol=resp2"),
+        ("redis-cluster", "app:hunter2@127.0.0.1:1,[::1]:2"),
+        (
+            "redis-sentinel",
+            "app:hunter2@127.0.0.1:1/2?sentinelServiceName=main",
+        ),
+    ] {
+        for rest in lock_testkit::seeded_mutations(rest) {
+            if let Err(error) = target(&format!("{scheme}://{rest}")) {
+                assert!(!error.to_string().contains("hunter2"), "{rest}: {error}");
+            }
+        }
+    }
+}
+
+#[test]
+fn no_parameter_in_any_order_cancels_a_demand_for_tls() {
+    let demands = [
+        "ssl=true",
+        "sslmode=require",
+        "sentinel_ssl=true",
+        "require_tls=1",
+    ];
+    let others = ["ssl=false", "tls=0", "sentinel_ssl=false", "cacert=/ca"];
+    for demand in demands {
+        for (one, two) in others
+            .into_iter()
+            .flat_map(|one| others.map(|two| (one, two)))
+        {
+            for order in [[demand, one, two], [one, demand, two], [one, two, demand]] {
+                let query = order.join("&");
+                assert!(target(&format!("redis://h?{query}")).is_err(), "{query}");
+                assert!(server(&format!("rediss://h?{query}")).tls, "{query}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_connection_string_of_azure_gets_the_right_form() {
+    for scheme in ["redis", "rediss", "redis-cluster", "rediss-sentinel"] {
+        for settings in [
+            "password=secret=,ssl=True",
+            "ssl=True,password=secret/secret=",
+            "password=secret@secret",
+            "ssl=True",
+        ] {
+            let url = format!("{scheme}://cache.example:6380,{settings}");
+            let said = target(&url).err().expect(&url).to_string();
+            assert!(said.contains("rediss://:PASSWORD@"), "{url}: {said}");
+            assert!(!said.contains("secret"), "{said}");
+        }
+    }
+    assert_eq!(access(&server("redis://:a,pwd=@h")).1, Some("a,pwd="));
+}

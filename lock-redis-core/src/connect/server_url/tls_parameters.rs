@@ -23,6 +23,9 @@ const SWITCHES: [&str; 16] = [
     "scheme",
 ];
 
+/// Parameters that turn TLS on, but whose opposite value does not turn it off for all servers.
+const DEMANDS: [&str; 4] = ["requiressl", "requiretls", "sentinelssl", "sentineltls"];
+
 /// The values with which a switch turns TLS off. The last two are for `scheme`.
 const OFF: [&str; 9] = [
     "false", "0", "no", "off", "none", "disable", "disabled", "tcp", "redis",
@@ -33,9 +36,12 @@ pub(super) fn asks_for_tls(url: &Url) -> bool {
     let (mut is_off, mut has_setting) = (false, false);
     for (name, value) in url.query_pairs() {
         let name = name.to_ascii_lowercase().replace(['_', '-', '.'], "");
-        if !SWITCHES.contains(&&*name) {
+        let says_off = OFF.iter().any(|off| value.eq_ignore_ascii_case(off));
+        if DEMANDS.contains(&&*name) && !says_off && !value.is_empty() {
+            return true;
+        } else if !SWITCHES.contains(&&*name) {
             has_setting |= is_setting(&name) && !value.is_empty();
-        } else if OFF.iter().any(|off| value.eq_ignore_ascii_case(off)) {
+        } else if says_off {
             is_off = true;
         } else {
             return true;
