@@ -3,11 +3,13 @@
 use std::fmt;
 
 use lock_core::BackendError;
-use lock_core::backend::kit::{HostPort, UrlParts, invalid_url};
+use lock_core::backend::kit::{HostPort, UrlParts, invalid_url, misplaced_password};
 use lock_core::backend::plaintext_password;
 
 /// The schemes, without the `jdbc:` before them and the `+driver` of SQLAlchemy after them.
 const SCHEMES: [&str; 4] = ["mysql", "mariadb", "mysql2", "trilogy"];
+
+const FORM: &str = "write mysql://user:password@host:3306/database";
 
 /// The parameters for the pools, timeouts, character sets and caches of other clients.
 const IGNORED: &str = "allowpublickeyretrieval autoreconnect cacheprepstmts characterencoding \
@@ -48,14 +50,13 @@ impl Url {
     pub(crate) fn parse(text: &str) -> Result<Self, BackendError> {
         let text = text.trim();
         let parts = UrlParts::split(text.strip_prefix("jdbc:").unwrap_or(text));
-        let form = |why| {
-            invalid_url(format!(
-                "{why}: write mysql://user:password@host:3306/database"
-            ))
-        };
+        let form = |why| invalid_url(format!("{why}: {FORM}"));
         let scheme = parts.scheme.split('+').next().unwrap_or_default();
         if !SCHEMES.contains(&&*scheme.to_ascii_lowercase()) || !parts.has_authority {
             return Err(form("the scheme is not that of MySQL"));
+        }
+        if misplaced_password::is_in_address(parts) {
+            return Err(misplaced_password::error(FORM));
         }
         let (user, password) = parts.login()?;
         let server = match parts.hosts {
@@ -75,12 +76,14 @@ impl Url {
             tls: Security::default(),
         };
         // Of several settings for TLS, the strictest counts.
-        let mut least = Mode::Disabled;
+        let mut strictest = None;
+        let mut follows_password = false;
         for (name, value) in parts.parameters() {
-            let demanded = url.set(name, UrlParts::decode(value)?)?;
-            least = least.max(demanded);
+            let mode = url.set(name, UrlParts::decode(value)?, follows_password)?;
+            strictest = strictest.max(mode);
+            follows_password |= normalized(name) == "password";
         }
-        url.tls.mode = url.tls.mode.max(least);
+        url.tls.mode = strictest.unwrap_or_default();
         if url.database.is_empty() {
             return Err(form("the database is missing"));
         }
@@ -98,22 +101,32 @@ impl Url {
         Ok(url)
     }
 
-    /// Applies a parameter. Returns the least `ssl-mode` that it demands.
-    fn set(&mut self, name: &str, value: String) -> Result<Mode, BackendError> {
+    /// Applies a parameter. Returns the `ssl-mode` that it asks for, if any.
+    fn set(
+        &mut self,
+        name: &str,
+        value: String,
+        follows_password: bool,
+    ) -> Result<Option<Mode>, BackendError> {
         let is_word = |text: &str, also| {
             text.len() <= 64
                 && text
                     .chars()
                     .all(|it| it.is_ascii_alphanumeric() || it == '_' || it == also)
         };
-        let known = name.replace(['-', '_'], "").to_ascii_lowercase();
-        let name = if is_word(name, '-') {
+        let known = normalized(name);
+        // After a `&` that was not escaped, the rest of a password looks like a parameter.
+        let name = if follows_password {
+            "after the password"
+        } else if is_word(name, '-') {
             name
         } else {
             "with an odd name"
         };
         match &*known {
             _ if value.is_empty() => return Err(invalid_url("a parameter has no value")),
+            "password" => self.password = value,
+            _ if misplaced_password::is_in(&value) => return Err(misplaced_password::error(FORM)),
             "table" if is_word(&value, '_') => self.table = value,
             "table" => {
                 return Err(invalid_url(
@@ -121,47 +134,18 @@ impl Url {
                 ));
             }
             "user" => self.user = value,
-            "password" => self.password = value,
             "socket" | "unixsocket" => self.socket = Some(value),
-            "sslmode" => self.tls.mode = mode(&value)?,
+            "sslmode" => return mode(&value).map(Some),
             "sslca" => self.tls.ca = Some(value),
             "sslcert" => self.tls.cert = Some(value),
             "sslkey" => self.tls.key = Some(value),
             known if IGNORED.split(' ').any(|it| it == known) => {}
             known => {
-                return self
-                    .set_foreign_tls(known, &value.to_ascii_lowercase())
+                return foreign_mode(known, &value.to_ascii_lowercase())
                     .map_err(|why| invalid_url(format!("the parameter {name} {why}")));
             }
         }
-        Ok(Mode::Disabled)
-    }
-
-    /// Applies what other clients write in place of `ssl-mode`.
-    fn set_foreign_tls(&mut self, name: &str, value: &str) -> Result<Mode, &'static str> {
-        Ok(match (name, value) {
-            ("usessl" | "ssl" | "tls", "false") => {
-                self.tls.mode = Mode::Disabled;
-                Mode::Disabled
-            }
-            ("requiressl", "false") | ("tls", "preferred") => Mode::Disabled,
-            ("usessl" | "verifyca" | "verifyservercertificate" | "sslverifycert", "true") => {
-                Mode::Required
-            }
-            ("requiressl" | "ssl" | "tls" | "verifyidentity" | "sslverifyidentity", "true")
-            | ("sslaccept", "strict")
-            | ("ssl", r#"{"rejectunauthorized":true}"#) => Mode::VerifyIdentity,
-            _ if name.contains("verify") || matches!(name, "ssl" | "tls" | "sslaccept") => {
-                return Err(
-                    "has a value that is not supported: a certificate is always checked, so use ssl-mode and ssl-ca",
-                );
-            }
-            _ => {
-                return Err(
-                    "is unknown: use table, socket, ssl-mode, ssl-ca, ssl-cert and ssl-key",
-                );
-            }
-        })
+        Ok(None)
     }
 
     pub(crate) fn is_local(&self) -> bool {
@@ -181,6 +165,30 @@ fn mode(name: &str) -> Result<Mode, BackendError> {
     }
 }
 
+/// Reads what other clients write in place of `ssl-mode`.
+fn foreign_mode(name: &str, value: &str) -> Result<Option<Mode>, &'static str> {
+    match (name, value) {
+        ("requiressl", "false") => Ok(None),
+        ("usessl" | "ssl" | "tls", "false") => Ok(Some(Mode::Disabled)),
+        ("tls", "preferred") => Ok(Some(Mode::Preferred)),
+        ("usessl" | "verifyca" | "verifyservercertificate" | "sslverifycert", "true") => {
+            Ok(Some(Mode::Required))
+        }
+        ("requiressl" | "ssl" | "tls" | "verifyidentity" | "sslverifyidentity", "true")
+        | ("sslaccept", "strict")
+        | ("ssl", r#"{"rejectunauthorized":true}"#) => Ok(Some(Mode::VerifyIdentity)),
+        _ if name.contains("verify") || matches!(name, "ssl" | "tls" | "sslaccept") => Err(
+            "has a value that is not supported: a certificate is always checked, so use ssl-mode and ssl-ca",
+        ),
+        _ => Err("is unknown: use table, socket, ssl-mode, ssl-ca, ssl-cert and ssl-key"),
+    }
+}
+
+/// Clients write `ssl-mode`, `ssl_mode` or `sslMode`.
+fn normalized(name: &str) -> String {
+    name.replace(['-', '_'], "").to_ascii_lowercase()
+}
+
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.socket {
@@ -198,11 +206,50 @@ mod tests {
     fn no_error_of_a_damaged_url_has_its_password() {
         let valid = "mariadb://app:hunter2@[::1]:1/shop?ssl-mode=REQUIRED&charset=utf8&table=t";
         assert_eq!(Url::parse(valid).unwrap().to_string(), "[::1]:1");
-        for url in lock_testkit::mutations(valid) {
+        for url in lock_testkit::seeded_mutations(valid) {
             match Url::parse(&url) {
                 Ok(url) => assert!(!url.table.contains(['`', '\'', ' '])),
                 Err(error) => assert!(!error.to_string().contains("hunter2")),
             }
         }
+    }
+
+    #[test]
+    fn the_strictest_explicit_tls_mode_counts_in_any_order() {
+        let spellings = [
+            ("requireSSL=false", None),
+            ("ssl-mode=DISABLED", Some(Mode::Disabled)),
+            ("useSSL=false", Some(Mode::Disabled)),
+            ("ssl=false", Some(Mode::Disabled)),
+            ("tls=false", Some(Mode::Disabled)),
+            ("ssl_mode=preferred", Some(Mode::Preferred)),
+            ("tls=preferred", Some(Mode::Preferred)),
+            ("sslmode=require", Some(Mode::Required)),
+            ("useSSL=true", Some(Mode::Required)),
+            ("sslMode=VERIFY_IDENTITY", Some(Mode::VerifyIdentity)),
+            ("sslaccept=strict", Some(Mode::VerifyIdentity)),
+        ];
+        let mode = |query: &str| {
+            Url::parse(&format!("mysql://db/shop?{query}"))
+                .unwrap()
+                .tls
+                .mode
+        };
+        for first in spellings {
+            for second in spellings {
+                for third in spellings {
+                    let query = [first.0, second.0, third.0].join("&");
+                    let strictest = first.1.max(second.1).max(third.1);
+                    assert!(mode(&query) == strictest.unwrap_or_default(), "{query}");
+                    assert!(mode(&format!("socket=/s&{query}")) == Mode::Disabled);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_rest_of_a_password_is_not_named_as_a_parameter() {
+        let error = Url::parse("mysql://db/shop?password=a&hunter2=b").err();
+        assert!(!error.unwrap().to_string().contains("hunter2"));
     }
 }
