@@ -13,7 +13,7 @@ mod variables;
 use std::collections::BTreeMap;
 use std::error::Error as _;
 
-use lock_core::backend::kit::warn;
+use lock_core::backend::kit::{misplaced_password, warn};
 use lock_core::{BackendError, BackendErrorKind};
 use tokio_postgres::Config;
 
@@ -46,7 +46,8 @@ fn read(
     url: &str,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(Settings, Vec<String>), String> {
-    let parts = syntax::split(url, |name| treatment(name, "").is_some())?;
+    let mut parts = syntax::split(url, |name| treatment(name, "").is_some())?;
+    security::keep_strictest_ssl(&mut parts.parameters);
     let mut reader = Reader {
         values: BTreeMap::new(),
         password: None,
@@ -124,11 +125,7 @@ impl Reader {
                 self.set("options", option(setting, &text).into_bytes())
             }
             Some(Treatment::Honour("ssl")) => {
-                let mode = match &*text {
-                    "true" | "1" | "" => "verify-full",
-                    "false" | "0" => "disable",
-                    mode => mode,
-                };
+                let mode = security::sslmode_for_ssl(&text);
                 self.values.entry("sslmode").or_insert(mode.to_owned());
                 Ok(())
             }
@@ -164,8 +161,7 @@ impl Reader {
         if name != "application_name" && value.contains("://") {
             return Err("put a blank between two URLs".to_owned());
         }
-        let has = |word| value.to_ascii_lowercase().contains(word);
-        if !matches!(name, "application_name" | "options") && (has("password=") || has("pwd=")) {
+        if !matches!(name, "application_name" | "options") && misplaced_password::is_in(&value) {
             return Err(format!(
                 "`{name}` contains a password: check the separator before it"
             ));

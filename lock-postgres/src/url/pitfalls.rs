@@ -1,19 +1,33 @@
 //! Parameters that psql refuses, or reads in another way. Their meaning here is released.
 
+use super::Mode;
+use super::parameters::{Treatment, treatment};
+
 /// A warning for each.
 pub(super) fn find(parameters: &[(String, Vec<u8>)]) -> Vec<String> {
-    let values = |name| parameters.iter().filter(move |it| it.0 == name);
-    let last = |name| values(name).next_back().map(|it| it.1.as_slice());
+    let values = |usual_name| {
+        let named = parameters
+            .iter()
+            .filter(move |(name, _)| treatment(name, "") == Some(Treatment::Honour(usual_name)));
+        named.map(|(_, value)| value.as_slice())
+    };
     let of_hosts = (values("host").count() > 1).then_some(
         "`host` is repeated, and the first one is tried first, unlike psql: name it once",
     );
-    let of_tls = match (last("sslmode"), last("ssl"), last("sslrootcert")) {
-        (Some(b""), ..) => Some("`sslmode` is empty, so it does not require TLS"),
-        (Some(b"disable"), _, Some(b"system")) => {
+    let sslmode = values("sslmode").next_back();
+    let ssl = values("ssl").filter_map(Mode::of_ssl).max();
+    let strictest = values("sslmode").filter_map(Mode::of_sslmode).max();
+    let trusts_system = values("sslrootcert").next_back() == Some(b"system");
+    let of_tls = match sslmode.map_or(ssl, Mode::of_sslmode) {
+        _ if sslmode == Some(b"") => Some("`sslmode` is empty, so it does not require TLS"),
+        Some(Mode::Disable) if trusts_system => {
             Some("sslmode=disable turns TLS off, despite sslrootcert=system")
         }
-        (Some(b"disable" | b"allow" | b"prefer"), Some(b"true" | b"1"), _) => {
+        Some(mode) if mode < Mode::Require && ssl >= Some(Mode::Require) => {
             Some("this `sslmode` does not require TLS, despite ssl=true")
+        }
+        Some(mode) if mode < Mode::Require && strictest >= Some(Mode::Require) => {
+            Some("`sslmode` is repeated, and the last one does not require TLS: name it once")
         }
         _ => None,
     };

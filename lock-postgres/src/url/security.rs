@@ -1,9 +1,10 @@
 //! What a URL says about TLS.
 
 use super::Reader;
+use super::syntax::Pairs;
 
-/// The values of `sslmode`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The values of `sslmode`, from the weakest to the strictest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mode {
     Disable,
     Allow,
@@ -11,6 +12,42 @@ pub(crate) enum Mode {
     Require,
     VerifyCa,
     VerifyFull,
+}
+
+impl Mode {
+    /// The mode that a value of `sslmode` names.
+    pub(super) fn of_sslmode(value: &[u8]) -> Option<Self> {
+        match value.to_ascii_lowercase().as_slice() {
+            b"disable" => Some(Self::Disable),
+            b"allow" => Some(Self::Allow),
+            b"prefer" => Some(Self::Prefer),
+            b"require" => Some(Self::Require),
+            b"verify-ca" => Some(Self::VerifyCa),
+            b"verify-full" => Some(Self::VerifyFull),
+            _ => None,
+        }
+    }
+
+    /// The mode that a value of `ssl` names.
+    pub(super) fn of_ssl(value: &[u8]) -> Option<Self> {
+        Self::of_sslmode(sslmode_for_ssl(str::from_utf8(value).ok()?).as_bytes())
+    }
+}
+
+/// Translates a value of `ssl`, which JDBC and Node.js write in place of `sslmode`.
+pub(super) fn sslmode_for_ssl(value: &str) -> &str {
+    match value {
+        "true" | "1" | "" => "verify-full",
+        "false" | "0" => "disable",
+        mode => mode,
+    }
+}
+
+/// Of several parameters `ssl`, the strictest counts. For `sslmode` it is the last, as in libpq.
+pub(super) fn keep_strictest_ssl(parameters: &mut Pairs) {
+    let values = parameters.iter().filter(|(name, _)| name == "ssl");
+    let strictest = values.filter_map(|(_, value)| Mode::of_ssl(value)).max();
+    parameters.retain(|(name, value)| name != "ssl" || Mode::of_ssl(value) == strictest);
 }
 
 /// The mode, and the names of files.
@@ -28,20 +65,13 @@ impl Security {
     pub(super) fn read(reader: &Reader) -> Result<Self, String> {
         let file = |name| reader.get(name).map(str::to_owned);
         let trusts_system = reader.get("sslrootcert") == Some("system");
-        let mode = match reader
-            .get("sslmode")
-            .map(str::to_ascii_lowercase)
-            .as_deref()
-        {
-            Some("disable") => Mode::Disable,
+        let name = reader.get("sslmode").unwrap_or("prefer");
+        let mode = match Mode::of_sslmode(name.as_bytes()) {
+            Some(Mode::Disable) => Mode::Disable,
             // libpq has no weaker mode with these authorities.
             _ if trusts_system => Mode::VerifyFull,
-            Some("allow") => Mode::Allow,
-            None | Some("prefer") => Mode::Prefer,
-            Some("require") => Mode::Require,
-            Some("verify-ca") => Mode::VerifyCa,
-            Some("verify-full") => Mode::VerifyFull,
-            Some(_) => {
+            Some(mode) => mode,
+            None => {
                 let modes = "disable, allow, prefer, require, verify-ca or verify-full";
                 return Err(format!("sslmode and PGSSLMODE must be {modes}"));
             }

@@ -1,5 +1,6 @@
 //! The two ways to write the settings of a connection: a URL, and `host=db user=app`.
 
+use lock_core::backend::kit::misplaced_password;
 use percent_encoding::percent_decode_str;
 
 /// Names and values, in the order of the text. A password need not be UTF-8.
@@ -44,18 +45,26 @@ fn split_url(url: &str, is_known: impl Fn(&str) -> bool) -> Result<Parts, Advice
         .split_once('@')
         .filter(|(it, _)| !has_parameter(it))
         .unwrap_or(("", url));
+    if misplaced_password::is_in_credentials(user) {
+        return Err(
+            "a password follows a wrong separator: write postgres://user:password@host/database",
+        );
+    }
     let (user, password) = user.split_once(':').unwrap_or((user, ""));
     add("user", decode(user));
     add("password", decode(password));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    if rest
-        .split('/')
-        .next()
-        .is_some_and(|hosts| hosts.contains('@'))
-    {
-        return Err("write each `@` of the password as `%40`");
-    }
     let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
+    // `team@prod` is the name of a database, but `z@db/shop` is the end of a password and the rest
+    // of its URL.
+    let has_rest_of_url = database
+        .split_once('@')
+        .is_some_and(|(_, after)| after.contains('/'));
+    if hosts.contains('@') || has_rest_of_url {
+        return Err(
+            "write each `@` of the password as `%40`, as in postgres://user:pass%40word@host/database",
+        );
+    }
     add("dbname", decode(database));
     let hosts = hosts.split(',').map(host_and_port);
     let (hosts, ports): (Vec<_>, Vec<_>) =

@@ -197,7 +197,7 @@ fn no_error_of_a_damaged_url_has_its_password() {
         "postgres://app:hunter2@a:1,[::1]:2/shop?sslmode=require",
         "host=db user='app' password=hunter2 port=1",
     ];
-    for url in valid.into_iter().flat_map(lock_testkit::mutations) {
+    for url in valid.into_iter().flat_map(lock_testkit::seeded_mutations) {
         let said = read_with(&url, "").map_or_else(|error| error, |it| it.1.concat());
         assert!(!said.contains("hunter2"), "{url:?}: {said}");
     }
@@ -224,5 +224,56 @@ fn what_psql_reads_in_another_way_gets_a_warning() {
         "postgres://db?sslmode=disable&sslrootcert=system",
     ] {
         assert_eq!(read_with(url, "").unwrap().1.len(), 1, "{url}");
+    }
+}
+
+#[test]
+fn the_end_of_a_password_is_not_taken_for_a_host_and_a_database() {
+    assert!(error("postgres://app:x@y/z@db/shop").contains("%40"));
+    for (url, database) in [
+        ("postgres://u:p@db/team@prod", "team@prod"),
+        ("postgres://u:p@db/a/team@prod", "a/team@prod"),
+        ("postgres://u:p@db/team%40prod/a", "team@prod/a"),
+    ] {
+        assert_eq!(settings(url).config.get_dbname(), Some(database));
+    }
+}
+
+/// As in libpq, the last `sslmode` counts, and it overrides `ssl`.
+#[test]
+fn tls_parameters_in_any_order_never_turn_tls_off_silently() {
+    let spellings = [
+        ("sslmode=disable", Mode::Disable),
+        ("ssl-mode=prefer", Mode::Prefer),
+        ("sslmode=require", Mode::Require),
+        ("ssl-mode=verify-full", Mode::VerifyFull),
+        ("ssl=false", Mode::Disable),
+        ("ssl=require", Mode::Require),
+        ("ssl=true", Mode::VerifyFull),
+    ];
+    for first in spellings {
+        for second in spellings {
+            for third in spellings {
+                let all = [first, second, third];
+                let query = all.map(|(parameter, _)| parameter).join("&");
+                let (settings, warnings) =
+                    read_with(&format!("postgres://db?{query}"), "").unwrap();
+                let strictest = first.1.max(second.1).max(third.1);
+                let last = all
+                    .iter()
+                    .rfind(|(parameter, _)| parameter.contains("mode"));
+                let mode = last.map_or(strictest, |(_, mode)| *mode);
+                assert_eq!(settings.security.mode, mode, "{query}");
+                let is_weakened = mode < Mode::Require && strictest >= Mode::Require;
+                assert_eq!(warnings.len(), usize::from(is_weakened), "{query}");
+            }
+        }
+    }
+    for query in [
+        "ssl=false&sslrootcert=system",
+        "ssl-ca=system&ssl-mode=DISABLE",
+    ] {
+        let (_, warnings) = read_with(&format!("postgres://db?{query}"), "").unwrap();
+        assert_eq!(warnings.len(), 1, "{query}");
     }
 }
