@@ -1,8 +1,8 @@
 //! The settings in a URL. No error repeats a part of it: a password may be in the wrong place.
 
 use lock_core::BackendError;
-use lock_core::backend::kit::UrlParts;
 pub(crate) use lock_core::backend::kit::{HostPort as Member, invalid_url as invalid};
+use lock_core::backend::kit::{UrlParts, misplaced_password};
 
 const DEFAULT_PORT: u16 = 2379;
 
@@ -36,6 +36,12 @@ impl Url {
             ("etcd", true) => {}
             ("etcds", true) => url.tls = Some(TlsFiles::default()),
             _ => return Err(invalid("it must begin with etcd:// or etcds://")),
+        }
+        let has_password = |(_, value)| misplaced_password::is_in(value);
+        if misplaced_password::is_in_address(parts) || parts.parameters().any(has_password) {
+            return Err(misplaced_password::error(
+                "write etcd://user:password@host:2379",
+            ));
         }
         (url.user, url.password) = parts.login()?;
         let members = parts
@@ -136,9 +142,29 @@ mod tests {
 
     #[test]
     fn no_error_of_a_damaged_url_has_its_password() {
-        for url in lock_testkit::mutations("etcds://app:hunter2@a:1,[::1]:2/locks/?cacert=f") {
+        for url in lock_testkit::seeded_mutations("etcds://app:hunter2@a:1,[::1]:2/locks/?cacert=f")
+        {
             let error = Url::parse(&url).err();
             assert!(!format!("{error:?}").contains("hunter2"), "{url:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_scheme_decides_on_tls_in_any_order_of_the_parameters() {
+        let parse = |scheme, query: &str| Url::parse(&format!("{scheme}://h?{query}"));
+        let mut files = ["cacert=a", "cert=c", "key=k"];
+        for _ in 0..2 {
+            files.reverse();
+            for _ in 0..files.len() {
+                files.rotate_left(1);
+                let query = files.join("&");
+                let [cacert, cert, key] = ["a", "c", "k"].map(|it| Some(it.to_owned()));
+                let tls = parse("etcds", &query).unwrap().tls;
+                assert_eq!(tls, Some(TlsFiles { cacert, cert, key }));
+                assert!(parse("etcd", &query).is_err());
+                assert!(parse("etcds", &format!("{query}&tls=false")).is_err());
+                assert!(parse("etcds", &format!("tls=false&{query}")).is_err());
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use lock_core::backend::kit::UrlParts;
+use lock_core::backend::kit::{UrlParts, misplaced_password};
 use lock_core::{BackendError, BackendErrorKind};
 use percent_encoding::percent_decode_str;
 
@@ -21,6 +21,9 @@ pub(crate) fn parse(url: &str) -> Result<(PathBuf, bool), BackendError> {
     }
     if path.contains('#') {
         return Err(invalid("a # in the path must be written %23"));
+    }
+    if misplaced_password::is_in(path) {
+        return Err(invalid("it has a password, and this store takes none"));
     }
     let allows_network = match query {
         "" | "allow_network=false" => false,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use lock_core::BackendError;
+use lock_core::backend::kit::misplaced_password;
 use lock_record::RecordBackend;
 use lock_record::kit::{Url, invalid_url};
 
@@ -87,6 +88,10 @@ impl KubernetesBackendBuilder {
             .is_some_and(|it| it.contains("://"))
         {
             return Err(invalid_url("kubeconfig must be the path of a file"));
+        }
+        let options = [url.option("context"), url.option("kubeconfig")];
+        if options.into_iter().flatten().any(misplaced_password::is_in) {
+            return Err(invalid_url("it has a password, and this store takes none"));
         }
         let namespace = Some(url.name.clone()).filter(|name| !name.is_empty());
         let cluster = Cluster {

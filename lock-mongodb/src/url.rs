@@ -6,7 +6,9 @@ use std::fmt;
 
 use lock_core::BackendError;
 use lock_core::backend::BackendErrorCause::{self, Permission};
-use lock_core::backend::kit::{HostPort, UrlParts, invalid_url, read_credentials_file};
+use lock_core::backend::kit::{
+    HostPort, UrlParts, invalid_url, misplaced_password, read_credentials_file,
+};
 use lock_core::backend::plaintext_password::is_local;
 use mongodb::options::{ConnectionString, HostInfo, ServerAddress, Tls};
 
@@ -25,6 +27,11 @@ pub(crate) struct Url {
 impl Url {
     pub(crate) fn parse(url: &str) -> Result<Self, BackendError> {
         let parts = UrlParts::split(url);
+        if misplaced_password::is_in_address(parts) || parts.parameters().any(hides_password) {
+            return Err(misplaced_password::error(
+                "write mongodb://user:password@host:27017/database",
+            ));
+        }
         parts.login()?;
         let start = url.split_once('?').map_or(url, |(start, _)| start);
         let start = format!("{start}{}", if parts.path.is_empty() { "/" } else { "" });
@@ -149,6 +156,13 @@ fn is_overridden(option: &str) -> bool {
                            sockettimeoutms timeoutms compressors zlibcompressionlevel \
                            uuidrepresentation";
     OPTIONS.split(' ').any(|it| it == option)
+}
+
+/// Whether the value of an option contains a password, although it is not meant for a secret.
+fn hides_password((name, value): (&str, &str)) -> bool {
+    let name = name.to_ascii_lowercase();
+    let is_secret = name.ends_with("password") || name == "authmechanismproperties";
+    !is_secret && misplaced_password::is_in(value)
 }
 
 /// Finds the part that the driver refuses. It names an option only by its position, because a

@@ -77,3 +77,12 @@ async fn an_unusable_kubeconfig_file_is_refused_without_its_secrets() {
         assert!(text.contains(named) && !text.contains("hunter2"), "{text}");
     }
 }
+
+#[test]
+fn no_error_of_a_damaged_url_has_its_secret() {
+    let valid = "kubernetes://shop?margin=5s&context=hunter2&kubeconfig=config";
+    for url in lock_testkit::seeded_mutations(valid) {
+        let error = KubernetesBackend::builder(&url).connect_lazy().err();
+        assert!(!format!("{error:?}").contains("hunter2"), "{url:?}");
+    }
+}

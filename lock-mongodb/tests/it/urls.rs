@@ -76,3 +76,24 @@ async fn a_huge_file_for_tls_is_refused() {
         assert!(error.contains(option) && error.contains("4 MiB"), "{error}");
     }
 }
+
+#[test]
+fn no_error_of_a_damaged_url_has_its_password() {
+    let valid = "mongodb://app:hunter2@127.0.0.1:1,[::1]:2/shop?tls=true&collection=locks";
+    for url in lock_testkit::seeded_mutations(valid) {
+        let error = MongodbBackend::builder(&url).connect_lazy().err();
+        assert!(!format!("{error:?}").contains("hunter2"), "{url:?}");
+    }
+}
+
+#[test]
+fn no_option_in_any_order_turns_tls_or_its_verification_off() {
+    for demand in ["tls=true", "ssl=true", "tlsCAFile=ca", "tlsInsecure=false"] {
+        for other in ["tls=false", "SSL=false", "tlsAllowInvalidCertificates=true"] {
+            for query in [format!("{demand}&{other}"), format!("{other}&{demand}")] {
+                let error = address(&format!("mongodb://h/shop?{query}")).expect_err(&query);
+                assert_eq!(error.kind(), BackendErrorKind::Invalid, "{query}");
+            }
+        }
+    }
+}

@@ -178,11 +178,19 @@ async fn a_policy_may_demand_conditions() {
 
 #[test]
 fn no_error_of_a_damaged_url_has_its_secret() {
-    for url in lock_testkit::mutations("s3://b/f?margin=5s&endpoint=http://id:hunter2@127.0.0.1") {
+    for url in
+        lock_testkit::seeded_mutations("s3://b/f?margin=5s&endpoint=http://id:hunter2@127.0.0.1")
+    {
         let error = ObjectStoreBackend::builder(&url)
             .with_variables(KEYS)
             .connect_lazy()
             .err();
         assert!(!format!("{error:?}").contains("id:hunter2@"), "{url:?}");
     }
+}
+
+#[test]
+fn a_builder_does_not_show_the_secret_in_an_endpoint() {
+    let builder = ObjectStoreBackend::builder("s3://b?endpoint=http://id:hunter2@127.0.0.1");
+    assert!(!format!("{builder:?}").contains("hunter2"));
 }

@@ -1,13 +1,15 @@
 //! URLs of the form `scheme://name/path?option=value`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use lock_core::BackendError;
-use lock_core::backend::kit::{UrlParts, invalid_url};
+use lock_core::backend::kit::{UrlParts, invalid_url, misplaced_password};
 
-/// The parts of a URL, without percent-encoding.
-#[derive(Debug, Clone)]
+/// The parts of a URL, without percent-encoding. `Debug` omits the values of the options, which may
+/// contain a secret.
+#[derive(Clone)]
 pub struct Url {
     /// In small letters.
     pub scheme: String,
@@ -35,6 +37,9 @@ impl Url {
             return Err(invalid_url(
                 "it takes no credentials and no fragment: write @ as %40 and # as %23",
             ));
+        }
+        if misplaced_password::is_in_address(parts) {
+            return Err(invalid_url("it has a password, and this store takes none"));
         }
         let mut options = BTreeMap::new();
         for (name, value) in parts.parameters() {
@@ -64,6 +69,18 @@ impl Url {
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str)
+    }
+}
+
+impl fmt::Debug for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Url")
+            .field("scheme", &self.scheme)
+            .field("name", &self.name)
+            .field("path", &self.path)
+            .field("margin", &self.margin)
+            .field("options", &self.options.keys())
+            .finish()
     }
 }
 
