@@ -10,6 +10,7 @@ use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use lock_core::backend::kit::misplaced_password;
 use lock_core::{BackendError, ForceRelease};
 
 use super::{invalid, urls};
@@ -153,6 +154,12 @@ impl<'a> Target<'a> {
                 return Err(invalid(
                     "invalid URL: this is a connection string of another client: for MySQL, write \
                      mysql://user:password@host:3306/database",
+                ));
+            }
+            if url.contains(',') && misplaced_password::is_in(url) {
+                return Err(invalid(
+                    "invalid URL: this is a connection string of another client: for Redis, write \
+                     rediss://:PASSWORD@host:6380, or redis:// without TLS",
                 ));
             }
             let is_path = url.starts_with(['/', '.', '~']);
