@@ -14,6 +14,7 @@ mod eviction;
 mod faults;
 mod fencing;
 mod force;
+mod hung_login;
 mod latency;
 mod list;
 mod managed;
