@@ -137,7 +137,9 @@ async fn a_refused_request_is_not_repeated_before_its_retry_after() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_write_of_the_applications_client_is_unknown() {
     let serve = |(), request: http::Request<Vec<u8>>| async move {
-        let status = if request.method() == "GET" { 200 } else { 403 };
+        let is_dry_run = request.uri().query() == Some("dryRun=All");
+        let is_write = request.method() != "GET" && !is_dry_run;
+        let status = if is_write { 403 } else { 200 };
         let lease = Full::<Bytes>::from(r#"{"metadata": {"resourceVersion": "1"}}"#);
         http::Response::builder().status(status).body(lease)
     };
