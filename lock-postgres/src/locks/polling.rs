@@ -7,9 +7,9 @@
 //! release. The general statement follows if the lock has room for the poller, or if its place must
 //! be kept alive. A poller therefore writes the row about as often as a waiter that is woken.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use lock_core::backend::kit::lock;
 use lock_core::{AcquireRequest, Attempt, BackendError, Busy, Holder, Moment};
 
 use super::attempts::{Queueing, RECHECK};
@@ -23,7 +23,7 @@ use crate::statement::Argument::Number;
 const MAX_TURN: Duration = Duration::from_millis(32);
 
 /// What a poll has read.
-#[derive(Default)]
+#[cfg_attr(test, derive(Default))]
 struct Position {
     holder: Holder,
     /// Only the general statement grants the lock, and names a transaction that blocks it.
@@ -79,6 +79,24 @@ impl Position {
     }
 }
 
+/// How a poller goes on if the lock is busy.
+#[derive(Clone, Copy)]
+pub(super) struct Pace {
+    pause: Duration,
+    is_first: bool,
+}
+
+impl Pace {
+    fn apply(self, mut busy: Busy) -> Attempt {
+        let latest = busy.recheck.unwrap_or(RECHECK.1);
+        busy.recheck = Some(self.pause.min(latest).max(RECHECK.0));
+        // Only a process that ignores the queue can overtake the first waiter. It would do so each
+        // time, unless that waiter claims its turn.
+        busy.is_queued = !self.is_first;
+        Attempt::Busy(busy)
+    }
+}
+
 impl Store {
     /// The attempt of a poller that has the place `place`.
     pub(super) async fn poll(
@@ -87,45 +105,52 @@ impl Store {
         place: i64,
         queueing: Queueing,
     ) -> Result<Attempt, BackendError> {
-        let sent = Moment::now();
-        let note_latency = || {
-            let limit = request
-                .max_silence
-                .min(request.patience.unwrap_or(Duration::MAX));
-            let is_slow = sent.elapsed().saturating_mul(4) > limit;
-            self.is_too_slow_to_poll.store(is_slow, Ordering::Relaxed);
-        };
-        // A poll and the general statement together would time out each time, or come too late to
-        // keep the place.
-        if self.is_too_slow_to_poll.load(Ordering::Relaxed) {
-            let attempt = self.attempt_in_turn(request, queueing).await?;
-            note_latency();
-            return Ok(attempt);
+        let due = lock(&self.due_writes).get(&place).copied();
+        if let Some(pace) = due {
+            return self.write(request, place, queueing, pace).await;
         }
+        let sent = Moment::now();
         let limit = Number(request.at_most.into());
         let arguments = vec![request.key.into(), Number(place), limit];
-        let row = self.unless_locked(&statement::POLL, arguments).await?;
-        note_latency();
-        let position = row.as_ref().map(Position::read).unwrap_or_default();
-        // A server that responds slowly gets fewer polls.
-        let pause = position.pause().max(sent.elapsed());
-        let until_write = position.until_write(request.max_silence);
-        let mut busy = if until_write > RECHECK.0 {
-            let mut busy = Busy::new(position.holder).with_recheck(until_write);
-            busy.place = request.place.cloned();
-            busy
-        } else {
-            match self.attempt_in_turn(request, queueing).await? {
-                Attempt::Busy(busy) => busy,
-                granted => return Ok(granted),
-            }
+        let Some(row) = self.unless_locked(&statement::POLL, arguments).await? else {
+            return self.attempt_in_turn(request, queueing).await;
         };
-        let latest = busy.recheck.unwrap_or(RECHECK.1);
-        busy.recheck = Some(pause.min(latest).max(RECHECK.0));
-        // Only a process that ignores the queue can overtake the first waiter. It would do so each
-        // time, unless that waiter claims its turn.
-        busy.is_queued = position.ahead > 0;
-        Ok(Attempt::Busy(busy))
+        let latency = sent.elapsed();
+        let position = Position::read(&row);
+        let pace = Pace {
+            // A server that responds slowly gets fewer polls.
+            pause: position.pause().max(latency),
+            is_first: position.ahead == 0,
+        };
+        let until_write = position.until_write(request.max_silence);
+        if until_write <= RECHECK.0 {
+            // On a slow server, a poll and a write together would time out each time.
+            lock(&self.due_writes).insert(place, pace);
+            let needed = latency.saturating_mul(4);
+            let has_time = request.patience.is_none_or(|timeout| needed < timeout);
+            if has_time || position.has_room_or_is_stalled {
+                return self.write(request, place, queueing, pace).await;
+            }
+        }
+        let mut busy = Busy::new(position.holder).with_recheck(until_write);
+        busy.place = request.place.cloned();
+        Ok(pace.apply(busy))
+    }
+
+    /// Takes the lock, or keeps the place alive.
+    async fn write(
+        &self,
+        request: &AcquireRequest<'_>,
+        place: i64,
+        queueing: Queueing,
+        pace: Pace,
+    ) -> Result<Attempt, BackendError> {
+        let attempt = self.attempt_in_turn(request, queueing).await?;
+        lock(&self.due_writes).remove(&place);
+        Ok(match attempt {
+            Attempt::Busy(busy) => pace.apply(busy),
+            granted @ Attempt::Granted(_) => granted,
+        })
     }
 }
 

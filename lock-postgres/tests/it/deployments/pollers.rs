@@ -116,7 +116,7 @@ async fn a_wait_that_times_out_or_is_dropped_leaves_the_lock_free() {
 }
 
 #[tokio::test]
-async fn a_poll_writes_the_row_only_to_keep_its_place_or_on_a_slow_server() {
+async fn a_poll_writes_the_row_only_to_keep_its_place() {
     let scene = Scene::start().await;
     let (poller, k, me) = (scene.poller().await, key("k"), owner());
     take(&scene.direct, &k, &owner()).await;
@@ -130,14 +130,16 @@ async fn a_poll_writes_the_row_only_to_keep_its_place_or_on_a_slow_server() {
         scene.extend_places();
         has_written
     };
-    assert!(writes(request).await, "the place would expire too early");
-    assert!(!writes(request).await);
-
-    // No second statement would fit into such a timeout.
+    // The place would expire too early, but no second statement fits into such a timeout.
     let hurried = request.with_patience(Some(Duration::from_nanos(1)));
     assert!(!writes(hurried).await);
-    assert!(writes(request).await);
+    assert!(writes(hurried).await);
+    assert!(!writes(hurried).await);
     assert!(!writes(request).await);
+
+    scene.server.sql("UPDATE fencelock SET waiters = NULL");
+    assert!(writes(request).await);
+    assert_eq!(scene.server.sql(WAITERS), "1");
 }
 
 /// A claim makes all other processes wait, so the queue would drain.
