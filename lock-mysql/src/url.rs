@@ -108,17 +108,15 @@ impl Url {
         value: String,
         follows_password: bool,
     ) -> Result<Option<Mode>, BackendError> {
-        let is_word = |text: &str, also| {
-            text.len() <= 64
-                && text
-                    .chars()
-                    .all(|it| it.is_ascii_alphanumeric() || it == '_' || it == also)
+        let is_word = |text: &str| {
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
+            text.len() <= 64 && text.chars().all(is_allowed)
         };
         let known = normalized(name);
         // After a `&` that was not escaped, the rest of a password looks like a parameter.
         let name = if follows_password {
             "after the password"
-        } else if is_word(name, '-') {
+        } else if is_word(&known) && known.chars().all(char::is_alphabetic) {
             name
         } else {
             "with an odd name"
@@ -127,7 +125,7 @@ impl Url {
             _ if value.is_empty() => return Err(invalid_url("a parameter has no value")),
             "password" => self.password = value,
             _ if misplaced_password::is_in(&value) => return Err(misplaced_password::error(FORM)),
-            "table" if is_word(&value, '_') => self.table = value,
+            "table" if is_word(&value) => self.table = value,
             "table" => {
                 return Err(invalid_url(
                     "a table has up to 64 ASCII letters, digits and _",
@@ -249,7 +247,12 @@ mod tests {
 
     #[test]
     fn the_rest_of_a_password_is_not_named_as_a_parameter() {
-        let error = Url::parse("mysql://db/shop?password=a&hunter2=b").err();
-        assert!(!error.unwrap().to_string().contains("hunter2"));
+        for url in [
+            "mysql://db/shop?password=a&hunter=b",
+            "mysql://app:1?hunter2=b",
+        ] {
+            let error = Url::parse(url).err().unwrap();
+            assert!(!error.to_string().contains("hunter"), "{error}");
+        }
     }
 }

@@ -138,7 +138,10 @@ impl Reader {
             None => {
                 // A part of a password that is not escaped is taken for a parameter.
                 let query = url.split_once('?').map_or("", |(_, query)| query);
-                let is_safe = !query.contains('@') && !url.contains("password");
+                let is_name = name
+                    .chars()
+                    .all(|c| c.is_ascii_alphabetic() || "_-".contains(c));
+                let is_safe = is_name && !query.contains('@') && !url.contains("password");
                 let name = if is_safe {
                     format!(" `{name}`")
                 } else {

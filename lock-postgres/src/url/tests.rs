@@ -178,6 +178,7 @@ fn no_error_contains_a_password() {
         "postgres://app:s3@x?cret=1@h/db",
         "postgres://app:s3@cret@h/db",
         "postgres://app:s3cret/db",
+        "postgres://?app:s3cret/db?sslmode=require",
         "host=h password=s3 cret",
         "host=h password=s3 cret=1",
         "host=h password='s3cret",
