@@ -10,7 +10,8 @@
 mod check;
 mod details;
 pub(crate) mod kind;
-#[cfg(all(test, feature = "tracing"))]
+#[cfg(test)]
+#[cfg(feature = "tracing")]
 mod password_tests;
 mod store;
 #[cfg(test)]
