@@ -33,6 +33,12 @@ impl Url {
             ));
         }
         parts.login()?;
+        // The driver rejects such a `%` too, but panics if a character beyond ASCII follows it.
+        let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
+        let credentials = parts.credentials.unwrap_or_default();
+        if !credentials.split('%').skip(1).all(is_escape) {
+            return Err(invalid_url("write % in a user or a password as %25"));
+        }
         let start = url.split_once('?').map_or(url, |(start, _)| start);
         let start = format!("{start}{}", if parts.path.is_empty() { "/" } else { "" });
         let (mut collection, mut login_database) = (DEFAULT_NAME.to_owned(), None);

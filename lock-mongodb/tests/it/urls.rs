@@ -40,6 +40,7 @@ fn an_invalid_url_gets_advice_and_no_part_of_it_is_repeated() {
     for (url, advice) in [
         ("mongodb://", "write mongodb://"),
         ("mongodb://u:secret/x@h/shop", "%2F"),
+        ("mongodb://u:secret%pü@h/shop", "%25"),
         ("mongodb://u:secret", "write mongodb://"),
         ("mongodb+srv://a.example.net:1/shop", "no port"),
         ("mongodb://h/shop?w=1&secret=1", "option number 2"),
