@@ -15,15 +15,15 @@ const SEEDS: Range<u64> = 90_000..93_000;
 const LOSSES_OF_0_1_3: Losses = [0, 56, 125, 19, 14, 76, 25, 19, 0, 12, 95, 28];
 const LOGINS_OF_0_1_3: usize = 66_006;
 
-const SEEDS_WITH_SLOW_LOGINS: Range<u64> = 240_000..243_000;
+const SEEDS_WITH_SLOW_LOGINS: Range<u64> = 700_000..703_000;
 
 /// What [`Design::Current`] gives for [`SEEDS_WITH_SLOW_LOGINS`] with the lock-core of commit
 /// 20176c1.
 const SUMS_OF_0_1_4: Sums = Sums {
-    losses: [0, 16, 65, 7, 5, 45, 15, 3, 0, 15, 85, 11],
-    logins: 27_547,
-    failed_calls: 14_173,
-    longest_gaps: 17_790.0,
+    losses: [0, 12, 65, 0, 1, 56, 17, 0, 0, 23, 80, 13],
+    logins: 25_274,
+    failed_calls: 13_732,
+    longest_gaps: 16_416.0,
 };
 
 /// By how much the total of those losses varies with other jitter.
@@ -110,7 +110,7 @@ fn fewer_calls_fail_than_with_version_0_1_4() {
     let current = Sums::of(Design::Current, &schedules);
     assert!(current.failed_calls < SUMS_OF_0_1_4.failed_calls);
     assert!(current.longest_gaps < SUMS_OF_0_1_4.longest_gaps);
-    assert!(10 * current.logins <= 11 * SUMS_OF_0_1_4.logins);
+    assert!(current.logins <= SUMS_OF_0_1_4.logins);
     assert!(current.total() <= SUMS_OF_0_1_4.total() + JITTER_NOISE);
     current.assert_no_family_loses_more_than(SUMS_OF_0_1_4.losses);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use lock_core::backend::kit::lock;
 use lock_core::{LockGuard, LockOptions, Locks};
 
-use super::clients::{in_virtual_time, send_traffic};
+use super::clients::{in_virtual_time, run, send_traffic};
 use super::named::library;
 use super::schedule::Fault::{self, *};
 use super::schedule::{Schedule, Shape};
@@ -71,6 +71,13 @@ fn the_early_login_does_not_delay_or_multiply_the_later_ones() {
 fn a_stalled_server_gets_no_early_login() {
     let score = busy_client(&library(30.0, 0, &[(Stall, START, 6.0)]).on_redis());
     assert_eq!(score.logins, 1);
+}
+
+#[test]
+fn a_renewal_starts_no_early_login() {
+    let schedule = library(30.0, 1, &[CUT, (SlowLogins(3.0), START, 60.0)]).on_redis();
+    let score = run(&schedule, Design::Current, 0);
+    assert_eq!((score.lost, score.logins), (0, 1));
 }
 
 #[test]

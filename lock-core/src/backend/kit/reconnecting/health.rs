@@ -136,8 +136,14 @@ impl Health {
         let later_reply = self.last_reply.filter(|it| !sent.until(it).is_zero());
         let since = later_reply.unwrap_or(sent);
         let silence = self.doubts.unanswered.get_or_insert(since).until(&now);
+        // Until its first reply, only the login shows how slow a connection is. If the logins of
+        // many clients overload a server, replacing the connection would add another one.
+        let expected = match self.last_reply {
+            Some(_) => self.latency,
+            None => self.latency.max(self.login_time),
+        };
         // With a ttl of 3 s, a renewal has 0.6 s, and may have spent a part of that on a login.
-        self.doubts.is_silent |= silence >= divide(QUICK_LOGIN, 2).max(self.latency);
+        self.doubts.is_silent |= silence >= divide(QUICK_LOGIN, 2).max(expected);
         self.doubts.login == Login::Failed && silence >= MAX_EXTENDED_TIMEOUT
     }
 
@@ -147,13 +153,15 @@ impl Health {
     /// One extra login starts after the store's `hedge_after`, because a single hung login is
     /// common behind a load balancer. But the server may be overloaded instead, and extra logins
     /// from all its clients prolong that. So there is none unless it at least halves the wait, and
-    /// none if the old connection is silent too.
-    pub(super) fn pace(&self, timeout: Duration, hedge_after: Duration) -> Pace {
+    /// none if the old connection is silent too. A request whose `limit` covers the next regular
+    /// login needs none either, which is the case for renewals.
+    pub(super) fn pace(&self, timeout: Duration, hedge_after: Duration, limit: Duration) -> Pace {
         let round_trips = self.latency.saturating_mul(5);
         let interval = round_trips.clamp(divide(timeout, 2), timeout);
         let interval = interval.max(QUICK_LOGIN);
         let early = round_trips.max(hedge_after).max(QUICK_LOGIN);
-        let is_worthwhile = early <= divide(interval, 2) && !self.doubts.is_silent;
+        let is_worthwhile =
+            early <= divide(interval, 2) && limit <= interval && !self.doubts.is_silent;
         Pace {
             interval,
             extra_after: is_worthwhile.then_some(early),

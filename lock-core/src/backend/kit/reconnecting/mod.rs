@@ -47,7 +47,7 @@ pub trait Connect: Display + Send + Sync + 'static {
     /// this time, or up to twice that after a slow reply. It is at least half a second.
     ///
     /// If the ttl gives at least twice this time, one extra attempt starts after this time, unless
-    /// the old connection was slow or silent.
+    /// the old connection was slow or silent, or the request is a renewal.
     fn hedge_after(&self) -> Option<Duration> {
         None
     }
@@ -245,10 +245,11 @@ impl<C: Connect> Reconnecting<C> {
         let timeout = Caller::current()
             .renewal_timeout
             .unwrap_or_else(|| hung_after.saturating_mul(2));
+        let limit = timer::request_limit().unwrap_or(Duration::MAX);
         // A store may stop waiting for a connection when the login counts as hung.
-        let longest_wait = hung_after.min(timer::request_limit().unwrap_or(Duration::MAX));
+        let longest_wait = hung_after.min(limit);
         let mut state = lock(&self.0.state);
-        let pace = state.health.pace(timeout, hung_after);
+        let pace = state.health.pace(timeout, hung_after, limit);
         let grace = state.health.grace(timeout, longest_wait);
         // Another task has opened it since the caller looked.
         if let Some(open) = self.0.healthy(&state) {

@@ -198,6 +198,23 @@ async fn a_request_stops_waiting_for_a_slow_login_before_its_own_timeout() {
     assert_eq!(**open.unwrap().unwrap(), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_first_reply_may_take_as_long_as_the_login() {
+    for (has_replied, silence, expected) in [(false, 1, 1), (false, 3, 2), (true, 1, 2)] {
+        let connection = Reconnecting::new(Server {
+            login_delay: 2 * SECOND,
+            ..Server::default()
+        });
+        if has_replied {
+            reply_after(&connection, OPENING, || ()).await;
+        }
+        give_up(&connection, silence * SECOND).await;
+        number(&connection).await;
+        sleep(3 * SECOND).await;
+        assert_eq!(number(&connection).await, expected, "{silence} s");
+    }
+}
+
 /// An open connection to a server at which all further logins hang.
 async fn only_connection() -> Reconnecting<Server> {
     let connection = Reconnecting::new(Server::default());
