@@ -79,8 +79,8 @@ impl FredBackend {
     ///
     /// The client may have sent `SELECT` or `AUTH` after `init`, which its settings do not show. So
     /// the first call writes a test key over the client's connection, and deletes it over the
-    /// backend's. Calls fail as [`Transient`](BackendErrorKind::Transient) until both connections
-    /// have responded. A later `SELECT` or `AUTH` is not noticed. The settings of a cluster's
+    /// backend's. A call fails as [`Transient`](BackendErrorKind::Transient) if either connection
+    /// does not respond. A later `SELECT` or `AUTH` is not noticed. The settings of a cluster's
     /// client are used without this check.
     ///
     /// Renewals run on the runtime of the caller, except with a cluster's client. If you block that

@@ -1,5 +1,5 @@
-//! lock-fred, without any of its features, on a client that has TLS, its own resolver, or a separate
-//! password for sentinels.
+//! lock-fred, without any of its features, on a client that has TLS, its own resolver, or a
+//! separate password for sentinels.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
