@@ -63,7 +63,7 @@ pub struct ObjectStoreBackend(pub(crate) RecordBackend<Objects>);
 lock_record::forward_backend!(ObjectStoreBackend);
 
 impl ObjectStoreBackend {
-    /// Uses `folder` in a store of the application. Checks with four writes to probe objects that
+    /// Uses `folder` in a store of the application. Checks with five writes to probe objects that
     /// the server honours conditions. The backend never reconnects or reconfigures the store.
     ///
     /// **Warning:** the store may retry requests, so a rejected release may have been applied. If a

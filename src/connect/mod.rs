@@ -91,7 +91,8 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
 /// `install_default()` on a provider of rustls before you connect.
 ///
 /// On PostgreSQL, MySQL and etcd, key and certificate files are read again for each connection, so
-/// you can rotate them. Each such file in a URL, and a password file, may have up to 4 MiB.
+/// you can rotate them. Each such file in a URL, and a password file, may have up to 4 MiB. A
+/// kubeconfig file, the files that it names, and token files of AWS and Azure may have 64 MiB.
 #[derive(Clone)]
 #[must_use = "call connect"]
 pub struct Connector {
