@@ -32,7 +32,8 @@
 //! # Permissions
 //!
 //! fred asks each connection for `CLIENT ID` and `INFO server`, and continues if they are refused.
-//! `+client|id +info` keeps that out of the server's ACL log.
+//! `+client|id +info` keeps that out of the server's ACL log. The same holds for `+acl|whoami`,
+//! which a backend from [`FredBackend::from_client`] sends at its first call.
 
 mod client;
 mod connection;
@@ -78,17 +79,20 @@ impl FredBackend {
     /// [`connect`](Self::connect) does. It never makes the application's client reconnect.
     ///
     /// The client may have sent `SELECT` or `AUTH` after `init`, which its settings do not show. So
-    /// the first call writes a test key over the client's connection, and deletes it over the
-    /// backend's. A call fails as [`Transient`](BackendErrorKind::Transient) if either connection
-    /// does not respond. A later `SELECT` or `AUTH` is not noticed. The settings of a cluster's
-    /// client are used without this check.
+    /// the first call writes a test key over the client's connection, deletes it over the
+    /// backend's, and compares the users of both. A call fails as
+    /// [`Transient`](BackendErrorKind::Transient) if either connection does not respond. The
+    /// settings of a cluster's client are used without this check.
+    ///
+    /// **Warning:** A `SELECT` after the backend's first call does not move its locks. Processes
+    /// whose locks are in different databases do not exclude each other.
     ///
     /// Renewals run on the runtime of the caller, except with a cluster's client. If you block that
     /// runtime until a lock's deadline, the lock is lost.
     ///
     /// # If the settings lead elsewhere
     ///
-    /// If the backend's connection does not find the test key, or the server rejects its login or
+    /// If the backend's connection has another database or user, or the server rejects its login or
     /// the check, all requests go over the client's connection. The backend logs a warning then.
     /// To avoid this, put the database and the credentials into the client's `Config`.
     ///
@@ -100,6 +104,7 @@ impl FredBackend {
     ///
     /// **Warning:** The client's connection is not replaced when it hangs. Without Sentinel, it can
     /// also stay on a demoted primary, and grant locks there for as long as that accepts writes.
+    /// When fred reconnects, it returns to the database of its settings, and so do the locks.
     ///
     /// **Warning:** A reply over the client's connection may take at most 1.9 s. Locks are lost if
     /// the server is slower, or if you block the client with `BLPOP`, `XREAD BLOCK` or `WAIT`. A

@@ -7,7 +7,7 @@
 //! So the first request chooses a [`Route`] for all requests. It writes a marker over the
 //! application's connection, and deletes it over ours. **Our connections carry requests only after
 //! they have found such a marker,** because otherwise two processes could keep the same lock in
-//! two databases.
+//! two databases. Both connections must also be logged in as the same user.
 
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,8 @@ use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::kit::{Connect, PerRuntime, Reconnecting, warn};
 use lock_core::{BackendError, BackendErrorKind, Owner};
 
-use super::Deployment;
+use super::connection::not_sent;
+use super::{Deployment, Dispatch};
 use crate::driver::{ApplicationClient, Client, ExternalConnection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::request_to_single_server_failed;
@@ -205,6 +206,10 @@ impl<C: Client> Connect for Probe<C> {
         }
         let reason = match self.delete_over_own(&marker).await {
             Ok(reply) if reply.after_word("found").is_some() => {
+                if !self.has_same_user().await? {
+                    let reason = "the client's settings name another user than its connection has";
+                    return Ok(routes.share(&reason));
+                }
                 routes.chosen.get_or_init(|| Route::Own);
                 return Ok(Probed::Chosen);
             }
@@ -212,7 +217,7 @@ impl<C: Client> Connect for Probe<C> {
             Ok(reply) if reply.after_word("absent").is_some() => {
                 "the client's settings lead to another database than its connection"
             }
-            _ => "the server rejects a script over a connection with the client's settings",
+            _ => "the server rejects a script from the user in the client's settings",
         };
         // A restart, a failover or an eviction may have deleted the marker.
         match routes.send(&["DEL", &marker]).await {
@@ -232,21 +237,63 @@ impl<C: Client> Connect for Probe<C> {
 }
 
 impl<C: Client> Probe<C> {
+    /// Whether both connections get the same response to `ACL WHOAMI`. The user of the settings may
+    /// lack a permission that the marker does not need. A rejection counts as a response, so that
+    /// this needs no permission. Since Redis 7.2, it names the user too.
+    async fn has_same_user(&self) -> Result<bool, BackendError> {
+        let own = &self.routes.own;
+        let command = [vec!["ACL", "WHOAMI"]];
+        let over_own = async {
+            let mut replies = own
+                .send_all("", &command, Dispatch::Independent)
+                .await
+                .map_err(|error| not_sent(&error))?;
+            replies.pop().unwrap_or(Ok(Reply::Nil))
+        };
+        let (ours, theirs) = tokio::join!(self.in_time(over_own), self.routes.send(&command[0]));
+        Ok(user(ours)? == user(theirs)?)
+    }
+
     /// Uses a script, so that a user who may not run scripts is noticed too.
     async fn delete_over_own(&self, marker: &str) -> Result<Reply, Failure> {
         let own = &self.routes.own;
         let command = ["EVAL", &scripts::PROBE.source, "1", marker];
-        match tokio::time::timeout(own.probe_timeout, own.send_script(marker, &command)).await {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(error)) => Err(super::not_sent(&error)),
-            Err(_) => Err(Failure::new(FailureKind::Timeout, "no reply")),
-        }
+        let request = async {
+            let sent = own.send_script(marker, &command).await;
+            sent.map_err(|error| not_sent(&error))?
+        };
+        self.in_time(request).await
+    }
+
+    /// No operation timeout ends the requests of a probe.
+    async fn in_time(
+        &self,
+        request: impl Future<Output = Result<Reply, Failure>>,
+    ) -> Result<Reply, Failure> {
+        let reply = tokio::time::timeout(self.routes.own.probe_timeout, request).await;
+        reply.unwrap_or_else(|_| Err(Failure::new(FailureKind::Timeout, "no reply")))
     }
 }
 
 impl<C: Client> fmt::Display for Probe<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.routes.own)
+    }
+}
+
+/// The text of a response to `ACL WHOAMI`, unless the next response may differ.
+fn user(response: Result<Reply, Failure>) -> Result<Vec<u8>, BackendError> {
+    match response {
+        Ok(Reply::Text(name)) => Ok(name),
+        Ok(_) => Ok(Vec::new()),
+        Err(failure) => {
+            let kind = request_to_single_server_failed(&failure).kind();
+            if failure.is_answer() && kind != BackendErrorKind::Transient {
+                Ok(failure.text().into())
+            } else {
+                Err(not_chosen(&failure))
+            }
+        }
     }
 }
 

@@ -73,8 +73,15 @@ async fn sharing_the_applications_connection_is_a_warning_without_a_secret() {
 
 #[tokio::test]
 async fn a_client_that_logs_in_after_init_keeps_its_locks() {
-    // The user of the settings cannot log in any more, may not run scripts, or lacks the keys.
-    for rules in ["off", "-@scripting", "resetkeys"] {
+    // The user of the settings cannot log in any more, or lacks a permission, or may lose one.
+    for rules in [
+        "off",
+        "-@scripting",
+        "resetkeys",
+        "resetchannels",
+        "-acl",
+        "on",
+    ] {
         let server = RedisServer::start();
         server.add_user("first", "pw", "~* &* +@all");
         server.add_user("second", "pw", "~* &* +@all");
@@ -92,11 +99,20 @@ async fn a_client_that_logs_in_after_init_keeps_its_locks() {
 async fn the_least_permissions_for_a_prefix_suffice_for_our_connections() {
     let server = RedisServer::start();
     server.add_user("least", "pw", &format!("{LEAST_RIGHTS} {RIGHTS_TO_ASK}"));
-    let (_client, backend) = client_and_backend(&server.url_for("least", "pw")).await;
-    take(&backend, &prefixed("k"), &owner()).await;
-    let clients = server.cli(&["CLIENT", "LIST"]).text();
-    assert_eq!(clients.matches("user=least").count(), 2, "{clients}");
-    assert_eq!(refusals(&server), Vec::<String>::new());
+    server.add_user(
+        "asks",
+        "pw",
+        &format!("{LEAST_RIGHTS} {RIGHTS_TO_ASK} +acl|whoami"),
+    );
+    for user in ["asks", "least"] {
+        assert_eq!(refusals(&server), Vec::<String>::new());
+        let (client, backend) = client_and_backend(&server.url_for(user, "pw")).await;
+        take(&backend, &prefixed(user), &owner()).await;
+        let id = command(&client, &["CLIENT", "ID"]).await;
+        take(&backend, &prefixed(&id), &owner()).await;
+        let connection = server.cli(&["CLIENT", "LIST", "ID", &id]).text();
+        assert!(!connection.contains("cmd=eval"), "{connection}");
+    }
 }
 
 #[tokio::test]
