@@ -84,7 +84,7 @@ impl KubernetesBackend {
     /// yet.
     ///
     /// `send` gets a clone of `client`, and a request with a path but without a server. It adds the
-    /// server and the credentials, and returns the answer with its body unread. The backend
+    /// server and the credentials, and returns the response with its body unread. The backend
     /// never reconnects or reconfigures the client.
     ///
     /// **Warning:** the client may retry requests, so a rejected release may have been applied. If

@@ -38,7 +38,7 @@ impl Borrowed {
     }
 
     pub(crate) async fn execute(&self, text: &str) -> Result<(), Failure> {
-        // In a transaction of the application, their local settings and locks would outlast them.
+        // In a transaction of the application, their local settings and locks would remain.
         let text = format!(
             "DO $do$ BEGIN IF current_setting('fencelock.marker', true) IS DISTINCT FROM 'on' \
              THEN EXECUTE $execute${text}$execute$; END IF; END $do$"

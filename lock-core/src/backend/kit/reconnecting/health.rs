@@ -152,7 +152,7 @@ impl Health {
     ///
     /// One extra login starts after the store's `hedge_after`, because a single hung login is
     /// common behind a load balancer. But the server may be overloaded instead, and extra logins
-    /// from all its clients prolong that. So there is none unless it at least halves the wait, and
+    /// from all its clients worsen that. So there is none unless it at least halves the wait, and
     /// none if the old connection is silent too. A request whose `limit` covers the next regular
     /// login needs none either, which is the case for renewals.
     pub(super) fn pace(&self, timeout: Duration, hedge_after: Duration, limit: Duration) -> Pace {
