@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::runtime::timer::{self, Caller};
+use crate::runtime::call_context::Caller;
+use crate::runtime::timer;
 
 /// A background task is dropped after this time.
 pub(super) const TASK_LIMIT: Duration = Duration::from_secs(5);

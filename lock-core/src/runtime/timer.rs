@@ -5,24 +5,17 @@
 //! ended. A future of this crate may be polled on one runtime first and on another later, so these
 //! timers notice the change and create a new `Sleep`.
 
-use std::cell::Cell;
 use std::future::{Future, pending, poll_fn};
 use std::panic::catch_unwind;
 use std::pin::{Pin, pin};
 use std::task::Poll;
-use std::thread::LocalKey;
 use std::time::Duration;
 
 use tokio::runtime::{Handle, Id};
 use tokio::time::{Sleep, sleep_until};
 
+use crate::runtime::call_context::CallContext;
 use crate::runtime::clock::{Moment, Reading};
-
-thread_local! {
-    static IS_LAST_POLL: Cell<bool> = const { Cell::new(false) };
-    static REQUEST_LIMIT: Cell<Option<Duration>> = const { Cell::new(None) };
-    static CALLER: Cell<Caller> = const { Cell::new(Caller::UNKNOWN) };
-}
 
 /// Whether the current runtime has a time driver.
 pub(crate) fn timers_work_here() -> bool {
@@ -98,9 +91,9 @@ pub(crate) fn timeout_from<F: Future + Unpin>(
     }
 }
 
-/// Like [`timeout_from`], for a call to a backend. When the time is over, the call is polled once
-/// more, and [`is_last_poll`] is true. So a call that still waits for its connection can answer
-/// that nothing was sent.
+/// Like [`timeout_from`], for a call to a backend. After the timeout, the call is polled once
+/// more, with [`CallContext::is_last_poll`] set. So a call that is still waiting for its connection
+/// can report that nothing was sent.
 #[allow(
     clippy::manual_async_fn,
     reason = "an async fn would store its arguments twice"
@@ -112,76 +105,20 @@ pub(crate) fn request_timeout<F: Future + Unpin>(
 ) -> impl Future<Output = Option<F::Output>> {
     async move {
         let limited = poll_fn(|context| {
-            let _restore = Restore::set(&REQUEST_LIMIT, Some(limit));
+            let _entered = CallContext::enter(|current| current.timeout = Some(limit));
             Pin::new(&mut call).poll(context)
         });
         if let Some(answer) = timeout_from(now, limit, limited).await {
             return Some(answer);
         }
         poll_fn(|context| {
-            let _restore = Restore::set(&IS_LAST_POLL, true);
+            let _entered = CallContext::enter(|current| current.is_last_poll = true);
             Poll::Ready(match Pin::new(&mut call).poll(context) {
                 Poll::Ready(answer) => Some(answer),
                 Poll::Pending => None,
             })
         })
         .await
-    }
-}
-
-/// Whether [`request_timeout`] drops the current future after this poll.
-pub(crate) fn is_last_poll() -> bool {
-    IS_LAST_POLL.get()
-}
-
-/// The limit of the [`request_timeout`] that polls the current future.
-pub(crate) fn request_limit() -> Option<Duration> {
-    REQUEST_LIMIT.get()
-}
-
-/// What the kit needs to know about the caller of a backend.
-#[derive(Clone, Copy)]
-pub(crate) struct Caller {
-    /// The timeout of its lock's renewals, by which the kit paces its logins.
-    pub(crate) renewal_timeout: Option<Duration>,
-    /// Whether the caller retries, and would rather use a new connection than wait on a silent one.
-    pub(crate) fails_fast: bool,
-}
-
-impl Caller {
-    pub(crate) const UNKNOWN: Self = Self {
-        renewal_timeout: None,
-        fails_fast: false,
-    };
-
-    /// The caller that [runs](Self::run) the current future.
-    pub(crate) fn current() -> Self {
-        CALLER.get()
-    }
-
-    pub(crate) fn run<F: Future + Unpin>(
-        self,
-        mut call: F,
-    ) -> impl Future<Output = F::Output> + Unpin {
-        poll_fn(move |context| {
-            let _restore = Restore::set(&CALLER, self);
-            Pin::new(&mut call).poll(context)
-        })
-    }
-}
-
-/// Gives a variable of the thread its former value, also if the backend panics.
-struct Restore<T: Copy + 'static>(&'static LocalKey<Cell<T>>, T);
-
-impl<T: Copy> Restore<T> {
-    fn set(variable: &'static LocalKey<Cell<T>>, value: T) -> Self {
-        Self(variable, variable.replace(value))
-    }
-}
-
-impl<T: Copy> Drop for Restore<T> {
-    fn drop(&mut self) {
-        self.0.set(self.1);
     }
 }
 

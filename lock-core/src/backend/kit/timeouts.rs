@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use crate::runtime::timer;
+use crate::runtime::call_context::CallContext;
 use crate::types::error::BackendError;
 
 /// Runs `call`, which is a part of a call of the backend. If lock-core's timeout ends first, the
@@ -24,7 +24,7 @@ pub async fn explain_timeout<T>(
 ) -> Result<T, BackendError> {
     let mut call = pin!(call);
     poll_fn(move |context| match call.as_mut().poll(context) {
-        Poll::Pending if timer::is_last_poll() => Poll::Ready(Err(timed_out())),
+        Poll::Pending if CallContext::current().is_last_poll => Poll::Ready(Err(timed_out())),
         polled => polled,
     })
     .await

@@ -12,7 +12,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::lock;
-use crate::runtime::timer::Caller;
+use crate::runtime::call_context::Caller;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
 

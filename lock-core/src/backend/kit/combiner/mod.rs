@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use self::turns::Turns;
 use super::lock;
-use crate::runtime::timer;
+use crate::runtime::call_context::CallContext;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
 use crate::types::key::LockKey;
@@ -81,7 +81,8 @@ impl<G: Clone + Eq + Hash, S, A> Combiner<G, S, A> {
     ) -> Result<A, BackendError> {
         let (caller, mut answer) = oneshot::channel();
         let runtime = Handle::try_current().ok().map(|runtime| runtime.id());
-        let timeout = timer::request_limit().and_then(|it| it.as_millis().checked_ilog2());
+        let timeout = CallContext::current().timeout;
+        let timeout = timeout.and_then(|timeout| timeout.as_millis().checked_ilog2());
         let waiting = self.add((key.clone(), group, runtime, timeout), step, caller);
         let mut turn = pin!(self.turns.take(key, patience));
         let first = poll_fn(|context| match Pin::new(&mut answer).poll(context) {

@@ -15,9 +15,10 @@ use self::health::Health;
 pub use self::pending::PendingReply;
 use super::hedging::{Pace, hedge_while, minding};
 use super::{Congestion, current_runtime, lock};
+use crate::runtime::call_context::{CallContext, Caller};
 use crate::runtime::clock::Moment;
 use crate::runtime::threads::SharedRuntime;
-use crate::runtime::timer::{self, Caller};
+use crate::runtime::timer;
 use crate::types::error::BackendError;
 
 mod health;
@@ -203,7 +204,9 @@ impl<C: Connect> Reconnecting<C> {
         let suspect = || self.0.usable(&lock(&self.0.state));
         if suspect().is_some() && !grace.is_zero() {
             match timer::timeout(grace, pin!(self.result_of(opening.clone()))).await {
-                Some(result) if result.is_ok() || timer::is_last_poll() => return result,
+                Some(result) if result.is_ok() || CallContext::current().is_last_poll => {
+                    return result;
+                }
                 _ => {}
             }
         }
@@ -224,7 +227,7 @@ impl<C: Connect> Reconnecting<C> {
         let why =
             |why| BackendError::transient(format!("cannot connect to {}: {why}", self.0.connector));
         poll_fn(|context| {
-            if timer::is_last_poll() {
+            if CallContext::current().is_last_poll {
                 return Poll::Ready(Err(why("no answer within the operation timeout")));
             }
             let cut_off = "the runtime has ended, or has no timers or no I/O (`enable_all`)";
@@ -245,7 +248,7 @@ impl<C: Connect> Reconnecting<C> {
         let timeout = Caller::current()
             .renewal_timeout
             .unwrap_or_else(|| hung_after.saturating_mul(2));
-        let limit = timer::request_limit().unwrap_or(Duration::MAX);
+        let limit = CallContext::current().timeout.unwrap_or(Duration::MAX);
         // A store may stop waiting for a connection when the login counts as hung.
         let longest_wait = hung_after.min(limit);
         let mut state = lock(&self.0.state);

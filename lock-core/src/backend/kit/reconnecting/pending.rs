@@ -7,9 +7,9 @@ use std::sync::{Arc, MutexGuard};
 use futures_util::future::{Either, select};
 
 use super::{Connect, Open, Reconnecting, State};
+use crate::runtime::call_context::Caller;
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::lock;
-use crate::runtime::timer::Caller;
 use crate::types::error::BackendError;
 
 /// A request that has no reply yet: see [`Reconnecting::pending_reply`].
