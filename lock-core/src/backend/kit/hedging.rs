@@ -5,13 +5,12 @@ use std::future::{pending, poll_fn};
 use std::task::Poll;
 use std::time::Duration;
 
-use super::congestion::Congestion;
 use crate::runtime::timer;
 
 tokio::task_local! {
-    /// It belongs to the task, because a store can hedge anywhere below its `connect`, for example
-    /// only after it has found the primary.
-    static CONGESTION: Congestion;
+    /// Returns whether further attempts may start. It is a task-local, because a store can hedge
+    /// anywhere below its `connect`, for example only after it has found the primary.
+    static CONDITION: Box<dyn Fn() -> bool + Send + Sync>;
 }
 
 /// When further attempts start.
@@ -25,7 +24,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    const fn steady(interval: Duration) -> Self {
+    pub(super) const fn steady(interval: Duration) -> Self {
         Self {
             interval,
             extra_after: None,
@@ -39,12 +38,17 @@ impl Pace {
     }
 }
 
-/// Runs `opening`, in which only first attempts run while there is `congestion`.
-pub(super) fn minding<F: Future>(
-    congestion: Congestion,
+/// Runs `opening`. Inside it, [`hedged`] runs only its first attempt while `condition` is false.
+pub(super) fn with_hedging_condition<F: Future>(
+    condition: impl Fn() -> bool + Send + Sync + 'static,
     opening: F,
 ) -> impl Future<Output = F::Output> {
-    CONGESTION.scope(congestion, opening)
+    CONDITION.scope(Box::new(condition), opening)
+}
+
+/// Whether the condition of the current task allows further attempts. Without a condition, it does.
+pub(super) fn may_hedge() -> bool {
+    CONDITION.try_with(|condition| condition()).unwrap_or(true)
 }
 
 /// Calls `attempt`, and again after each `pause`, up to `max_attempts` times. Returns the first
@@ -66,35 +70,11 @@ pub async fn hedged<T, E, F: Future<Output = Result<T, E>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
     let pace = Pace::steady(pause);
-    hedge(has_capacity, pace, max_attempts, WhenFull::Wait, attempt).await
+    hedge(may_hedge, pace, max_attempts, WhenFull::Wait, attempt).await
 }
 
-/// Like [`hedged`], but attempts go on starting until the first one ends, with at most `at_once` at
-/// the same time. The oldest of the later attempts is dropped to make room.
-///
-/// So the first attempt can have a long time limit, for a distant server, and a server that returns
-/// after an outage is still found within `pause`.
-///
-/// # Errors
-///
-/// The error of the first attempt.
-///
-/// # Cancel safety
-///
-/// All attempts are dropped.
-pub async fn keep_hedging<T, E, F: Future<Output = Result<T, E>>>(
-    pause: Duration,
-    at_once: usize,
-    attempt: impl Fn() -> F,
-) -> Result<T, E> {
-    hedge_while(has_capacity, Pace::steady(pause), at_once, attempt).await
-}
-
-fn has_capacity() -> bool {
-    CONGESTION.try_with(Congestion::is_present) != Ok(true)
-}
-
-/// Like [`keep_hedging`]. Only the first attempt runs while `may_hedge` is false.
+/// Keeps starting attempts at `pace` until one succeeds or the first one fails, with at most
+/// `at_once` running concurrently. Only the first attempt runs while `may_hedge` is false.
 pub(super) async fn hedge_while<T, E, F: Future<Output = Result<T, E>>>(
     may_hedge: impl Fn() -> bool,
     pace: Pace,
@@ -159,8 +139,6 @@ async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::runtime::clock::Moment;
 
@@ -182,35 +160,5 @@ mod tests {
             let result = hedged(Duration::from_secs(2), 4, login).await;
             assert_eq!((result, start.elapsed().as_secs()), expected);
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_reply_ends_all_logins_but_the_first() {
-        let (congestion, running) = (Congestion::default(), &Arc::new(()));
-        let login = || async move {
-            let _running = Arc::clone(running);
-            pending::<Result<(), ()>>().await
-        };
-        let logins = keep_hedging(Duration::from_secs(2), 5, login);
-        let mut logins = std::pin::pin!(minding(congestion.clone(), logins));
-        for (latency, expected) in [(0, 3), (1, 1), (0, 3)] {
-            congestion.note_reply(Duration::from_secs(latency));
-            timer::timeout(Duration::from_millis(4500), &mut logins).await;
-            assert_eq!(Arc::strong_count(running), 1 + expected);
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn logins_keep_starting_while_the_first_one_hangs() {
-        let (start, running) = (Moment::now(), &Arc::new(()));
-        let login = || async move {
-            let running = Arc::clone(running);
-            assert!(Arc::strong_count(&running) <= 1 + 3);
-            let is_up = start.elapsed().as_secs() >= 40;
-            timer::sleep(Duration::from_secs(if is_up { 1 } else { 60 })).await;
-            is_up.then_some(()).ok_or(())
-        };
-        let result = keep_hedging(Duration::from_secs(2), 3, login).await;
-        assert_eq!((result, start.elapsed().as_secs()), (Ok(()), 41));
     }
 }

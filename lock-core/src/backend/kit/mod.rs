@@ -25,7 +25,7 @@ mod addresses;
 mod backoff;
 mod batches;
 mod combiner;
-mod congestion;
+mod compat;
 mod credentials;
 mod files;
 mod hedging;
@@ -40,7 +40,6 @@ mod per_runtime;
 mod reconnecting;
 mod renewals;
 mod resolver;
-mod silence;
 mod subscribers;
 mod timeouts;
 mod url;
@@ -48,6 +47,8 @@ mod warnings;
 
 pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
+#[doc(hidden)]
+pub use self::compat::{Congestion, Silence, keep_hedging};
 pub use self::credentials::CredentialsSource;
 pub use self::files::read_credentials_file;
 pub use self::jobs::JobKeys;
@@ -69,11 +70,9 @@ pub use crate::types::quoted::Quoted;
 pub use {
     self::batches::{Batches, PendingRequest},
     self::combiner::Combiner,
-    self::congestion::Congestion,
-    self::hedging::{hedged, keep_hedging},
+    self::hedging::hedged,
     self::login_pauses::LoginPauses,
     self::login_timeout::LoginTimeout,
     self::per_runtime::current_runtime,
-    self::silence::Silence,
     crate::runtime::{mutex::lock, task::AbortOnDrop},
 };

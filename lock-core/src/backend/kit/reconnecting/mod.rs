@@ -13,7 +13,8 @@ use tokio::sync::{Notify, watch};
 
 use self::health::Health;
 pub use self::pending::PendingReply;
-use super::hedging::{Pace, hedge_while, minding};
+use super::compat::with_congestion;
+use super::hedging::{Pace, hedge_while};
 use super::{Congestion, current_runtime, lock};
 use crate::runtime::call_context::{CallContext, Caller};
 use crate::runtime::clock::Moment;
@@ -310,7 +311,8 @@ impl<C: Connect> Slot<C> {
     async fn open(&self, pace: Option<Pace>) -> Result<Arc<Open<C::Connection>>, BackendError> {
         let login = || async {
             let start = Moment::now();
-            let connection = minding(self.congestion.clone(), self.connector.connect()).await;
+            let connection =
+                with_congestion(self.congestion.clone(), self.connector.connect()).await;
             connection.map(|connection| (connection, start.elapsed()))
         };
         let is_needed = || self.healthy(&lock(&self.state)).is_none();
