@@ -23,8 +23,7 @@
 //!
 //! # The modules
 //!
-//! A module imports only modules further down, with one exception: `client` owns the
-//! `AbandonedAttempts` and `PendingReleases` of `release`, so these two import each other.
+//! A module imports only modules that are further down in this table.
 //!
 //! | Module | Job |
 //! |---|---|

@@ -11,6 +11,8 @@
 //! | `slowness.rs` | the longer timeouts after a slow request |
 //! | `window.rs` | flow control for the callers of a slow store |
 //! | `refusal.rs` | how long a caller that waits outlasts permanent errors |
+//! | `abandoned.rs` | the attempts that the store may still apply |
+//! | `pending.rs` | lets the next attempt wait for a release of the same lock |
 
 use std::fmt;
 use std::future::poll_fn;
@@ -21,8 +23,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
-use crate::engine::release::abandoned::AbandonedAttempts;
-use crate::engine::release::pending::PendingReleases;
 use crate::engine::shutdown::{Call, InFlight};
 use crate::policy::Timeouts;
 use crate::runtime::timer;
@@ -32,13 +32,18 @@ use crate::types::error::LockError;
 use crate::types::key::LockKey;
 use crate::types::released::Released;
 
+mod abandoned;
 mod outcome;
+mod pending;
 mod refusal;
 mod requests;
 mod slowness;
 mod window;
 
+use abandoned::AbandonedAttempts;
 pub(crate) use outcome::Outcome;
+pub(crate) use pending::PendingRelease;
+use pending::PendingReleases;
 #[cfg(feature = "calendar")]
 pub(crate) use refusal::LONGEST_REFUSAL;
 pub(crate) use refusal::Refusal;

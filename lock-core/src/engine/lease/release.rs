@@ -12,10 +12,9 @@ use futures_util::FutureExt as _;
 
 use super::state::EntryState;
 use super::{HeadSlot, Lease, Schedule};
-use crate::engine::client::{Budget, InFlightCall};
+use crate::engine::client::{Budget, InFlightCall, PendingRelease};
 use crate::engine::queue::OFFER_TIMEOUT;
 use crate::engine::release::cleanup::CleanupGuard;
-use crate::engine::release::pending::PendingRelease;
 use crate::policy::validity;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::shield::Shield;

@@ -7,10 +7,6 @@
 //! |---|---|
 //! | `cleanup.rs` | the task that repeats one release |
 //! | `limiter.rs` | how many of them are in flight |
-//! | `abandoned.rs` | the attempts that the store may still apply |
-//! | `pending.rs` | lets the next attempt wait for a release of the same lock |
 
-pub(crate) mod abandoned;
 pub(crate) mod cleanup;
 pub(crate) mod limiter;
-pub(crate) mod pending;
