@@ -149,7 +149,9 @@ impl Drop for PlaceGuard {
         if !self.is_owned {
             return;
         }
-        let (key, place, op_timeout) = (self.key.clone(), self.place.clone(), self.op_timeout);
+        let key = self.key.clone();
+        let place = self.place.clone();
+        let op_timeout = self.op_timeout;
         let call = self.store.owned_call();
         let pending = self.store.pending_releases.add(&self.key);
         self.runtime.spawn(async move {

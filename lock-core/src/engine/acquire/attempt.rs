@@ -291,7 +291,8 @@ impl PendingAttempt {
             .with_place(place.map(PlaceGuard::place))
             .with_from(self.from.as_ref())
             .with_at_most(self.at_most);
-        (request.waits, request.park_for) = (self.waits, park_for.filter(|_| self.waits));
+        request.waits = self.waits;
+        request.park_for = park_for.filter(|_| self.waits);
         request.wait_kind = self.wait_kind;
         request.max_silence = session.map_or(request.max_silence, StoreSession::max_silence);
         self.context.store.acquire(request, budget)
@@ -317,7 +318,8 @@ impl PendingAttempt {
             return;
         }
         let session = head.session.get_or_insert_default();
-        (session.round_trip, session.is_queued) = (self.sent.elapsed(), is_queued);
+        session.round_trip = self.sent.elapsed();
+        session.is_queued = is_queued;
         session.update_place(
             place,
             &self.context.store,

@@ -94,7 +94,8 @@ impl Claimant {
     /// Records that `holder` has the lock. If the waiter was overtaken, creates or renews its claim
     /// in the background periodically. Returns whether it was overtaken.
     pub(super) fn record_busy(&mut self, acquirer: &Acquirer<'_>, holder: &Holder) -> bool {
-        let (grant, now) = (grant_id(holder), Moment::now());
+        let grant = grant_id(holder);
+        let now = Moment::now();
         let later = || now.after(scale(MAX_REQUEST_INTERVAL, 1.0 - fastrand::f64() / 2.0));
         let (last, next_request) = self.seen.get_or_insert_with(|| (grant, later()));
         if std::mem::replace(last, grant) != grant {
@@ -104,7 +105,8 @@ impl Claimant {
         // their claims, or they could starve.
         let is_settled = |at: Moment| at.until(&now) >= acquirer.options.ttl();
         if acquirer.options.is_candidate() && self.overtaken_at.is_some_and(is_settled) {
-            (self.overtaken_at, self.task) = (None, None);
+            self.overtaken_at = None;
+            self.task = None;
         }
         let is_overtaken = self.overtaken_at.is_some();
         if is_overtaken && next_request.left(&now).is_zero() {
@@ -159,8 +161,11 @@ impl ClaimTask {
         let Ok(owner) = Owner::fresh(None) else {
             return;
         };
-        let (store, key, timeout) = (self.store(), &self.key, self.timeouts.usual);
-        let (releases, expiry) = (self.schedule.releases(), Moment::now().after(TTL));
+        let store = self.store();
+        let key = &self.key;
+        let timeout = self.timeouts.usual;
+        let releases = self.schedule.releases();
+        let expiry = Moment::now().after(TTL);
         let cleanup =
             CleanupGuard::for_attempt(store, releases, key, &owner, self.timeouts, expiry);
         let request = AcquireRequest::new(key, &owner, TTL);
@@ -194,7 +199,8 @@ impl Acquirer<'_> {
         head: &mut QueueHead,
         start: Moment,
     ) -> Result<(), LockError> {
-        let (store, retry) = (&self.context.store, self.options.retry());
+        let store = &self.context.store;
+        let retry = self.options.retry();
         let wait = retry.wait_limit().unwrap_or(Duration::MAX);
         let delay = retry.longest_delay().filter(|_| retry.is_counted());
         let limit = wait.saturating_sub(start.elapsed());
@@ -210,7 +216,8 @@ impl Acquirer<'_> {
         let Some(key) = self.key.__helper("next") else {
             return head.reset_claim_timer(Duration::MAX);
         };
-        let (mut awaited, mut pause) = (None, MIN_DELAY);
+        let mut awaited = None;
+        let mut pause = MIN_DELAY;
         loop {
             let sent = Moment::now();
             let timeout = self.resolved.op_timeout().saturating_add(pause);
@@ -227,7 +234,8 @@ impl Acquirer<'_> {
     /// Reads the claim under `key`. A failed request counts as no claim: the attempt that follows
     /// reports the store's error.
     async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
-        let (store, key) = (Arc::clone(&self.context.store), key.clone());
+        let store = Arc::clone(&self.context.store);
+        let key = key.clone();
         // This read is a part of the attempt that follows.
         let timeouts = self.resolved.timeouts();
         let budget = store

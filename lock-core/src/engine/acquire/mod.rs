@@ -162,7 +162,8 @@ impl<'a> Acquirer<'a> {
 
     async fn attempt_until_granted(&self, start: Moment) -> Result<NewLease, LockError> {
         let timeout = self.resolved.op_timeout();
-        let (queues, mut now) = (&self.context.queues, start);
+        let queues = &self.context.queues;
+        let mut now = start;
         let is_single = self.options.retry().is_single();
         let entered = if is_single {
             match self.enter_once(start).await {
@@ -251,7 +252,8 @@ impl<'a> Acquirer<'a> {
                     head
                 }
             };
-            let (now, timeout) = (Moment::now(), self.resolved.op_timeout());
+            let now = Moment::now();
+            let timeout = self.resolved.op_timeout();
             ready_at = Some(now);
             next = NextStep::Attempt(if head.heartbeat(now, timeout, false) {
                 Entered::Head(head)
@@ -266,7 +268,8 @@ impl<'a> Acquirer<'a> {
     /// begun.
     async fn accept_handoff(&self, mut head: QueueHead) -> Result<Handoff, LockError> {
         let timeout = self.resolved.op_timeout();
-        let (requirements, now) = (self.requirements(), Moment::now());
+        let requirements = self.requirements();
+        let now = Moment::now();
         let accepted = head.lease.as_ref().and_then(|lease| {
             // The previous holder has checked the limits, but for the waiter to which it offered
             // the lease.

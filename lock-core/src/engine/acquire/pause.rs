@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn parking_leaves_time_for_the_answer() {
-        let (ms, usual) = (Duration::from_millis, crate::LockOptions::default);
+        let ms = Duration::from_millis;
+        let usual = crate::LockOptions::default;
         for (options, round_trip, expected) in [
             (usual(), ms(1), ms(50)..=ms(50)),
             (usual(), ms(1900), ms(0)..=ms(0)),
@@ -104,22 +105,34 @@ mod tests {
     fn the_earliest_reason_ends_the_pause() {
         let table: [(fn(&mut Situation), _); 10] = [
             (|_| {}, (REGULAR, RetryDelay)),
-            (|it| it.backoff = LONG, (LONG, RetryDelay)),
-            (|it| it.preferred = Some(LONG), (LONG, RetryDelay)),
+            (|case| case.backoff = LONG, (LONG, RetryDelay)),
+            (|case| case.preferred = Some(LONG), (LONG, RetryDelay)),
             (
-                |it| (it.preferred, it.has_claim) = (Some(LONG), true),
+                |case| {
+                    case.preferred = Some(LONG);
+                    case.has_claim = true;
+                },
                 (REGULAR, RetryDelay),
             ),
             (
-                |it| (it.has_claim, it.has_wakeups) = (true, true),
+                |case| {
+                    case.has_claim = true;
+                    case.has_wakeups = true;
+                },
                 (MAX_CLAIMANT_PAUSE, Recheck),
             ),
-            (|it| it.recheck = Some(SHORT), (SHORT, Recheck)),
-            (|it| it.recheck = Some(Duration::ZERO), (MIN_DELAY, Recheck)),
-            (|it| it.expiry = Some(SHORT), (SHORT, Expiry)),
-            (|it| it.expiry = Some(REGULAR), (REGULAR, RetryDelay)),
+            (|case| case.recheck = Some(SHORT), (SHORT, Recheck)),
             (
-                |it| (it.backoff, it.time_left) = (LONG, Some(SHORT)),
+                |case| case.recheck = Some(Duration::ZERO),
+                (MIN_DELAY, Recheck),
+            ),
+            (|case| case.expiry = Some(SHORT), (SHORT, Expiry)),
+            (|case| case.expiry = Some(REGULAR), (REGULAR, RetryDelay)),
+            (
+                |case| {
+                    case.backoff = LONG;
+                    case.time_left = Some(SHORT);
+                },
                 (SHORT, TimeLimit),
             ),
         ];

@@ -39,8 +39,10 @@ impl Acquirer<'_> {
     /// Becomes the queue head for a single attempt, or takes a lease that lingers. If this process
     /// has just released the lock, waits for the answer for at most one operation timeout.
     pub(super) async fn enter_once(&self, start: Moment) -> Result<SingleTurn, AttemptFailure> {
-        let (mut now, timeout) = (start, self.resolved.op_timeout());
-        let (queues, releases) = (&self.context.queues, &self.context.store.pending_releases);
+        let mut now = start;
+        let timeout = self.resolved.op_timeout();
+        let queues = &self.context.queues;
+        let releases = &self.context.store.pending_releases;
         // Rare futures are boxed, so that the future of a lock that is free stays small.
         if releases.is_pending(self.key) {
             Box::pin(releases.answered(self.key, timeout)).await;
@@ -71,14 +73,16 @@ impl Acquirer<'_> {
         start: Moment,
         limit: Duration,
     ) -> Result<SingleTurn, AttemptFailure> {
-        let (queues, timeout) = (&self.context.queues, self.resolved.op_timeout());
+        let queues = &self.context.queues;
+        let timeout = self.resolved.op_timeout();
         let mut requirements = self.requirements();
         if self.linger().is_zero() {
             // Only `with_linger` lets a single attempt overtake the waiters of other processes.
             requirements.handoff = LocalHandoff::never();
         }
         let mut entered = queues.enter_or_enqueue(self.key, start, timeout, requirements);
-        let (mut now, mut was_requeued) = (start, false);
+        let mut now = start;
+        let mut was_requeued = false;
         loop {
             let mut waiter = match entered {
                 Entered::Head(head) => return Ok(SingleTurn::Attempt(head, now)),
@@ -107,7 +111,9 @@ impl Acquirer<'_> {
             match handoff.map_err(AttemptFailure::Error)? {
                 Handoff::Accepted(lease) => return Ok(SingleTurn::Accepted(lease)),
                 Handoff::Requeued(again) => {
-                    (entered, now, was_requeued) = (again, Moment::now(), true)
+                    entered = again;
+                    now = Moment::now();
+                    was_requeued = true;
                 }
             }
         }

@@ -91,7 +91,8 @@ impl<'a> Sleeper<'a> {
         if !self.store().has_wakeups() {
             return Ok(false);
         }
-        let (since, session) = (self.since, self.session());
+        let since = self.since;
+        let session = self.session();
         let place = session.place.as_ref().map(|place| place.place().clone());
         let has_failed = matches!(session.subscription, Subscription::Failed(_));
         match &session.subscription {
@@ -104,10 +105,8 @@ impl<'a> Sleeper<'a> {
         }
         self.wait_for_slot(false).await?;
         let budget = Budget::of(self.begin_request());
-        let (store, key) = (
-            Arc::clone(&self.acquirer.context.store),
-            self.acquirer.key.clone(),
-        );
+        let store = Arc::clone(&self.acquirer.context.store);
+        let key = self.acquirer.key.clone();
         let end_of_wait = self.end_of_wait;
         let mut call = Box::pin(async move {
             match store.subscribe(&key, place.as_ref(), budget).await {
@@ -173,7 +172,8 @@ impl<'a> Sleeper<'a> {
         if !self.needs_slot {
             return Ok(false);
         }
-        let (start, timeouts) = (Moment::now(), self.acquirer.resolved.timeouts());
+        let start = Moment::now();
+        let timeouts = self.acquirer.resolved.timeouts();
         let mut slot = pin!(self.store().slot(timeouts));
         let is_woken = loop {
             let step = timeouts.usual.min(self.time_left());
@@ -200,7 +200,8 @@ impl<'a> Sleeper<'a> {
         listens: bool,
         future: F,
     ) -> Result<Awake<F::Output>, LockError> {
-        let (store, key) = (self.store(), self.acquirer.key);
+        let store = self.store();
+        let key = self.acquirer.key;
         let woken = pin!(self.session().subscription.woken(listens));
         let first = pin!(store.unless_closed(select(woken, future)));
         let first = timer::timeout(limit, first).await.flatten();

@@ -232,8 +232,8 @@ impl<'a> RetryLoop<'a> {
             situation.has_claim = !is_queued && self.claim_turn(holder, situation.has_wakeups);
             situation.preferred = self.preferred_pause(reason);
             // The store may have rounded the remaining time down.
-            let expiry = holder.remaining.map(|it| it.saturating_add(MIN_DELAY));
-            situation.expiry = expiry.map(|it| it.max(self.expiry_pause));
+            let expiry = holder.remaining.map(|left| left.saturating_add(MIN_DELAY));
+            situation.expiry = expiry.map(|expiry| expiry.max(self.expiry_pause));
         }
         Some(situation.pause(regular, reason))
     }
@@ -338,7 +338,8 @@ impl<'a> RetryLoop<'a> {
 
     /// The pause that the store prefers, if the option for `reason` has its default value.
     fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
-        let (least, options) = (self.store().capabilities.pause?, self.acquirer.options);
+        let least = self.store().capabilities.pause?;
+        let options = self.acquirer.options;
         let is_default = match reason {
             WakeReason::Recheck => options.has_default_recheck(),
             _ => options.retry().has_default_pace(),

@@ -36,7 +36,8 @@ impl AbandonedAttempts {
 
     /// Removes and returns the owner of the abandoned attempt that holds `key`, if there is one.
     pub(crate) fn take_holder(&self, key: &LockKey, holder: &Holder) -> Option<Owner> {
-        let (wanted, mut attempts) = (holder.id?, self.attempts());
+        let wanted = holder.id?;
+        let mut attempts = self.attempts();
         let is_holder = |(known, _, id): &Attempt| *id == wanted && known == key;
         let position = attempts.iter().position(is_holder)?;
         attempts.remove(position).map(|(_, owner, _)| owner)

@@ -138,13 +138,15 @@ impl StoreClient {
         requests: Vec<RenewRequest<'_>>,
         budget: Budget,
     ) -> Vec<Outcome<Ownership>> {
-        if requests.iter().any(|it| it.how == Renew::Exactly) {
+        if requests.iter().any(|request| request.how == Renew::Exactly) {
             return self.renew(requests, budget).await;
         }
-        let (store, since, timeout) = (Arc::clone(self), budget.since, budget.timeout);
+        let store = Arc::clone(self);
+        let since = budget.since;
+        let timeout = budget.timeout;
         let owned = requests
             .iter()
-            .map(|it| (it.key.clone(), it.owner.clone(), it.ttl));
+            .map(|request| (request.key.clone(), request.owner.clone(), request.ttl));
         let owned: Vec<_> = owned.collect();
         let there = AbortOnDrop(runtime.spawn(async move {
             let requests = owned.iter();
@@ -158,7 +160,9 @@ impl StoreClient {
                 timer::sleep(pause).await;
                 let left = timeout.saturating_sub(since.elapsed());
                 let outcomes = self.renew(requests.clone(), Budget::of(left)).await;
-                let is_answered = outcomes.iter().all(|it| matches!(it, Outcome::Answered(_)));
+                let is_answered = outcomes
+                    .iter()
+                    .all(|outcome| matches!(outcome, Outcome::Answered(_)));
                 if is_answered || since.elapsed().saturating_add(pause) >= timeout {
                     return outcomes;
                 }

@@ -109,13 +109,18 @@ impl Window {
 
     /// Frees the slot of a request that has ended, and adapts the size. `latency` is `None` after a
     /// failure.
-    pub(super) fn leave(&self, Slot(slot): Slot, latency: Option<Duration>, timeout: Duration) {
+    pub(super) fn leave(
+        &self,
+        RequestPermit(slot): RequestPermit,
+        latency: Option<Duration>,
+        timeout: Duration,
+    ) {
         let mut state = lock(&self.state);
         let base = state.base_latency.min(latency.unwrap_or(Duration::MAX));
         state.base_latency = base;
         // Jitter is no sign of load, and a queue this short endangers no request.
         let tolerance = divide(base, 4).max(divide(timeout, 100));
-        let has_room = latency.is_some_and(|it| it <= base.saturating_add(tolerance));
+        let has_room = latency.is_some_and(|latency| latency <= base.saturating_add(tolerance));
         if has_room && self.slots.available_permits() == 0 {
             state.size = state.size.saturating_add(1);
             // Adding a permit runs the waker of the next caller.

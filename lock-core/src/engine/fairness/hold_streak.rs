@@ -52,7 +52,8 @@ impl HoldStreak {
 
     /// Ends the streak, because another process has the lock.
     pub(crate) fn interrupted(&mut self, now: Moment) {
-        (self.since, self.others_seen) = (now, Some(now));
+        self.since = now;
+        self.others_seen = Some(now);
     }
 
     /// Records a release at the store. If the streak is over, the next waiter of this process must
@@ -72,7 +73,8 @@ impl HoldStreak {
         self.released = now;
         if self.since.until(&now) >= limit {
             let pause = if quiet { PAUSE } else { LONG_PAUSE };
-            (self.since, self.pause) = (now, Some((now, pause)));
+            self.since = now;
+            self.pause = Some((now, pause));
         }
     }
 

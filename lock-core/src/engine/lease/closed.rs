@@ -64,7 +64,8 @@ impl ClosedLease {
     /// Renewals end after two minutes, at a shutdown, and as the lock's renewal policy says.
     pub(crate) async fn keep_alive(&mut self) {
         let lease = Arc::clone(self.call.get());
-        let (store, ttl) = (lease.store(), lease.options.ttl());
+        let store = lease.store();
+        let ttl = lease.options.ttl();
         let Some(interval) = lease.options.renewal_interval(ttl) else {
             return timer::sleep(self.validity.remaining(Moment::now())).await;
         };

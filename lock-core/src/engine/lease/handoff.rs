@@ -64,7 +64,8 @@ impl HandoffChain {
         if self.linger == 0 {
             return None;
         }
-        let (limits, elapsed) = (options.local_handoff(), self.since.until(&now));
+        let limits = options.local_handoff();
+        let elapsed = self.since.until(&now);
         let left = limits.max_time().saturating_sub(elapsed);
         let linger = Duration::from_micros(self.linger.into()).min(left);
         limits.allows(self.handoffs, elapsed).then_some(linger)
@@ -268,7 +269,8 @@ impl Lease {
     /// renewal. If the next holder does not renew, or leaves the lock to expire, it is the whole
     /// validity of a new grant.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
-        let (options, ttl) = (&self.options, self.options.ttl());
+        let options = &self.options;
+        let ttl = self.options.ttl();
         let is_renewed = options.renewal_interval(ttl).is_some();
         let full = validity(ttl);
         let usual = if is_renewed && options.guard() == GuardPolicy::Release {

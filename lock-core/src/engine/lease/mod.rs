@@ -265,7 +265,8 @@ impl Lease {
     pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
         // Registered before the deadline is read, or a change in between would wake no task.
         let changed = Arc::clone(self.changed.get_or_init(Arc::default)).notified_owned();
-        let (now, left) = (Moment::now(), self.check().unwrap_or_default());
+        let now = Moment::now();
+        let left = self.check().unwrap_or_default();
         async move {
             let left = left
                 .saturating_sub(SIGNAL_LEAD)
@@ -406,7 +407,8 @@ mod tests {
         );
         lease.store().losses.granted();
         tokio::time::advance(options.ttl() / 2).await;
-        let (now, how) = (Moment::now(), crate::Renew::AtLeast);
+        let now = Moment::now();
+        let how = crate::Renew::AtLeast;
         let sent = lease.state().validity.sending(now, options.ttl(), how);
         tokio::time::advance(options.ttl() / 2).await;
         assert!(lease.remaining().is_zero());

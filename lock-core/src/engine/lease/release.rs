@@ -59,7 +59,8 @@ impl Lease {
         let (call, (mut state, ended, was_closed)) =
             InFlightCall::unschedule(Arc::clone(self), || {
                 let mut state = self.state();
-                let (ended, was_closed) = (state.ended, state.entry == EntryState::Closed);
+                let ended = state.ended;
+                let was_closed = state.entry == EntryState::Closed;
                 state.entry = EntryState::Closed;
                 if !was_closed {
                     self.end(&mut state, reason);
@@ -153,7 +154,8 @@ impl Lease {
         &self,
         now: Moment,
     ) -> impl Future<Output = Result<Released, LockError>> {
-        let (store, timeouts) = (self.store(), self.options.timeouts());
+        let store = self.store();
+        let timeouts = self.options.timeouts();
         let budget = Budget::since(now, timeouts.usual).for_lock(timeouts);
         store
             .release(&self.key, &self.owner, budget)

@@ -77,7 +77,8 @@ impl Lease {
         now: Moment,
         gap: Duration,
     ) {
-        let (ttl, age) = (state.validity.ttl(), state.validity.age(now));
+        let ttl = state.validity.ttl();
+        let age = state.validity.age(now);
         let (due, slack) = self.renewal_delay(ttl, MIN_PARTS, age);
         state.clear_renewal();
         self.schedule_at(state, now, due.max(gap), slack);
@@ -115,7 +116,8 @@ impl Lease {
         } else {
             Duration::ZERO
         };
-        let (old, after) = (state.schedule_slot, after.min(deadline));
+        let old = state.schedule_slot;
+        let after = after.min(deadline);
         let slot = self.schedule.insert(self, old, now, after, slack);
         state.schedule_slot = Some(slot);
     }
@@ -216,7 +218,8 @@ impl Lease {
     ) -> bool {
         let took = sent.at().until(&now);
         let mut state = self.apply(sent, outcome, now);
-        (state.is_updating, state.route) = (false, route);
+        state.is_updating = false;
+        state.route = route;
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
             // Usually `plan_renewal` has scheduled the next renewal already. But if the old
@@ -242,14 +245,16 @@ impl Lease {
     pub(super) fn abandon_renewal(self: &Arc<Self>) {
         telemetry::renewed(&self.key, "unknown");
         let mut state = self.state();
-        (state.is_updating, state.route) = (false, Route::Alone);
+        state.is_updating = false;
+        state.route = Route::Alone;
         drop(state);
         self.unqueue();
     }
 
     /// Schedules a retry for a queued lease whose renewer has ended.
     pub(super) fn unqueue(self: &Arc<Self>) {
-        let (mut state, now) = (self.state(), Moment::now());
+        let mut state = self.state();
+        let now = Moment::now();
         state.clear_renewal();
         let pause = self.retry_pause(&state, now);
         self.schedule_retry(&mut state, now, pause);

@@ -103,7 +103,8 @@ impl Renewer {
     ) -> oneshot::Receiver<Result<(), LockError>> {
         let (reply, answer) = oneshot::channel();
         let class = lease.options.renewal_class(lease.renewal_timeout());
-        let (lease, update) = (Arc::clone(lease), Some(Box::new((update, reply))));
+        let lease = Arc::clone(lease);
+        let update = Some(Box::new((update, reply)));
         Self::start(vec![Queued { lease, update }], Some(class));
         answer
     }
@@ -114,7 +115,8 @@ impl Renewer {
         let Some(Queued { lease, .. }) = queued.first() else {
             return;
         };
-        let (store, schedule) = (Arc::clone(lease.store()), Arc::clone(&lease.schedule));
+        let store = Arc::clone(lease.store());
+        let schedule = Arc::clone(&lease.schedule);
         if class.is_some_and(|class| schedule.backlog().join_or_open(class, &mut queued)) {
             return;
         }
@@ -159,7 +161,7 @@ impl Renewer {
         let requests = self
             .in_flight
             .iter()
-            .map(|(it, sent)| it.lease.request(sent));
+            .map(|(queued, sent)| queued.lease.request(sent));
         let budget = Budget::since(sent_at, timeout);
         let outcomes = if via_application {
             let runtime = self.schedule.runtime();
@@ -170,9 +172,10 @@ impl Renewer {
             self.store.renew(requests.collect(), budget).await
         };
         let now = Moment::now();
-        let (may_switch, took) = (!via_application && threads::is_here(), sent_at.until(&now));
+        let may_switch = !via_application && threads::is_here();
+        let took = sent_at.until(&now);
         for ((mut queued, sent), outcome) in self.in_flight.drain(..).zip(outcomes) {
-            if let Some((update, reply)) = queued.update.take().map(|it| *it) {
+            if let Some((update, reply)) = queued.update.take().map(|boxed| *boxed) {
                 drop(reply.send(queued.lease.finish_update(&update, sent, outcome, now)));
                 continue;
             }
@@ -191,7 +194,8 @@ impl Renewer {
     /// Records that the queued requests are sent `now`, and leaves out those that are of no use any
     /// more. Returns whether the call must use the application's runtime, and its timeout.
     fn start_queued(&mut self, now: Moment) -> (bool, Duration) {
-        let (mut via_application, mut longest) = (false, Duration::ZERO);
+        let mut via_application = false;
+        let mut longest = Duration::ZERO;
         for queued in std::mem::take(&mut self.queued) {
             let lease = &queued.lease;
             let (sent, route, timeout) = match queued.update.as_deref() {
@@ -202,7 +206,7 @@ impl Renewer {
                 Some((update, _)) => match lease.start_update(update, now) {
                     Ok(sent) => (sent, Route::Usual, lease.renewal_timeout()),
                     Err(error) => {
-                        drop(queued.update.map(|it| it.1.send(Err(error))));
+                        drop(queued.update.map(|update| update.1.send(Err(error))));
                         continue;
                     }
                 },
@@ -237,10 +241,14 @@ impl Drop for Renewer {
         if let Some(class) = self.class {
             self.queued.extend(self.schedule.backlog().close(class));
         }
-        for queued in self.queued.iter().filter(|it| it.update.is_none()) {
+        for queued in self.queued.iter().filter(|queued| queued.update.is_none()) {
             queued.lease.unqueue();
         }
-        for (queued, _) in self.in_flight.iter().filter(|it| it.0.update.is_none()) {
+        for (queued, _) in self
+            .in_flight
+            .iter()
+            .filter(|(queued, _)| queued.update.is_none())
+        {
             queued.lease.abandon_renewal();
         }
     }

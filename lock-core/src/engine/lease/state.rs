@@ -164,7 +164,8 @@ impl Drop for DeferredNotify<'_> {
             telemetry::catch_panic(|| changed.notify_waiters());
         }
         if let Some((lease, granted, reason)) = self.ended {
-            let (log, names_key) = (&lease.store().losses, lease.options.names_key());
+            let log = &lease.store().losses;
+            let names_key = lease.options.names_key();
             log.ended(&lease.key, names_key, granted, reason);
         }
     }

@@ -69,7 +69,8 @@ impl Lease {
         let called = Moment::now();
         let permit = self.begin_update(self.options.op_timeout()).await?;
         self.check_held()?;
-        let (now, entry) = (Moment::now(), self.state().validity.clone());
+        let now = Moment::now();
+        let entry = self.state().validity.clone();
         let left = entry.entry_time_left(now);
         let target = target(left);
         check_ttl("remaining time", target)?;
@@ -119,7 +120,8 @@ impl Lease {
         end: Deadline,
         how: Renew,
     ) -> Result<(), LockError> {
-        let (lease, timeout) = (Arc::clone(self), self.options.op_timeout());
+        let lease = Arc::clone(self);
+        let timeout = self.options.op_timeout();
         let thread = self.schedule.thread();
         // The update may start the renewer, which must run where the schedule's task does.
         let is_beside_renewals = thread.is_some() || self.schedule.spawner().is_here();
@@ -159,7 +161,8 @@ impl Lease {
         if !self.context.store.capabilities.any_ttl {
             return;
         }
-        let (lease, call) = (Arc::clone(self), self.context.store.owned_call());
+        let lease = Arc::clone(self);
+        let call = self.context.store.owned_call();
         self.schedule.runtime().spawn(async move {
             let timeout = lease.renewal_timeout();
             if let Ok(_permit) = lease.begin_update(timeout).await {

@@ -101,7 +101,8 @@ impl<H: Holding> QueueHead<H> {
         timeout: Duration,
         polls_without_wakeups: bool,
     ) -> bool {
-        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let mut shard = self.slot.shard();
+        let slot = &self.slot;
         let Some(queue) = shard.current(&slot.key, slot.generation) else {
             return slot.generation == 0;
         };
@@ -129,7 +130,8 @@ impl<H: Holding> QueueHead<H> {
 
     /// Schedules the next check for a claim, after one that took `round_trip`.
     pub(crate) fn reset_claim_timer(&self, round_trip: Duration) {
-        let (now, slot) = (Moment::now(), &self.slot);
+        let now = Moment::now();
+        let slot = &self.slot;
         let mut shard = slot.shard();
         let queue = shard.current(&slot.key, slot.generation);
         if let Some(timer) = queue.and_then(|queue| queue.claim_timer.as_mut()) {
@@ -144,7 +146,8 @@ impl<H: Holding> QueueHead<H> {
             AttemptFailure::Error(_) => None,
         };
         let failure = Some(Box::new(failure));
-        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let mut shard = self.slot.shard();
+        let slot = &self.slot;
         let replaced = match shard.current(&slot.key, slot.generation) {
             Some(queue) => {
                 if let Some(at) = busy_at {
@@ -168,7 +171,8 @@ impl<H: Holding> QueueHead<H> {
         if std::mem::take(&mut self.is_new) || self.is_member {
             return false;
         }
-        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let mut shard = self.slot.shard();
+        let slot = &self.slot;
         shard
             .current(&slot.key, slot.generation)
             .and_then(|queue| queue.waiters.front())
@@ -193,7 +197,8 @@ impl<H: Holding> QueueHead<H> {
         let Some(session) = self.session.take() else {
             return;
         };
-        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let mut shard = self.slot.shard();
+        let slot = &self.slot;
         let queue = shard.current(&slot.key, slot.generation);
         let replaced = match queue.filter(|queue| queue.has_waiters()) {
             Some(queue) => queue.waiters.keep_session(Some(session)),
@@ -212,7 +217,8 @@ impl<H: Holding> QueueHead<H> {
             return 0;
         }
         let mut session = self.session.take();
-        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let mut shard = self.slot.shard();
+        let slot = &self.slot;
         let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
             queue.hold(lease);
             if queue.has_waiters() {
@@ -228,7 +234,8 @@ impl<H: Holding> QueueHead<H> {
     /// Records a grant to a member of the group: the group may grow, and the last failure is
     /// outdated.
     fn publish_grant(&self) {
-        let (mut shard, slot) = (self.slot.shard(), &self.slot);
+        let mut shard = self.slot.shard();
+        let slot = &self.slot;
         let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
             queue.waiters.count_answer(true);
             queue.last_failure.take()
@@ -242,7 +249,8 @@ impl<H: Holding> QueueHead<H> {
         let generation = std::mem::take(&mut self.slot.generation);
         catch_panic(|| self.session = None);
         catch_panic(|| {
-            let (mut shard, key) = (self.slot.shard(), &self.slot.key);
+            let mut shard = self.slot.shard();
+            let key = &self.slot.key;
             let after = shard.leave_group(key, generation, self.rank);
             drop(shard);
             after.run();

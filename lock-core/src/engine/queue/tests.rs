@@ -106,7 +106,8 @@ fn count(queues: &Queues) -> usize {
 
 #[test]
 fn a_queue_exists_while_it_has_a_head_or_a_waiter() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     // Every order in which a head and two waiters can leave.
     for order in [
         [0, 1, 2],
@@ -132,7 +133,8 @@ fn a_queue_exists_while_it_has_a_head_or_a_waiter() {
 
 #[test]
 fn waiters_become_the_head_in_order() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     let first = head(&queues, &key);
     let mut waiters: Vec<_> = (0..5).map(|_| waiter(&queues, &key)).collect();
     assert!(poll(&mut waiters[0]).is_none());
@@ -148,7 +150,8 @@ fn waiters_become_the_head_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn a_head_that_was_overtaken_has_no_effect() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     let slow = head(&queues, &key);
     let mut next = waiter(&queues, &key);
     assert!(matches!(next.check(Moment::now(), None), Turn::CheckIn(_)));
@@ -172,7 +175,8 @@ async fn a_head_that_was_overtaken_has_no_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn an_overtaken_head_can_start_a_new_queue() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     let slow = head(&queues, &key);
     tokio::time::sleep(SECOND + OFFER_TIMEOUT).await;
     let Ok(next) = queues.try_enter(&key, Moment::now(), SECOND) else {
@@ -188,7 +192,8 @@ async fn an_overtaken_head_can_start_a_new_queue() {
 
 #[test]
 fn a_head_can_give_its_position_up_and_wait_again() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     let first = head(&queues, &key);
     let mut second = waiter(&queues, &key);
     let Entered::Waiter(mut first) = first.requeue(SECOND, requirements()) else {
@@ -201,7 +206,8 @@ fn a_head_can_give_its_position_up_and_wait_again() {
 
 #[test]
 fn a_valid_holder_makes_attempts_of_the_process_fail() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     let lease = TestLease::new(60 * SECOND);
     let generation = head(&queues, &key).attach_lease(&lease);
     let Err(EnterError::Busy(failure)) = queues.try_enter(&key, Moment::now(), SECOND) else {
@@ -215,7 +221,8 @@ fn a_valid_holder_makes_attempts_of_the_process_fail() {
 
 #[test]
 fn an_offered_lease_is_accepted_or_returned_once() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     for accepts in [true, false] {
         let lease = TestLease::new(SECOND);
         let generation = head(&queues, &key).attach_lease(&lease);
@@ -238,7 +245,8 @@ fn an_offered_lease_is_accepted_or_returned_once() {
 
 #[test]
 fn a_withdrawn_offer_returns_the_lease() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     let lease = TestLease::new(SECOND);
     let generation = head(&queues, &key).attach_lease(&lease);
     assert!(!queues.withdraw_offer(&key, &lease));
@@ -253,7 +261,8 @@ fn a_withdrawn_offer_returns_the_lease() {
 
 #[test]
 fn closing_wakes_all_waiters() {
-    let (queues, key) = (queues(), key("k"));
+    let queues = queues();
+    let key = key("k");
     let _head = head(&queues, &key);
     let mut waiter = waiter(&queues, &key);
     queues.close();

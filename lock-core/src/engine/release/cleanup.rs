@@ -215,7 +215,8 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 impl<T> BackgroundRelease<T> {
     /// Repeats the release of an attempt without an answer. `last` is the end of the first release.
     async fn watch_for_entry(&mut self, mut last: Ending, was_slow: bool) {
-        let (store, mut pause) = (Arc::clone(&self.store), self.timeouts.usual);
+        let store = Arc::clone(&self.store);
+        let mut pause = self.timeouts.usual;
         let mut is_missing = last != Ending::Gone;
         if is_missing {
             store.abandoned.add(&self.key, &self.owner);
@@ -260,7 +261,8 @@ impl<T> BackgroundRelease<T> {
     /// Waits before the next release. After a long outage the pauses are longer than a shutdown
     /// waits, so a shutdown cuts them to one operation timeout.
     async fn pause(&mut self, pause: Duration) {
-        let (start, shortest) = (Moment::now(), pause.min(self.timeouts.usual));
+        let start = Moment::now();
+        let shortest = pause.min(self.timeouts.usual);
         if self
             .store
             .unless_closed(pin!(timer::sleep(pause)))
@@ -296,7 +298,8 @@ impl<T> BackgroundRelease<T> {
     }
 
     async fn release(&mut self) -> Ending {
-        let (start, mut slot) = (Moment::now(), None);
+        let start = Moment::now();
+        let mut slot = None;
         // An attempt may have failed because the store is full. Its release must not add to that.
         if self.may_appear_later && needs_slot(self.took, self.timeouts) {
             // The wait ends, so that the bound on abandoned attempts also bounds these tasks.

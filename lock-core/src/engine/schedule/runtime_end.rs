@@ -49,7 +49,8 @@ impl<T: Scheduled> Schedule<T> {
             task.watcher = Some(sender);
         }
         drop(entries);
-        let (schedule, store) = (Arc::clone(self), Some(Arc::clone(store)));
+        let schedule = Arc::clone(self);
+        let store = Some(Arc::clone(store));
         self.runtime().spawn(
             RuntimeWatcher {
                 schedule,

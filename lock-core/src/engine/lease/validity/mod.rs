@@ -122,7 +122,8 @@ impl Validity {
     pub(super) fn shorten(&mut self, now: Moment, ttl: Duration) {
         self.lower_deadline(now.after(validity(ttl)));
         if ttl < self.entry_time_left(now) {
-            (self.since, self.ttl) = (now, nanos(ttl));
+            self.since = now;
+            self.ttl = nanos(ttl);
         }
     }
 
@@ -153,7 +154,8 @@ impl Validity {
             self.latest_expiry = now.after(sent.ttl);
         }
         if !self.doubts.is_capped && !self.has_ended && !self.remaining(now).is_zero() {
-            (self.since, self.ttl) = (sent.at, nanos(sent.ttl));
+            self.since = sent.at;
+            self.ttl = nanos(sent.ttl);
             self.deadline = self.deadline.later(sent.at.after(validity(sent.ttl)));
         }
     }

@@ -63,7 +63,11 @@ impl World {
     }
 
     fn arrive(&mut self, index: usize, now: Moment) {
-        let Some(request) = self.requests.get_mut(index).filter(|it| it.may_arrive) else {
+        let Some(request) = self
+            .requests
+            .get_mut(index)
+            .filter(|request| request.may_arrive)
+        else {
             return;
         };
         // The contract lets each backend repeat a request that cannot end an entry.
@@ -124,7 +128,8 @@ impl World {
 /// Whether the deadline stays within the entry in the history of this seed. Also returns how often
 /// the deadline has risen.
 async fn holds(seed: u64, mistake: Option<Mistake>) -> (bool, usize) {
-    let (mut rng, start) = (Rng::with_seed(seed), Moment::now());
+    let mut rng = Rng::with_seed(seed);
+    let start = Moment::now();
     let mut world = World {
         resends: rng.u8(..4) == 0,
         rng,
