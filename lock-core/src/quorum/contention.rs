@@ -13,16 +13,16 @@ use crate::types::key::LockKey;
 /// this many times.
 const GRANTS: u8 = 16;
 
-/// The number of slots to which keys are hashed: a power of two. A lock that shares its slot with a
-/// contended one costs one more round trip, and is still correct.
-const SLOTS: usize = 256;
+/// The number of buckets to which keys are hashed: a power of two. A lock that shares its bucket
+/// with a contended one costs one more round trip, and is still correct.
+const BUCKETS: usize = 256;
 
-/// The recent refusals of one quorum, by the slot of their keys. Clones share the slots.
+/// The recent refusals of one quorum, by the bucket of their keys. Clones share the buckets.
 #[derive(Clone)]
-pub(super) struct Contention(Arc<[Slot]>);
+pub(super) struct Contention(Arc<[Bucket]>);
 
 #[derive(Default)]
-struct Slot {
+struct Bucket {
     grants_left: AtomicU8,
     /// The lock and the [`Holder::id`] in the last refusal of a gate.
     last_holder: Mutex<Option<(LockKey, NonZeroU32)>>,
@@ -30,24 +30,24 @@ struct Slot {
 
 impl Contention {
     pub(super) fn new() -> Self {
-        Self((0..SLOTS).map(|_| Slot::default()).collect())
+        Self((0..BUCKETS).map(|_| Bucket::default()).collect())
     }
 
     pub(super) fn is_contended(&self, key: &LockKey) -> bool {
-        let slot = self.slot(key);
-        slot.is_some_and(|slot| slot.grants_left.load(Ordering::Relaxed) > 0)
+        let bucket = self.bucket(key);
+        bucket.is_some_and(|bucket| bucket.grants_left.load(Ordering::Relaxed) > 0)
     }
 
     /// Records that a member has refused the lock.
     pub(super) fn record_refusal(&self, key: &LockKey) {
-        if let Some(slot) = self.slot(key) {
-            slot.grants_left.store(GRANTS, Ordering::Relaxed);
+        if let Some(bucket) = self.bucket(key) {
+            bucket.grants_left.store(GRANTS, Ordering::Relaxed);
         }
     }
 
     /// Records that a majority has granted the lock.
     pub(super) fn record_grant(&self, key: &LockKey) {
-        if let Some(Slot { grants_left, .. }) = self.slot(key) {
+        if let Some(Bucket { grants_left, .. }) = self.bucket(key) {
             let one_less = |left: u8| left.checked_sub(1);
             // An error means that the counter is zero already.
             let _ = grants_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
@@ -57,15 +57,15 @@ impl Contention {
     /// Records the holder that a gate names in a refusal. Returns whether the previous refusal of
     /// this lock named another holder.
     pub(super) fn record_holder(&self, key: &LockKey, holder: &Holder) -> bool {
-        let Some((slot, id)) = self.slot(key).zip(holder.id) else {
+        let Some((bucket, id)) = self.bucket(key).zip(holder.id) else {
             return false;
         };
-        let mut last = lock(&slot.last_holder);
+        let mut last = lock(&bucket.last_holder);
         let before = last.replace((key.clone(), id));
         before.is_some_and(|(other_key, other_id)| other_key == *key && other_id != id)
     }
 
-    fn slot(&self, key: &LockKey) -> Option<&Slot> {
-        self.0.get(key.shard(SLOTS))
+    fn bucket(&self, key: &LockKey) -> Option<&Bucket> {
+        self.0.get(key.shard(BUCKETS))
     }
 }

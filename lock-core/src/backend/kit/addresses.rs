@@ -42,7 +42,7 @@ where
     F: Future<Output = Result<T, E>>,
 {
     let interval = connect_timeout.mul_f64(interval(addresses.len()));
-    let mut due: VecDeque<_> = addresses.iter().map(|it| (it, Turn::First)).collect();
+    let mut due: VecDeque<_> = addresses.iter().map(|it| (it, Round::First)).collect();
     let mut without_failure = addresses.len();
     let mut attempts = Vec::new();
     let mut last_error = None;
@@ -50,9 +50,9 @@ where
     while without_failure > 0 {
         let may_start = due
             .front()
-            .is_some_and(|(_, turn)| has_paused || *turn == Turn::First);
-        if may_start && let Some((address, turn)) = due.pop_front() {
-            attempts.push(((address, turn), Box::pin(connect(address.clone()))));
+            .is_some_and(|(_, round)| has_paused || *round == Round::First);
+        if may_start && let Some((address, round)) = due.pop_front() {
+            attempts.push(((address, round), Box::pin(connect(address.clone()))));
         }
         let ended = timer::timeout(interval, pin!(next_to_end(&mut attempts))).await;
         has_paused = ended.is_none();
@@ -60,11 +60,11 @@ where
             None => {}
             Some((_, Ok(connection))) => return Ok(connection),
             Some((_, Err(error))) if is_final(&error) => return Err(Some(error)),
-            Some(((address, turn), Err(error))) => {
-                if turn == Turn::First {
+            Some(((address, round), Err(error))) => {
+                if round == Round::First {
                     without_failure = without_failure.saturating_sub(1);
                 }
-                due.push_back((address, Turn::Again));
+                due.push_back((address, Round::Again));
                 last_error = Some(error);
             }
         }
@@ -73,7 +73,7 @@ where
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum Round {
     First,
     Again,
 }

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::Acquirer;
 use crate::backend::{AcquireRequest, Attempt, Grant, Place, WaitKind};
-use crate::engine::client::{Budget, InFlightCall, Outcome, Slot};
+use crate::engine::client::{Budget, InFlightCall, Outcome, RequestPermit};
 use crate::engine::lease::{Context, Lease, NewLease, QueueHead, Schedule};
 use crate::engine::queue::AttemptFailure;
 use crate::engine::release::cleanup::CleanupGuard;
@@ -36,7 +36,7 @@ pub(super) enum Purpose {
     /// has said so to an earlier attempt.
     Wait {
         since: Moment,
-        slot: Option<Slot>,
+        permit: Option<RequestPermit>,
         was_busy: bool,
     },
 }
@@ -94,16 +94,16 @@ impl Acquirer<'_> {
             Purpose::Wait { was_busy: true, .. } => self.linger(),
             _ => Duration::ZERO,
         };
-        let (from, repeats_since, slot) = match purpose {
+        let (from, repeats_since, permit) = match purpose {
             Purpose::Single => (None, None, None),
             Purpose::TakeOver(from) => (Some(from), None, None),
             Purpose::Batch => (None, Some(now), None),
-            Purpose::Wait { since, slot, .. } => (None, Some(since), slot),
+            Purpose::Wait { since, permit, .. } => (None, Some(since), permit),
         };
         let timeout = self.begin_attempt(head.as_ref(), now, repeats_since);
         let budget = Budget::since(now, timeout)
             .for_lock(self.resolved.timeouts())
-            .in_slot(slot);
+            .with_permit(permit);
         let attempt = PendingAttempt {
             context: Arc::clone(self.context),
             schedule: Arc::clone(&self.schedule),
@@ -159,10 +159,10 @@ fn run_attempt(
             return Err(FailedAttempt::error(error, Duration::ZERO, None, head));
         };
         let cleanup = attempt.cleanup(&attempt.owner);
-        let answer = attempt.send(&mut head, budget).await;
+        let response = attempt.send(&mut head, budget).await;
         let now = Moment::now();
         let age = attempt.sent.until(&now);
-        match answer {
+        match response {
             Outcome::Answered(Attempt::Granted(grant)) => {
                 if grant.is_unordered {
                     attempt.context.queues.set_order(false);

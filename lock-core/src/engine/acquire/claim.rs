@@ -188,13 +188,13 @@ impl ClaimTask {
 
 impl Acquirer<'_> {
     /// Whether a waiter may be outside the store's queue.
-    pub(super) fn heeds_claims(&self) -> bool {
+    pub(super) fn respects_claims(&self) -> bool {
         self.context.store.capabilities.unqueued_waiters || !self.context.queues.is_in_order()
     }
 
     /// Waits while a waiter of another process has a claim, at most for the rest of the wait that
     /// began at `start`. A caller that counts its retries waits for one retry delay at most.
-    pub(super) async fn give_way(
+    pub(super) async fn yield_to_claim(
         &self,
         head: &mut QueueHead,
         start: Moment,

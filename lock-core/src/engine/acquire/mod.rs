@@ -41,7 +41,7 @@ mod sleep;
 mod wait;
 
 use attempt::{FailedAttempt, Purpose};
-use single::SingleTurn;
+use single::Admission;
 use wait::RetryLoop;
 
 /// A caller that wants a lock, after its options were checked.
@@ -167,8 +167,8 @@ impl<'a> Acquirer<'a> {
         let is_single = self.options.retry().is_single();
         let entered = if is_single {
             match self.enter_once(start).await {
-                Ok(SingleTurn::Accepted(lease)) => return Ok(lease),
-                Ok(SingleTurn::Attempt(head, at)) => {
+                Ok(Admission::Accepted(lease)) => return Ok(lease),
+                Ok(Admission::Attempt(head, at)) => {
                     now = at;
                     Entered::Head(head)
                 }
@@ -184,7 +184,7 @@ impl<'a> Acquirer<'a> {
                 } else {
                     Purpose::Wait {
                         since: start,
-                        slot: None,
+                        permit: None,
                         was_busy: false,
                     }
                 };
@@ -233,10 +233,10 @@ impl<'a> Acquirer<'a> {
                     }
                     let is_new_head = ready_at.is_none();
                     let now = ready_at.take().unwrap_or_else(Moment::now);
-                    if !is_new_head || !self.heeds_claims() || !head.is_claim_check_due(now) {
+                    if !is_new_head || !self.respects_claims() || !head.is_claim_check_due(now) {
                         let purpose = Purpose::Wait {
                             since: start,
-                            slot: retries.slot.take(),
+                            permit: retries.permit.take(),
                             was_busy,
                         };
                         match self.attempt(Some(head), purpose, now).await {
@@ -248,7 +248,7 @@ impl<'a> Acquirer<'a> {
                         }
                         continue;
                     }
-                    Box::pin(self.give_way(&mut head, start)).await?;
+                    Box::pin(self.yield_to_claim(&mut head, start)).await?;
                     head
                 }
             };
@@ -258,7 +258,7 @@ impl<'a> Acquirer<'a> {
             next = NextStep::Attempt(if head.heartbeat(now, timeout, false) {
                 Entered::Head(head)
             } else {
-                retries.slot = None;
+                retries.permit = None;
                 head.requeue(timeout, self.requirements())
             });
         }

@@ -14,7 +14,7 @@ use crate::runtime::timer;
 use crate::types::error::{BackendError, LockError};
 
 /// What the wait queue gives to a caller that tries once.
-pub(super) enum SingleTurn {
+pub(super) enum Admission {
     /// The head position, and the time at which the attempt must be sent.
     Attempt(QueueHead, Moment),
     /// A lease that has lingered.
@@ -28,8 +28,8 @@ impl Acquirer<'_> {
         start: Moment,
     ) -> Result<NewLease, LockError> {
         let (head, now) = match self.enter_once(start).await {
-            Ok(SingleTurn::Attempt(head, now)) => (head, now),
-            Ok(SingleTurn::Accepted(lease)) => return Ok(lease),
+            Ok(Admission::Attempt(head, now)) => (head, now),
+            Ok(Admission::Accepted(lease)) => return Ok(lease),
             Err(failure) => return Err(failure.into_error(self.key)),
         };
         let result = self.attempt(Some(head), purpose, now).await;
@@ -38,7 +38,7 @@ impl Acquirer<'_> {
 
     /// Becomes the queue head for a single attempt, or takes a lease that lingers. If this process
     /// has just released the lock, waits for the answer for at most one operation timeout.
-    pub(super) async fn enter_once(&self, start: Moment) -> Result<SingleTurn, AttemptFailure> {
+    pub(super) async fn enter_once(&self, start: Moment) -> Result<Admission, AttemptFailure> {
         let mut now = start;
         let timeout = self.resolved.op_timeout();
         let queues = &self.context.queues;
@@ -56,7 +56,7 @@ impl Acquirer<'_> {
             queues.try_enter(self.key, now, timeout)
         };
         match entered {
-            Ok(head) => Ok(SingleTurn::Attempt(head, now)),
+            Ok(head) => Ok(Admission::Attempt(head, now)),
             Err(EnterError::Busy(failure)) => Err(failure),
             Err(EnterError::Releasing) => {
                 let left = timeout.saturating_sub(start.until(&now));
@@ -72,7 +72,7 @@ impl Acquirer<'_> {
         &self,
         start: Moment,
         limit: Duration,
-    ) -> Result<SingleTurn, AttemptFailure> {
+    ) -> Result<Admission, AttemptFailure> {
         let queues = &self.context.queues;
         let timeout = self.resolved.op_timeout();
         let mut requirements = self.requirements();
@@ -85,7 +85,7 @@ impl Acquirer<'_> {
         let mut was_requeued = false;
         loop {
             let mut waiter = match entered {
-                Entered::Head(head) => return Ok(SingleTurn::Attempt(head, now)),
+                Entered::Head(head) => return Ok(Admission::Attempt(head, now)),
                 Entered::Waiter(waiter) => waiter,
             };
             let left = limit.saturating_sub(start.until(&now));
@@ -105,11 +105,11 @@ impl Acquirer<'_> {
                 if !head.pause.is_zero() {
                     timer::sleep(head.pause).await;
                 }
-                return Ok(SingleTurn::Attempt(head, Moment::now()));
+                return Ok(Admission::Attempt(head, Moment::now()));
             }
             let handoff = self.accept_handoff(head).await;
             match handoff.map_err(AttemptFailure::Error)? {
-                Handoff::Accepted(lease) => return Ok(SingleTurn::Accepted(lease)),
+                Handoff::Accepted(lease) => return Ok(Admission::Accepted(lease)),
                 Handoff::Requeued(again) => {
                     entered = again;
                     now = Moment::now();

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::Acquirer;
 use super::pause::parking_time;
-use crate::engine::client::{Budget, Outcome, Slot, StoreClient};
+use crate::engine::client::{Budget, Outcome, RequestPermit, StoreClient};
 use crate::engine::lease::QueueHead;
 use crate::engine::subscription::{StoreSession, Subscription};
 use crate::policy::MIN_DELAY;
@@ -37,8 +37,8 @@ pub(super) struct Sleeper<'a> {
     since: Moment,
     end_of_wait: Deadline,
     /// Whether the next request needs a slot in the window.
-    needs_slot: bool,
-    slot: Option<Slot>,
+    needs_permit: bool,
+    permit: Option<RequestPermit>,
 }
 
 /// Why [`Sleeper::sleep`] has ended.
@@ -53,7 +53,7 @@ impl<'a> Sleeper<'a> {
         acquirer: &'a Acquirer<'a>,
         head: QueueHead,
         time_left: Option<Duration>,
-        needs_slot: bool,
+        needs_permit: bool,
     ) -> Self {
         let since = Moment::now();
         Self {
@@ -61,14 +61,14 @@ impl<'a> Sleeper<'a> {
             head,
             since,
             end_of_wait: since.after(time_left.unwrap_or(Duration::MAX)),
-            needs_slot,
-            slot: None,
+            needs_permit,
+            permit: None,
         }
     }
 
     /// Returns the head, and the slot for its next attempt.
-    pub(super) fn finish(self) -> (QueueHead, Option<Slot>) {
-        (self.head, self.slot)
+    pub(super) fn finish(self) -> (QueueHead, Option<RequestPermit>) {
+        (self.head, self.permit)
     }
 
     pub(super) fn has_wakeups(&mut self) -> bool {
@@ -103,7 +103,7 @@ impl<'a> Sleeper<'a> {
             Subscription::Active(_, tried) if *tried != place => min_delay(since).await,
             _ => return Ok(false),
         }
-        self.wait_for_slot(false).await?;
+        self.wait_for_permit(false).await?;
         let budget = Budget::of(self.begin_request());
         let store = Arc::clone(&self.acquirer.context.store);
         let key = self.acquirer.key.clone();
@@ -127,37 +127,37 @@ impl<'a> Sleeper<'a> {
             Subscription::Failed(Moment::now())
         });
         // On a slow store, polling beside the subscription would add load.
-        let patience = if self.needs_slot {
+        let poll_after = if self.needs_permit {
             Duration::MAX
         } else {
             // A distant waiter needs a login, and must listen before it enters the queue.
             let login = self.session().round_trip.saturating_mul(8);
             divide(self.acquirer.resolved.op_timeout(), 4).saturating_add(login)
         };
-        let answer = timer::timeout(patience, &mut call).await;
+        let response = timer::timeout(poll_after, &mut call).await;
         let in_task = || Subscription::Pending(AbortOnDrop(Handle::current().spawn(call)));
-        self.session().subscription = answer.unwrap_or_else(in_task);
+        self.session().subscription = response.unwrap_or_else(in_task);
         Ok(self.has_wakeups())
     }
 
     /// Waits for `pause`, and then for a slot if the head needs one. If the head `listens`, a
     /// wake-up ends both: the lock is free then, and the store may keep it for this waiter alone.
     ///
-    /// Returns whether there was a wake-up. `woken_in_vain` says that the last one was wrong.
+    /// Returns whether there was a wake-up. `had_spurious_wakeup` says that the last one was wrong.
     pub(super) async fn pause(
         &mut self,
         pause: Duration,
         listens: bool,
-        woken_in_vain: bool,
+        had_spurious_wakeup: bool,
     ) -> Result<bool, LockError> {
-        self.slot = None;
+        self.permit = None;
         telemetry::waiting(self.acquirer.key, pause);
         self.head.heartbeat(Moment::now(), pause, !listens);
         let awake = self.sleep(pause, listens, pending::<()>()).await?;
-        if !matches!(awake, Awake::Woken) && !self.wait_for_slot(listens).await? {
+        if !matches!(awake, Awake::Woken) && !self.wait_for_permit(listens).await? {
             return Ok(false);
         }
-        if woken_in_vain {
+        if had_spurious_wakeup {
             // A store that wakes all the time must not cause a busy loop.
             min_delay(self.since).await;
         }
@@ -168,20 +168,20 @@ impl<'a> Sleeper<'a> {
 
     /// Waits for a slot if the head needs one. Returns whether a wake-up came first. At the end of
     /// the wait the head goes on without a slot, because each wait ends with an attempt.
-    async fn wait_for_slot(&mut self, listens: bool) -> Result<bool, LockError> {
-        if !self.needs_slot {
+    async fn wait_for_permit(&mut self, listens: bool) -> Result<bool, LockError> {
+        if !self.needs_permit {
             return Ok(false);
         }
         let start = Moment::now();
         let timeouts = self.acquirer.resolved.timeouts();
-        let mut slot = pin!(self.store().slot(timeouts));
+        let mut permit = pin!(self.store().request_permit(timeouts));
         let is_woken = loop {
             let step = timeouts.usual.min(self.time_left());
             self.head.heartbeat(Moment::now(), step, false);
-            match self.sleep(step, listens, slot.as_mut()).await? {
+            match self.sleep(step, listens, permit.as_mut()).await? {
                 Awake::Woken => break true,
-                Awake::Ready(slot) => {
-                    self.slot = slot;
+                Awake::Ready(permit) => {
+                    self.permit = permit;
                     break false;
                 }
                 Awake::TimeOver if self.time_left().is_zero() => break false,

@@ -14,9 +14,9 @@ use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
 use super::pause::{Situation, WakeReason};
 use super::sleep::Sleeper;
 use crate::backend::WaitKind;
-use crate::engine::client::{Refusal, Slot, StoreClient, needs_slot};
+use crate::engine::client::{Refusal, RequestPermit, StoreClient, needs_slot};
 use crate::engine::lease::{QueueHead, QueuedWaiter};
-use crate::engine::queue::{AttemptFailure, Turn};
+use crate::engine::queue::{AttemptFailure, QueueCheck};
 use crate::policy::{Delays, MIN_DELAY};
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::scale;
@@ -61,11 +61,11 @@ pub(super) struct RetryLoop<'a> {
     /// time that the entry lasts longer than reported.
     expiry_pause: Duration,
     /// The last attempt followed a wake-up, and found the lock busy.
-    woken_in_vain: bool,
+    had_spurious_wakeup: bool,
     claimant: Claimant,
     refusal: Refusal,
     /// The slot in the window for the next attempt.
-    pub(super) slot: Option<Slot>,
+    pub(super) permit: Option<RequestPermit>,
     pub(super) outage: Retrying<'a>,
 }
 
@@ -79,10 +79,10 @@ impl<'a> RetryLoop<'a> {
             delays: retry.delays(),
             next_retry: None,
             expiry_pause: MIN_DELAY,
-            woken_in_vain: false,
+            had_spurious_wakeup: false,
             claimant: Claimant::default(),
             refusal: Refusal::default(),
-            slot: None,
+            permit: None,
             outage: acquirer.context.store.outages.retrying(),
         }
     }
@@ -117,8 +117,8 @@ impl<'a> RetryLoop<'a> {
         loop {
             let now = Moment::now();
             let mut pause = match waiter.check(now, longest_delay) {
-                Turn::Now(head) => return Ok(head),
-                Turn::CheckIn(pause) => pause,
+                QueueCheck::Promoted(head) => return Ok(head),
+                QueueCheck::CheckAgainIn(pause) => pause,
             };
             if retry.is_counted() {
                 // Each delay uses up an attempt, because the lock is still busy then.
@@ -211,11 +211,11 @@ impl<'a> RetryLoop<'a> {
             let Some((pause, reason)) = self.next_pause(&failure, situation, is_queued) else {
                 return Err(self.give_up(failure));
             };
-            let woken = sleeper.pause(pause, situation.has_wakeups, self.woken_in_vain);
+            let woken = sleeper.pause(pause, situation.has_wakeups, self.had_spurious_wakeup);
             self.end_pause(woken.await?, reason);
         }
-        let (head, slot) = sleeper.finish();
-        self.slot = slot;
+        let (head, permit) = sleeper.finish();
+        self.permit = permit;
         Ok(head)
     }
 
@@ -262,7 +262,7 @@ impl<'a> RetryLoop<'a> {
 
     /// An attempt follows each pause, also the last: the lock may have become free meanwhile.
     fn end_pause(&mut self, woken: bool, reason: WakeReason) {
-        self.woken_in_vain = woken;
+        self.had_spurious_wakeup = woken;
         match reason {
             _ if woken => self.expiry_pause = MIN_DELAY,
             WakeReason::RetryDelay => self.next_retry = None,
@@ -292,7 +292,7 @@ impl<'a> RetryLoop<'a> {
         let delay = acquirer.options.retry().longest_delay();
         let is_prompt = has_wakeups || delay.is_some_and(|delay| delay <= MAX_CLAIMANT_PAUSE);
         let is_queued = has_wakeups && acquirer.context.queues.is_in_order();
-        if !is_prompt || is_queued || acquirer.is_shared() || !acquirer.heeds_claims() {
+        if !is_prompt || is_queued || acquirer.is_shared() || !acquirer.respects_claims() {
             return false;
         }
         self.claimant.record_busy(acquirer, holder)

@@ -16,10 +16,10 @@ use crate::types::owner::Owner;
 const MAX_ATTEMPTS: usize = 1024;
 
 /// The key, the owner, and the owner's [`Holder::id`].
-type Attempt = (LockKey, Owner, NonZeroU32);
+type AbandonedAttempt = (LockKey, Owner, NonZeroU32);
 
 #[derive(Default)]
-pub(crate) struct AbandonedAttempts(Mutex<VecDeque<Attempt>>);
+pub(crate) struct AbandonedAttempts(Mutex<VecDeque<AbandonedAttempt>>);
 
 impl AbandonedAttempts {
     pub(crate) fn add(&self, key: &LockKey, owner: &Owner) {
@@ -38,12 +38,12 @@ impl AbandonedAttempts {
     pub(crate) fn take_holder(&self, key: &LockKey, holder: &Holder) -> Option<Owner> {
         let wanted = holder.id?;
         let mut attempts = self.attempts();
-        let is_holder = |(known, _, id): &Attempt| *id == wanted && known == key;
+        let is_holder = |(known, _, id): &AbandonedAttempt| *id == wanted && known == key;
         let position = attempts.iter().position(is_holder)?;
         attempts.remove(position).map(|(_, owner, _)| owner)
     }
 
-    fn attempts(&self) -> MutexGuard<'_, VecDeque<Attempt>> {
+    fn attempts(&self) -> MutexGuard<'_, VecDeque<AbandonedAttempt>> {
         lock(&self.0)
     }
 }

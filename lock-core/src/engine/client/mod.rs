@@ -50,7 +50,7 @@ pub(crate) use refusal::Refusal;
 pub(crate) use requests::{Budget, ReadBudget};
 use slowness::Slowness;
 use window::Window;
-pub(crate) use window::{Slot, needs_slot};
+pub(crate) use window::{RequestPermit, needs_slot};
 
 /// How long a shutdown waits for the waiters that it has woken. Their futures may not be polled.
 const WAITER_POLL_LIMIT: Duration = Duration::from_millis(500);
@@ -131,7 +131,7 @@ impl StoreClient {
 
     /// Waits for a slot in the window, for a caller that [needs one](needs_slot). Returns `None` if
     /// the caller must go on without one, as after a shutdown.
-    pub(crate) async fn slot(&self, timeouts: Timeouts) -> Option<Slot> {
+    pub(crate) async fn request_permit(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.unless_closed(pin!(self.window.enter(timeouts)))
             .await?
     }

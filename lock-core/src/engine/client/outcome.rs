@@ -24,7 +24,7 @@ impl<T> Outcome<T> {
     /// only the last copy, and an earlier copy may have been applied.
     pub(super) fn of(result: Result<T, BackendError>, resends: bool) -> Self {
         match result {
-            Ok(answer) => Self::Answered(answer),
+            Ok(response) => Self::Answered(response),
             Err(error) if error.may_have_been_applied() || resends => Self::Unknown(error),
             Err(error) => Self::NotApplied(error),
         }
@@ -33,7 +33,7 @@ impl<T> Outcome<T> {
     /// The answer, or the error for the caller of a request for `key`.
     pub(crate) fn into_result(self, key: &LockKey) -> Result<T, LockError> {
         match self {
-            Self::Answered(answer) => Ok(answer),
+            Self::Answered(response) => Ok(response),
             Self::NotApplied(error) | Self::Unknown(error) => {
                 Err(LockError::from_backend(key, error))
             }

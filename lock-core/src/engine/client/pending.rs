@@ -17,14 +17,14 @@ use crate::types::key::{KeyHash, LockKey};
 
 #[derive(Default)]
 pub(crate) struct PendingReleases {
-    in_flight: Mutex<InFlight>,
+    in_flight: Mutex<ReleasesByKey>,
     /// The number of keys in `in_flight`, so that a check costs nothing if there are none.
     keys: AtomicUsize,
     answered: Notify,
 }
 
 #[derive(Default)]
-struct InFlight {
+struct ReleasesByKey {
     /// The numbers of the releases of each key, in order.
     numbers: HashMap<LockKey, VecDeque<u64>, KeyHash>,
     last: u64,
@@ -96,7 +96,7 @@ impl PendingReleases {
         catch_panic(|| self.answered.notify_waiters());
     }
 
-    fn in_flight(&self) -> MutexGuard<'_, InFlight> {
+    fn in_flight(&self) -> MutexGuard<'_, ReleasesByKey> {
         lock(&self.in_flight)
     }
 }

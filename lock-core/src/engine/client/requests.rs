@@ -21,7 +21,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use tokio::runtime::Handle;
 
-use super::{Outcome, Slot, StoreClient};
+use super::{Outcome, RequestPermit, StoreClient};
 use crate::backend::force::LockDetails;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Place, Renew, RenewRequest, Wakeup};
 use crate::policy::Timeouts;
@@ -40,7 +40,7 @@ pub(crate) struct Budget {
     since: Moment,
     timeout: Duration,
     caller: Caller,
-    slot: Option<Slot>,
+    permit: Option<RequestPermit>,
 }
 
 impl Budget {
@@ -55,7 +55,7 @@ impl Budget {
             since,
             timeout,
             caller: Caller::UNKNOWN,
-            slot: None,
+            permit: None,
         }
     }
 
@@ -72,8 +72,8 @@ impl Budget {
     }
 
     /// The request frees `slot` when it ends.
-    pub(crate) fn in_slot(self, slot: Option<Slot>) -> Self {
-        Self { slot, ..self }
+    pub(crate) fn with_permit(self, permit: Option<RequestPermit>) -> Self {
+        Self { permit, ..self }
     }
 }
 
@@ -110,17 +110,17 @@ impl StoreClient {
             request.patience = Some(timeout);
         }
         let call = self.backend.renew(&requests).map(Ok);
-        let mut answers = match self.send("renew", call, budget.failing_fast()).await {
-            Outcome::Answered(answers) => answers.into_iter(),
+        let mut responses = match self.send("renew", call, budget.failing_fast()).await {
+            Outcome::Answered(responses) => responses.into_iter(),
             _ => Vec::new().into_iter(),
         };
         let missing = BackendError::no_answer("renew", timeout);
-        let outcomes = requests.iter().map(|_| match answers.next() {
+        let outcomes = requests.iter().map(|_| match responses.next() {
             // A value that is no lock has replaced the entry.
             Some(Err(error)) if error.kind() == BackendErrorKind::Conflict => {
                 Outcome::Answered(Ownership::Taken)
             }
-            Some(answer) => Outcome::of(answer, self.capabilities.resends),
+            Some(response) => Outcome::of(response, self.capabilities.resends),
             None => Outcome::Unknown(missing.clone()),
         });
         outcomes.collect()
@@ -210,12 +210,12 @@ impl StoreClient {
         timeout: Duration,
         time_to_spare: Duration,
     ) -> ReadBudget {
-        let mut slot = None;
+        let mut permit = None;
         if !time_to_spare.is_zero() {
-            let wait = timer::timeout(time_to_spare, Box::pin(self.slot(timeouts)));
-            slot = wait.await.flatten();
+            let wait = timer::timeout(time_to_spare, Box::pin(self.request_permit(timeouts)));
+            permit = wait.await.flatten();
         }
-        ReadBudget(Budget::of(timeout).for_lock(timeouts).in_slot(slot))
+        ReadBudget(Budget::of(timeout).for_lock(timeouts).with_permit(permit))
     }
 
     /// Reads the holder of `key`.
@@ -283,17 +283,17 @@ impl StoreClient {
             since,
             timeout,
             caller,
-            slot,
+            permit,
         }: Budget,
     ) -> impl Future<Output = Outcome<T>> {
         let call = caller.run(call);
         timer::request_timeout(Some(since), timeout, call).map(move |result| {
             let latency = since.elapsed();
             self.slowness.record(latency);
-            if let Some(slot) = slot {
+            if let Some(permit) = permit {
                 let is_answered = matches!(result, Some(Ok(_)));
                 self.window
-                    .leave(slot, is_answered.then_some(latency), timeout);
+                    .leave(permit, is_answered.then_some(latency), timeout);
             }
             let result = result.unwrap_or_else(|| Err(BackendError::no_answer(name, timeout)));
             Outcome::of(result, self.capabilities.resends)

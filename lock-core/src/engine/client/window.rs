@@ -40,7 +40,7 @@ const MIN_SIZE: usize = 32;
 
 /// The window of one store client.
 pub(super) struct Window {
-    slots: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     state: Mutex<State>,
 }
 
@@ -54,7 +54,7 @@ struct State {
 }
 
 /// The permission to send one request. Dropping it frees the slot.
-pub(crate) struct Slot(OwnedSemaphorePermit);
+pub(crate) struct RequestPermit(OwnedSemaphorePermit);
 
 /// Whether a caller needs a slot for its next request, if its last one `took` this long.
 ///
@@ -67,7 +67,7 @@ pub(crate) fn needs_slot(took: Duration, timeouts: Timeouts) -> bool {
 impl Window {
     pub(super) fn new() -> Self {
         Self {
-            slots: Arc::new(Semaphore::new(MIN_SIZE)),
+            permits: Arc::new(Semaphore::new(MIN_SIZE)),
             state: Mutex::new(State {
                 size: MIN_SIZE,
                 base_latency: Duration::MAX,
@@ -78,16 +78,17 @@ impl Window {
 
     /// Waits for a slot. Returns `None` if no caller has received one for two timeouts: the slots
     /// are then with futures that the application no longer polls.
-    pub(super) async fn enter(&self, timeouts: Timeouts) -> Option<Slot> {
+    pub(super) async fn enter(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.reset_if_idle();
-        let mut slot = pin!(Arc::clone(&self.slots).acquire_owned());
+        let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
         loop {
             let before = lock(&self.state).entered;
-            let granted = timer::timeout(timeouts.extended.saturating_mul(2), slot.as_mut()).await;
+            let granted =
+                timer::timeout(timeouts.extended.saturating_mul(2), permit.as_mut()).await;
             let mut state = lock(&self.state);
-            if let Some(slot) = granted {
+            if let Some(permit) = granted {
                 state.entered = state.entered.wrapping_add(1);
-                return slot.ok().map(Slot);
+                return permit.ok().map(RequestPermit);
             }
             if state.entered == before {
                 return None;
@@ -98,9 +99,9 @@ impl Window {
     /// Forgets what an earlier burst has shown, because the store may have changed since.
     fn reset_if_idle(&self) {
         let mut state = lock(&self.state);
-        if self.slots.available_permits() == state.size {
+        if self.permits.available_permits() == state.size {
             let removed = self
-                .slots
+                .permits
                 .forget_permits(state.size.saturating_sub(MIN_SIZE));
             state.size = state.size.saturating_sub(removed);
             state.base_latency = Duration::MAX;
@@ -111,7 +112,7 @@ impl Window {
     /// failure.
     pub(super) fn leave(
         &self,
-        RequestPermit(slot): RequestPermit,
+        RequestPermit(permit): RequestPermit,
         latency: Option<Duration>,
         timeout: Duration,
     ) {
@@ -121,14 +122,14 @@ impl Window {
         // Jitter is no sign of load, and a queue this short endangers no request.
         let tolerance = divide(base, 4).max(divide(timeout, 100));
         let has_room = latency.is_some_and(|latency| latency <= base.saturating_add(tolerance));
-        if has_room && self.slots.available_permits() == 0 {
+        if has_room && self.permits.available_permits() == 0 {
             state.size = state.size.saturating_add(1);
             // Adding a permit runs the waker of the next caller.
             drop(state);
-            self.slots.add_permits(1);
+            self.permits.add_permits(1);
         } else if !has_room && state.size > MIN_SIZE {
             state.size = state.size.saturating_sub(1);
-            slot.forget();
+            permit.forget();
         }
     }
 }

@@ -96,11 +96,11 @@ impl ClosedLease {
     /// Returns the store's answer. Without one, the release is repeated in the background.
     pub(crate) async fn release(&self) -> Option<Released> {
         let lease = self.call.get();
-        let answer = lease.send_release(Moment::now()).await;
-        if answer.is_err() {
+        let response = lease.send_release(Moment::now()).await;
+        if response.is_err() {
             let expiry = self.latest_expiry.later(self.validity.latest_expiry());
             drop(lease.cleanup(&lease.schedule, expiry, None));
         }
-        answer.ok()
+        response.ok()
     }
 }

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use super::state::{EntryState, State, StateGuard};
-use super::{HeadSlot, Lease, SIGNAL_LEAD, Schedule};
+use super::{HeadPosition, Lease, SIGNAL_LEAD, Schedule};
 use crate::engine::client::InFlightCall;
 use crate::engine::queue::{AfterUnlock, HandoffRequirements, Holding, OFFER_TIMEOUT};
 use crate::policy::{GuardPolicy, ResolvedOptions, validity};
@@ -97,13 +97,13 @@ impl Holding for Lease {
         Some(holder)
     }
 
-    fn returned(self: &Arc<Self>, slot: Option<HeadSlot>) {
-        let Some(slot) = slot else {
+    fn returned(self: &Arc<Self>, position: Option<HeadPosition>) {
+        let Some(position) = position else {
             self.shut_down();
             return;
         };
         let call = self.context.store.call();
-        self.reschedule(&call, || self.offer_again(slot));
+        self.reschedule(&call, || self.offer_again(position));
     }
 
     fn waiter_arrived(self: &Arc<Self>) {
@@ -301,14 +301,15 @@ impl Lease {
     }
 
     /// Offers a lease that was not accepted to another waiter, or releases it.
-    fn offer_again(self: &Arc<Self>, slot: HeadSlot) {
+    fn offer_again(self: &Arc<Self>, position: HeadPosition) {
         let mut state = self.state();
         if state.entry != EntryState::Offered {
-            // Unlock the state before `slot` is dropped, because that drop wakes the next waiter.
+            // Unlock the state before `position` is dropped, because that drop wakes the next
+            // waiter.
             drop(state);
             return;
         }
-        state.queue_generation = slot.into_generation();
+        state.queue_generation = position.into_generation();
         self.offer_or_release(state);
     }
 

@@ -69,7 +69,7 @@ pub(crate) type Schedule = schedule::Schedule<Lease>;
 pub(crate) type Entered = queue::Entered<Lease>;
 pub(crate) type QueueHead = queue::QueueHead<Lease>;
 pub(crate) type QueuedWaiter = queue::QueuedWaiter<Lease>;
-type HeadSlot = queue::HeadSlot<Lease>;
+type HeadPosition = queue::HeadPosition<Lease>;
 
 /// The holder is told of a loss this much before the deadline, because a timer can fire this much
 /// too late.
@@ -201,9 +201,9 @@ impl Lease {
 
     /// Takes the head position of the wait queue out of the lease. Dropping the result lets the
     /// next waiter ask the store.
-    fn take_head_slot(&self, state: &mut State) -> Option<HeadSlot> {
+    fn take_head_position(&self, state: &mut State) -> Option<HeadPosition> {
         let generation = std::mem::take(&mut state.queue_generation);
-        HeadSlot::restore(&self.context.queues, &self.key, generation)
+        HeadPosition::restore(&self.context.queues, &self.key, generation)
     }
 
     /// Runs `change`, which puts this lease into its schedule, and releases the lease if a shutdown
@@ -365,7 +365,7 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let state = unpoisoned(self.state.get_mut());
         let generation = std::mem::take(&mut state.queue_generation);
-        drop(HeadSlot::restore(
+        drop(HeadPosition::restore(
             &self.context.queues,
             &self.key,
             generation,

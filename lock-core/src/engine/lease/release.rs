@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 
 use super::state::EntryState;
-use super::{HeadSlot, Lease, Schedule};
+use super::{HeadPosition, Lease, Schedule};
 use crate::engine::client::{Budget, InFlightCall, PendingRelease};
 use crate::engine::queue::OFFER_TIMEOUT;
 use crate::engine::release::cleanup::CleanupGuard;
@@ -45,7 +45,7 @@ pub(super) enum ReleasePlan {
 /// sends an attempt for the lock, because the store would still answer that it is busy.
 pub(super) enum Successor {
     /// The head position of the wait queue, which the next waiter gets.
-    Queue { _slot: HeadSlot },
+    Queue { _position: HeadPosition },
     /// The lease had no head position, as that of a shared lock. Single attempts wait for this
     /// marker.
     Anyone { _pending: PendingRelease },
@@ -79,8 +79,8 @@ impl Lease {
             _ => ReleasePlan::Send {
                 now,
                 latest_expiry: state.validity.latest_expiry(),
-                successor: match self.take_head_slot(&mut state) {
-                    Some(_slot) => Successor::Queue { _slot },
+                successor: match self.take_head_position(&mut state) {
+                    Some(_position) => Successor::Queue { _position },
                     None => Successor::Anyone {
                         _pending: self.context.store.pending_releases.add(&self.key),
                     },
@@ -138,12 +138,12 @@ impl Lease {
         let call = async move {
             let lease = call.get();
             let cleanup = lease.cleanup(&lease.schedule, latest_expiry, None);
-            let answer = lease.send_release(now).await;
-            if answer.is_ok() {
+            let response = lease.send_release(now).await;
+            if response.is_ok() {
                 cleanup.cancel();
             }
             drop(successor);
-            answer
+            response
         };
         Shield::new(self.schedule.runtime(), call).await
     }
@@ -237,9 +237,9 @@ impl Lease {
         let remaining = state.remaining(&self.options, now);
         state.entry = EntryState::Closed;
         self.end(&mut state, LossReason::Released);
-        let head_slot = self.take_head_slot(&mut state);
+        let head_position = self.take_head_position(&mut state);
         drop(state);
-        drop(head_slot);
+        drop(head_position);
         Ok(remaining)
     }
 }

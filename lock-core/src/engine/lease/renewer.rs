@@ -101,12 +101,12 @@ impl Renewer {
         lease: &Arc<Lease>,
         update: Update,
     ) -> oneshot::Receiver<Result<(), LockError>> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let class = lease.options.renewal_class(lease.renewal_timeout());
         let lease = Arc::clone(lease);
         let update = Some(Box::new((update, reply)));
         Self::start(vec![Queued { lease, update }], Some(class));
-        answer
+        response
     }
 
     /// Starts a renewer for `queued`. With a `class`, the requests wait for the running renewer of

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::validity::Validity;
-use super::{HeadSlot, Lease};
+use super::{HeadPosition, Lease};
 use crate::engine::schedule::ScheduleSlot;
 use crate::policy::ResolvedOptions;
 use crate::runtime::clock::Moment;
@@ -96,7 +96,7 @@ struct DeferredNotify<'a> {
     ended: Option<(&'a Lease, Moment, LossReason)>,
     /// The head position of a lost lease. Dropping it wakes the next waiter, after the holder was
     /// told of the loss.
-    head_slot: Option<HeadSlot>,
+    head_position: Option<HeadPosition>,
 }
 
 impl<'a> StateGuard<'a> {
@@ -105,7 +105,7 @@ impl<'a> StateGuard<'a> {
             changed,
             is_due: false,
             ended: None,
-            head_slot: None,
+            head_position: None,
         };
         Self { state, notify }
     }
@@ -135,7 +135,7 @@ impl<'a> StateGuard<'a> {
         self.ended = Some(reason);
         self.validity.end();
         if !matches!(reason, LossReason::Released | LossReason::ShutDown) {
-            self.notify.head_slot = lease.take_head_slot(&mut self.state);
+            self.notify.head_position = lease.take_head_position(&mut self.state);
         }
         self.notify.ended = Some((lease, self.granted, reason));
         self.notify();

@@ -124,30 +124,30 @@ impl Lease {
         let timeout = self.options.op_timeout();
         let thread = self.schedule.thread();
         // The update may start the renewer, which must run where the schedule's task does.
-        let is_beside_renewals = thread.is_some() || self.schedule.spawner().is_here();
+        let shares_renewal_runtime = thread.is_some() || self.schedule.spawner().is_here();
         let update = Update {
             end,
             how,
             timeout,
             give_up: Moment::now().after(timeout),
             for_holder: true,
-            is_merged: self.store().capabilities.merged_renewals && is_beside_renewals,
+            is_merged: self.store().capabilities.merged_renewals && shares_renewal_runtime,
         };
         let call = async move {
             let _permit = permit;
             let was_capped = lease.state().validity.is_capped();
-            let answer = lease.send_update(update).await;
+            let response = lease.send_update(update).await;
             if !was_capped && lease.state().validity.is_capped() && lease.check_held().is_ok() {
                 telemetry::renewals_end();
             }
-            answer
+            response
         };
         let task = match &thread {
             Some(thread) => thread.runtime.spawn(call),
             None => self.context.schedule(&self.key)?.runtime().spawn(call),
         };
         match timer::timeout(timeout.saturating_sub(called.elapsed()), task).await {
-            Some(Ok(answer)) => answer,
+            Some(Ok(response)) => response,
             Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
             Some(Err(_)) | None => {
                 let source = BackendError::no_answer("renew", timeout);
@@ -209,8 +209,8 @@ impl Lease {
     /// Sends one request for `update`, alone or in the next call of the renewer.
     async fn send_update_once(self: &Arc<Self>, update: &Update) -> Result<(), LockError> {
         if update.is_merged {
-            let answer = Renewer::queue_update(self, *update).await;
-            return answer.unwrap_or_else(|_| Err(self.unknown_outcome()));
+            let response = Renewer::queue_update(self, *update).await;
+            return response.unwrap_or_else(|_| Err(self.unknown_outcome()));
         }
         let now = Moment::now();
         let sent = self.start_update(update, now)?;

@@ -19,7 +19,7 @@ use crate::types::key::LockKey;
 /// The right of one task to ask the store for a lock. Dropping it offers that right to the next
 /// waiter.
 pub(crate) struct QueueHead<H: Holding> {
-    slot: HeadSlot<H>,
+    position: HeadPosition<H>,
     /// The rank with which the task returns to the queue if it has to wait again.
     pub(crate) rank: u64,
     pub(crate) session: Option<Box<StoreSession>>,
@@ -38,7 +38,7 @@ pub(crate) struct QueueHead<H: Holding> {
 
 /// The head position of a queue. A lease keeps it while it is held. Dropping it offers the position
 /// to the next waiter.
-pub(crate) struct HeadSlot<H: Holding> {
+pub(crate) struct HeadPosition<H: Holding> {
     queues: Arc<WaitQueues<H>>,
     key: LockKey,
     /// The queue's generation when the position was taken. It is zero after the position was given
@@ -55,7 +55,7 @@ impl<H: Holding> QueueHead<H> {
     ) -> Self {
         AfterUnlock::<H>::wake_joining(promotion.joining).run();
         Self {
-            slot: HeadSlot::new(queues, key, promotion.generation),
+            position: HeadPosition::new(queues, key, promotion.generation),
             rank,
             // The session's place in the store's queue was requested for an exclusive lock, so a
             // reader or semaphore task cannot use it.
@@ -76,7 +76,7 @@ impl<H: Holding> QueueHead<H> {
         is_member: bool,
     ) -> Self {
         Self {
-            slot: HeadSlot::new(queues, key, generation),
+            position: HeadPosition::new(queues, key, generation),
             rank: generation,
             session: None,
             lease: None,
@@ -101,10 +101,10 @@ impl<H: Holding> QueueHead<H> {
         timeout: Duration,
         polls_without_wakeups: bool,
     ) -> bool {
-        let mut shard = self.slot.shard();
-        let slot = &self.slot;
-        let Some(queue) = shard.current(&slot.key, slot.generation) else {
-            return slot.generation == 0;
+        let mut shard = self.position.shard();
+        let position = &self.position;
+        let Some(queue) = shard.current(&position.key, position.generation) else {
+            return position.generation == 0;
         };
         queue.set_heartbeat(
             self.rank,
@@ -120,20 +120,21 @@ impl<H: Holding> QueueHead<H> {
     /// Whether the head must check, before its first attempt, if a waiter of another process has
     /// claimed the next turn.
     pub(crate) fn is_claim_check_due(&self, now: Moment) -> bool {
-        let slot = &self.slot;
+        let position = &self.position;
         if self.is_member {
             return false;
         }
-        slot.shard()
-            .is_claim_check_due(&slot.key, slot.generation, now)
+        position
+            .shard()
+            .is_claim_check_due(&position.key, position.generation, now)
     }
 
     /// Schedules the next check for a claim, after one that took `round_trip`.
     pub(crate) fn reset_claim_timer(&self, round_trip: Duration) {
         let now = Moment::now();
-        let slot = &self.slot;
-        let mut shard = slot.shard();
-        let queue = shard.current(&slot.key, slot.generation);
+        let position = &self.position;
+        let mut shard = position.shard();
+        let queue = shard.current(&position.key, position.generation);
         if let Some(timer) = queue.and_then(|queue| queue.claim_timer.as_mut()) {
             timer.reset(now, round_trip);
         }
@@ -146,14 +147,14 @@ impl<H: Holding> QueueHead<H> {
             AttemptFailure::Error(_) => None,
         };
         let failure = Some(Box::new(failure));
-        let mut shard = self.slot.shard();
-        let slot = &self.slot;
-        let replaced = match shard.current(&slot.key, slot.generation) {
+        let mut shard = self.position.shard();
+        let position = &self.position;
+        let replaced = match shard.current(&position.key, position.generation) {
             Some(queue) => {
                 if let Some(at) = busy_at {
                     queue.end_streak(at);
                 }
-                queue.waiters.count_answer(false);
+                queue.waiters.record_attempt(false);
                 std::mem::replace(&mut queue.last_failure, failure)
             }
             None => failure,
@@ -171,10 +172,10 @@ impl<H: Holding> QueueHead<H> {
         if std::mem::take(&mut self.is_new) || self.is_member {
             return false;
         }
-        let mut shard = self.slot.shard();
-        let slot = &self.slot;
+        let mut shard = self.position.shard();
+        let position = &self.position;
         shard
-            .current(&slot.key, slot.generation)
+            .current(&position.key, position.generation)
             .and_then(|queue| queue.waiters.front())
             .is_some_and(|next| predicate(&next.requirements))
     }
@@ -185,10 +186,11 @@ impl<H: Holding> QueueHead<H> {
         timeout: Duration,
         requirements: HandoffRequirements,
     ) -> Entered<H> {
-        let slot = &self.slot;
+        let position = &self.position;
         // `self` is dropped after this call, which offers the position to the first waiter.
-        slot.queues
-            .reenter(&slot.key, self.rank, timeout, requirements)
+        position
+            .queues
+            .reenter(&position.key, self.rank, timeout, requirements)
     }
 
     /// Leaves the subscription and the place in the store's queue to the next waiter. Without a
@@ -197,9 +199,9 @@ impl<H: Holding> QueueHead<H> {
         let Some(session) = self.session.take() else {
             return;
         };
-        let mut shard = self.slot.shard();
-        let slot = &self.slot;
-        let queue = shard.current(&slot.key, slot.generation);
+        let mut shard = self.position.shard();
+        let position = &self.position;
+        let queue = shard.current(&position.key, position.generation);
         let replaced = match queue.filter(|queue| queue.has_waiters()) {
             Some(queue) => queue.waiters.keep_session(Some(session)),
             None => Some(session),
@@ -209,7 +211,7 @@ impl<H: Holding> QueueHead<H> {
     }
 
     /// Makes `lease` the holder of the queue after a grant. Returns the generation, with which the
-    /// lease can [restore](HeadSlot::restore) the head position. A member of a group leaves the
+    /// lease can [restore](HeadPosition::restore) the head position. A member of a group leaves the
     /// queue instead, and gets zero.
     pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
         if self.is_member {
@@ -217,40 +219,44 @@ impl<H: Holding> QueueHead<H> {
             return 0;
         }
         let mut session = self.session.take();
-        let mut shard = self.slot.shard();
-        let slot = &self.slot;
-        let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
-            queue.hold(lease);
-            if queue.has_waiters() {
-                session = queue.waiters.keep_session(session.take());
-            }
-            queue.last_failure.take()
-        });
+        let mut shard = self.position.shard();
+        let position = &self.position;
+        let failure = shard
+            .current(&position.key, position.generation)
+            .and_then(|queue| {
+                queue.hold(lease);
+                if queue.has_waiters() {
+                    session = queue.waiters.keep_session(session.take());
+                }
+                queue.last_failure.take()
+            });
         drop(shard);
         drop((failure, session));
-        std::mem::take(&mut self.slot.generation)
+        std::mem::take(&mut self.position.generation)
     }
 
     /// Records a grant to a member of the group: the group may grow, and the last failure is
     /// outdated.
     fn publish_grant(&self) {
-        let mut shard = self.slot.shard();
-        let slot = &self.slot;
-        let failure = shard.current(&slot.key, slot.generation).and_then(|queue| {
-            queue.waiters.count_answer(true);
-            queue.last_failure.take()
-        });
+        let mut shard = self.position.shard();
+        let position = &self.position;
+        let failure = shard
+            .current(&position.key, position.generation)
+            .and_then(|queue| {
+                queue.waiters.record_attempt(true);
+                queue.last_failure.take()
+            });
         drop(shard);
         drop(failure);
     }
 
     /// Gives up the place in the store's queue, and leaves the group.
     fn leave_group(&mut self) {
-        let generation = std::mem::take(&mut self.slot.generation);
+        let generation = std::mem::take(&mut self.position.generation);
         catch_panic(|| self.session = None);
         catch_panic(|| {
-            let mut shard = self.slot.shard();
-            let key = &self.slot.key;
+            let mut shard = self.position.shard();
+            let key = &self.position.key;
             let after = shard.leave_group(key, generation, self.rank);
             drop(shard);
             after.run();
@@ -265,16 +271,16 @@ impl<H: Holding> Drop for QueueHead<H> {
         }
         let Some(lease) = self.lease.take() else {
             let session = self.session.take();
-            return self.slot.leave(session);
+            return self.position.leave(session);
         };
         catch_panic(|| {
             self.leave_session();
-            lease.returned(Some(self.slot.take()));
+            lease.returned(Some(self.position.take()));
         });
     }
 }
 
-impl<H: Holding> HeadSlot<H> {
+impl<H: Holding> HeadPosition<H> {
     fn new(queues: &Arc<WaitQueues<H>>, key: &LockKey, generation: u64) -> Self {
         Self {
             queues: Arc::clone(queues),
@@ -329,7 +335,7 @@ impl<H: Holding> HeadSlot<H> {
     }
 }
 
-impl<H: Holding> Drop for HeadSlot<H> {
+impl<H: Holding> Drop for HeadPosition<H> {
     fn drop(&mut self) {
         self.leave(None);
     }

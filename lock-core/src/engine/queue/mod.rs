@@ -96,12 +96,12 @@ mod waiter_list;
 
 pub(crate) use after_unlock::AfterUnlock;
 pub(crate) use failure::AttemptFailure;
-pub(crate) use head::{HeadSlot, QueueHead};
+pub(crate) use head::{HeadPosition, QueueHead};
 use heartbeat::Heartbeat;
 use shard::Shard;
 use snapshot::Lateness;
 use state::QueueState;
-pub(crate) use waiter::{QueuedWaiter, Turn};
+pub(crate) use waiter::{QueueCheck, QueuedWaiter};
 
 /// How long the head position is reserved for the waiter to which it was offered. After that, other
 /// waiters may take it.
@@ -128,10 +128,10 @@ pub(crate) trait Holding: Send + Sync + Sized + 'static {
 
     /// Tells the lease that the waiter to which it was offered has not accepted it.
     ///
-    /// `slot` is `Some` if that waiter still had the head position. The lease may then be offered
-    /// to the next waiter. With `None`, another task has become the head and asks the store, so the
-    /// lease must be released.
-    fn returned(self: &Arc<Self>, slot: Option<HeadSlot<Self>>);
+    /// `position` is `Some` if that waiter still had the head position. The lease may then be
+    /// offered to the next waiter. With `None`, another task has become the head and asks the
+    /// store, so the lease must be released.
+    fn returned(self: &Arc<Self>, position: Option<HeadPosition<Self>>);
 
     /// Tells the holder that its queue, which was empty, has a waiter now.
     fn waiter_arrived(self: &Arc<Self>);

@@ -40,9 +40,9 @@ impl Holding for TestLease {
         (!left.is_zero()).then(Holder::new)
     }
 
-    fn returned(self: &Arc<Self>, slot: Option<HeadSlot<Self>>) {
+    fn returned(self: &Arc<Self>, position: Option<HeadPosition<Self>>) {
         self.returned.fetch_add(1, Ordering::SeqCst);
-        drop(slot);
+        drop(position);
     }
 
     fn waiter_arrived(self: &Arc<Self>) {}
@@ -154,9 +154,12 @@ async fn a_head_that_was_overtaken_has_no_effect() {
     let key = key("k");
     let slow = head(&queues, &key);
     let mut next = waiter(&queues, &key);
-    assert!(matches!(next.check(Moment::now(), None), Turn::CheckIn(_)));
+    assert!(matches!(
+        next.check(Moment::now(), None),
+        QueueCheck::CheckAgainIn(_)
+    ));
     tokio::time::sleep(SECOND + OFFER_TIMEOUT).await;
-    let Turn::Now(next) = next.check(Moment::now(), None) else {
+    let QueueCheck::Promoted(next) = next.check(Moment::now(), None) else {
         panic!("the head is overdue")
     };
     assert!(!slow.heartbeat(Moment::now(), SECOND, false));
@@ -215,7 +218,7 @@ fn a_valid_holder_makes_attempts_of_the_process_fail() {
     };
     let error = failure.into_error(&key).to_string();
     assert!(error.contains("held by this process"), "{error}");
-    drop(HeadSlot::restore(&queues, &key, generation));
+    drop(HeadPosition::restore(&queues, &key, generation));
     assert!(queues.try_enter(&key, Moment::now(), SECOND).is_ok());
 }
 

@@ -29,11 +29,11 @@ pub(crate) struct QueuedWaiter<H: Holding> {
 }
 
 /// The result of a waiter's look at its queue.
-pub(crate) enum Turn<H: Holding> {
+pub(crate) enum QueueCheck<H: Holding> {
     /// The waiter has become the head.
-    Now(QueueHead<H>),
+    Promoted(QueueHead<H>),
     /// The waiter must look again within this time.
-    CheckIn(Duration),
+    CheckAgainIn(Duration),
 }
 
 impl<H: Holding> QueuedWaiter<H> {
@@ -54,7 +54,7 @@ impl<H: Holding> QueuedWaiter<H> {
 
     /// Makes the waiter the head if the position is offered to it, or if the task with the position
     /// is late. `max_delay` is the waiter's longest retry delay.
-    pub(crate) fn check(&mut self, now: Moment, max_delay: Option<Duration>) -> Turn<H> {
+    pub(crate) fn check(&mut self, now: Moment, max_delay: Option<Duration>) -> QueueCheck<H> {
         let heartbeat = Heartbeat::attempt(now, self.timeout);
         let (promotion, snapshot) = {
             let mut shard = self.queues.shard(&self.key);
@@ -67,14 +67,14 @@ impl<H: Holding> QueuedWaiter<H> {
             }
         };
         if let Some(promotion) = promotion {
-            return Turn::Now(self.promoted(promotion));
+            return QueueCheck::Promoted(self.promoted(promotion));
         }
         let Some(snapshot) = snapshot else {
-            return Turn::CheckIn(OFFER_TIMEOUT);
+            return QueueCheck::CheckAgainIn(OFFER_TIMEOUT);
         };
         let overdue = match snapshot.lateness(now, max_delay) {
             Lateness::Overdue(overdue) => overdue,
-            Lateness::DueIn(left) => return Turn::CheckIn(snapshot.next_check(left)),
+            Lateness::DueIn(left) => return QueueCheck::CheckAgainIn(snapshot.next_check(left)),
         };
         let promotion = {
             let mut shard = self.queues.shard(&self.key);
@@ -87,8 +87,8 @@ impl<H: Holding> QueuedWaiter<H> {
             )
         };
         match promotion {
-            Some(promotion) => Turn::Now(self.promoted(promotion)),
-            None => Turn::CheckIn(snapshot.next_check(OFFER_TIMEOUT)),
+            Some(promotion) => QueueCheck::Promoted(self.promoted(promotion)),
+            None => QueueCheck::CheckAgainIn(snapshot.next_check(OFFER_TIMEOUT)),
         }
     }
 

@@ -58,7 +58,7 @@ impl Waiters {
     }
 
     /// Records whether the store has granted the attempt of a member of a group.
-    pub(super) fn count_answer(&mut self, is_granted: bool) {
+    pub(super) fn record_attempt(&mut self, is_granted: bool) {
         if let Some(list) = &mut self.0 {
             let grants = list.grants_in_a_row.saturating_add(1);
             list.grants_in_a_row = if is_granted { grants } else { 0 };

@@ -61,7 +61,7 @@ struct BackgroundRelease<T> {
     /// The request that creates the entry may still be on its way, so one release is not enough.
     may_appear_later: bool,
     /// Dropped when the first release was answered or has timed out.
-    until_answered: Option<T>,
+    until_response: Option<T>,
     /// Whether another release of this entry was sent, which may have removed it.
     is_repeated: bool,
     /// How long the last request for this entry has taken.
@@ -72,7 +72,7 @@ struct BackgroundRelease<T> {
 
 /// How one background release has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ending {
+enum ReleaseOutcome {
     /// This release has removed the entry, or the entry's time is over.
     Gone,
     /// The store has no such entry now. An attempt that is still on its way may create it.
@@ -81,7 +81,7 @@ enum Ending {
     Unknown,
 }
 
-impl Ending {
+impl ReleaseOutcome {
     const fn is_answered(self) -> bool {
         matches!(self, Self::Gone | Self::NotFound)
     }
@@ -167,7 +167,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             latest_expiry: self.latest_expiry,
             may_appear_later: self.may_appear_later,
             is_repeated: self.is_repeated,
-            until_answered: Some((first_done, self.keep.take())),
+            until_response: Some((first_done, self.keep.take())),
             took,
             call: Some(self.store.owned_call()),
         };
@@ -194,7 +194,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             Some(_) => self.release_before_exit().await,
             None => self.release().await,
         };
-        drop((self.until_answered.take(), delay));
+        drop((self.until_response.take(), delay));
         self.is_repeated = true;
         if self.may_appear_later {
             self.watch_for_entry(last, was_slow).await;
@@ -214,10 +214,10 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 
 impl<T> BackgroundRelease<T> {
     /// Repeats the release of an attempt without an answer. `last` is the end of the first release.
-    async fn watch_for_entry(&mut self, mut last: Ending, was_slow: bool) {
+    async fn watch_for_entry(&mut self, mut last: ReleaseOutcome, was_slow: bool) {
         let store = Arc::clone(&self.store);
         let mut pause = self.timeouts.usual;
-        let mut is_missing = last != Ending::Gone;
+        let mut is_missing = last != ReleaseOutcome::Gone;
         if is_missing {
             store.abandoned.add(&self.key, &self.owner);
         }
@@ -225,9 +225,9 @@ impl<T> BackgroundRelease<T> {
         loop {
             self.pause(pause).await;
             let before = std::mem::replace(&mut last, self.release().await);
-            is_missing &= last != Ending::Gone;
+            is_missing &= last != ReleaseOutcome::Gone;
             // A store that wakes from a stall can handle the release before the waiting attempt.
-            if (before, last) == (Ending::Unknown, Ending::NotFound) {
+            if (before, last) == (ReleaseOutcome::Unknown, ReleaseOutcome::NotFound) {
                 pause = self.timeouts.usual;
                 continue;
             }
@@ -244,8 +244,8 @@ impl<T> BackgroundRelease<T> {
         let watch = async {
             while is_missing && pause < self.time_left() {
                 timer::sleep(pause).await;
-                is_missing =
-                    store.abandoned.contains(&self.owner) && self.release().await != Ending::Gone;
+                is_missing = store.abandoned.contains(&self.owner)
+                    && self.release().await != ReleaseOutcome::Gone;
                 pause = pause.saturating_mul(2);
             }
         };
@@ -284,48 +284,48 @@ impl<T> BackgroundRelease<T> {
 
     /// As [`release`](Self::release), while the end of a runtime waits. The process may exit
     /// afterwards, so a release that fails slowly is sent again at once.
-    async fn release_before_exit(&mut self) -> Ending {
+    async fn release_before_exit(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         loop {
             // The slots may be with tasks of the runtime that ends.
             self.took = Duration::ZERO;
             let outcome = self.release().await;
-            let is_refused = self.took < SLOW_FAILURE;
-            if outcome.is_answered() || is_refused || start.elapsed() >= END_LIMIT {
+            let is_rejected = self.took < SLOW_FAILURE;
+            if outcome.is_answered() || is_rejected || start.elapsed() >= END_LIMIT {
                 return outcome;
             }
         }
     }
 
-    async fn release(&mut self) -> Ending {
+    async fn release(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
-        let mut slot = None;
+        let mut request_permit = None;
         // An attempt may have failed because the store is full. Its release must not add to that.
         if self.may_appear_later && needs_slot(self.took, self.timeouts) {
             // The wait ends, so that the bound on abandoned attempts also bounds these tasks.
             let limit = self.timeouts.extended.saturating_mul(5);
-            match timer::timeout(limit, pin!(self.store.slot(self.timeouts))).await {
-                Some(granted) => slot = granted,
-                None => return Ending::NotApplied,
+            match timer::timeout(limit, pin!(self.store.request_permit(self.timeouts))).await {
+                Some(granted) => request_permit = granted,
+                None => return ReleaseOutcome::NotApplied,
             }
         }
         let permit = self.releases.permit().await;
-        if (permit.was_delayed || slot.is_some()) && self.time_left().is_zero() {
-            return Ending::Gone;
+        if (permit.was_delayed || request_permit.is_some()) && self.time_left().is_zero() {
+            return ReleaseOutcome::Gone;
         }
         let timeout = self.store.adaptive_timeout(self.timeouts);
         let budget = Budget::of(timeout)
             .for_lock(self.timeouts)
-            .in_slot(slot)
+            .with_permit(request_permit)
             .failing_fast();
         let release = pin!(self.store.release(&self.key, &self.owner, budget));
         let outcome = permit.run(timeout, release).await;
         self.took = start.elapsed();
-        let ending = match outcome {
-            Outcome::Answered(Ownership::Held) => Ending::Gone,
-            Outcome::Answered(_) => Ending::NotFound,
-            Outcome::NotApplied(_) => Ending::NotApplied,
-            Outcome::Unknown(_) => Ending::Unknown,
+        let release_outcome = match outcome {
+            Outcome::Answered(Ownership::Held) => ReleaseOutcome::Gone,
+            Outcome::Answered(_) => ReleaseOutcome::NotFound,
+            Outcome::NotApplied(_) => ReleaseOutcome::NotApplied,
+            Outcome::Unknown(_) => ReleaseOutcome::Unknown,
         };
         if !self.may_appear_later {
             let result = match outcome {
@@ -335,6 +335,6 @@ impl<T> BackgroundRelease<T> {
             };
             telemetry::released(&self.key, &result);
         }
-        ending
+        release_outcome
     }
 }

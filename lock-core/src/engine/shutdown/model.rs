@@ -101,8 +101,8 @@ fn check(is_held: bool, other: fn(&Process)) {
             is_scheduled: Mutex::new(is_held),
             has_entry: Mutex::new(is_held),
         });
-        let beside = Arc::clone(&process);
-        let other = thread::spawn(move || other(&beside));
+        let shared = Arc::clone(&process);
+        let other = thread::spawn(move || other(&shared));
         process.shut_down();
         other.join().unwrap();
         assert!(!*process.has_entry.lock().unwrap(), "an entry came later");

@@ -25,7 +25,7 @@ struct Queue {
     callers: usize,
 }
 
-pub(super) struct Turn<'a> {
+pub(super) struct TurnGuard<'a> {
     turns: &'a Turns,
     key: &'a LockKey,
     permit: Option<OwnedSemaphorePermit>,
@@ -37,9 +37,9 @@ impl Turns {
     }
 
     /// Waits for the turn. After `patience`, the caller goes on without it.
-    pub(super) async fn take<'a>(&'a self, key: &'a LockKey, patience: Duration) -> Turn<'a> {
+    pub(super) async fn take<'a>(&'a self, key: &'a LockKey, patience: Duration) -> TurnGuard<'a> {
         let next = pin!(self.enter(key).acquire_owned());
-        let mut turn = Turn {
+        let mut turn = TurnGuard {
             turns: self,
             key,
             permit: None,
@@ -71,7 +71,7 @@ impl Turns {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for TurnGuard<'_> {
     fn drop(&mut self) {
         let mut queues = lock(&self.turns.0);
         match queues.get_mut(self.key) {

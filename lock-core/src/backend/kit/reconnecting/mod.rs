@@ -89,9 +89,9 @@ pub trait Connect: Display + Send + Sync + 'static {
 ///     reply
 /// }
 /// ```
-pub struct Reconnecting<C: Connect>(Arc<Slot<C>>);
+pub struct Reconnecting<C: Connect>(Arc<Shared<C>>);
 
-struct Slot<C: Connect> {
+struct Shared<C: Connect> {
     connector: C,
     /// `None` for the runtime of the caller.
     runtime: Option<SharedRuntime>,
@@ -139,7 +139,7 @@ impl<C: Connect> Reconnecting<C> {
     }
 
     fn with_runtime(connector: C, runtime: Option<SharedRuntime>) -> Self {
-        Self(Arc::new(Slot {
+        Self(Arc::new(Shared {
             congestion: connector.congestion(),
             connector,
             runtime,
@@ -270,8 +270,8 @@ impl<C: Connect> Reconnecting<C> {
         state.opening = Some((opening.clone(), Moment::now()));
         let old = state.open.take_if(|open| !self.0.connector.is_usable(open));
         drop((state, old));
-        let (slot, pace) = (Arc::clone(&self.0), hedge_after.and(Some(pace)));
-        runtime.spawn(async move { sender.send_replace(Some(slot.open(pace).await)) });
+        let (shared, pace) = (Arc::clone(&self.0), hedge_after.and(Some(pace)));
+        runtime.spawn(async move { sender.send_replace(Some(shared.open(pace).await)) });
         Ok((opening, grace))
     }
 
@@ -296,7 +296,7 @@ impl<C: Connect> Reconnecting<C> {
     }
 }
 
-impl<C: Connect> Slot<C> {
+impl<C: Connect> Shared<C> {
     fn usable(&self, state: &State<C::Connection>) -> Option<Arc<Open<C::Connection>>> {
         let open = state.open.as_ref();
         open.filter(|open| self.connector.is_usable(open)).cloned()

@@ -36,10 +36,10 @@ impl<C: Connect> PendingReply<'_, C> {
     ///
     /// `reply` is dropped.
     pub async fn unless_replaced<F: Future>(&self, reply: F) -> Result<F::Output, BackendError> {
-        let slot = &self.reconnecting.0;
+        let shared = &self.reconnecting.0;
         // First, so that no notification is missed.
-        let replaced = slot.replaced.notified();
-        if !lock(&slot.state).health.has_gone_silent() {
+        let replaced = shared.replaced.notified();
+        if !lock(&shared.state).health.has_gone_silent() {
             return Ok(reply.await);
         }
         match select(pin!(reply), pin!(replaced)).await {
@@ -54,11 +54,14 @@ impl<C: Connect> PendingReply<'_, C> {
 
     /// The server has replied, perhaps with an error, or the connection has ended.
     pub fn finish(self) {
-        let (slot, now) = (&self.reconnecting.0, Moment::now());
+        let (shared, now) = (&self.reconnecting.0, Moment::now());
         // A connection that has ended after a wait shows an outage, and no high latency.
-        if let Some(mut state) = self.state().filter(|_| slot.connector.is_usable(self.open)) {
+        if let Some(mut state) = self
+            .state()
+            .filter(|_| shared.connector.is_usable(self.open))
+        {
             state.health.replied(self.sent, now);
-            slot.congestion.note_reply(self.sent.until(&now));
+            shared.congestion.note_reply(self.sent.until(&now));
         }
         self.ignore();
     }

@@ -45,13 +45,13 @@ pub(super) struct Validity {
     latest_expiry: Deadline,
     /// The number of the latest request.
     requests: u32,
-    doubts: Doubts,
+    uncertainty: Uncertainty,
     has_ended: bool,
 }
 
 /// What requests without a definite answer may still do.
 #[derive(Debug, Clone, Copy, Default)]
-struct Doubts {
+struct Uncertainty {
     /// A request that was sent after the last confirmed one has an unknown outcome.
     is_unknown: bool,
     /// The store may apply a request that shortens the entry.
@@ -67,7 +67,7 @@ pub(super) struct Sent {
     how: Renew,
     number: u32,
     /// The doubts that remain if the store has not applied this request.
-    doubts_before: Doubts,
+    uncertainty_before: Uncertainty,
 }
 
 impl Sent {
@@ -93,19 +93,19 @@ impl Validity {
             deadline: sent.after(validity(ttl)),
             latest_expiry: sent.after(ttl),
             requests: 0,
-            doubts: Doubts::default(),
+            uncertainty: Uncertainty::default(),
             has_ended: false,
         }
     }
 
     /// Records a renewal for `ttl`. Call it before the request is sent, and after `now` was read.
     pub(super) fn sending(&mut self, now: Moment, ttl: Duration, how: Renew) -> Sent {
-        let doubts_before = self.doubts;
+        let uncertainty_before = self.uncertainty;
         self.requests = self.requests.wrapping_add(1);
-        self.doubts.is_unknown = true;
+        self.uncertainty.is_unknown = true;
         self.latest_expiry = self.latest_expiry.later(now.after(ttl));
         if how == Renew::Exactly {
-            self.doubts.is_capped = true;
+            self.uncertainty.is_capped = true;
             self.shorten(now, ttl);
         }
         Sent {
@@ -113,7 +113,7 @@ impl Validity {
             ttl,
             how,
             number: self.requests,
-            doubts_before,
+            uncertainty_before,
         }
     }
 
@@ -140,20 +140,20 @@ impl Validity {
         }
         match outcome {
             Outcome::Answered(Ownership::Held) => self.confirm(&sent, now, resends),
-            Outcome::NotApplied(_) => self.doubts = sent.doubts_before,
+            Outcome::NotApplied(_) => self.uncertainty = sent.uncertainty_before,
             // The lease ends after a loss, and the worst case applies already.
             Outcome::Answered(_) | Outcome::Unknown(_) => {}
         }
     }
 
     fn confirm(&mut self, sent: &Sent, now: Moment, resends: bool) {
-        self.doubts.is_unknown = false;
+        self.uncertainty.is_unknown = false;
         if sent.how == Renew::Exactly && !resends {
             // The only copy of the request has been applied by now.
-            self.doubts.is_capped = sent.doubts_before.is_capped;
+            self.uncertainty.is_capped = sent.uncertainty_before.is_capped;
             self.latest_expiry = now.after(sent.ttl);
         }
-        if !self.doubts.is_capped && !self.has_ended && !self.remaining(now).is_zero() {
+        if !self.uncertainty.is_capped && !self.has_ended && !self.remaining(now).is_zero() {
             self.since = sent.at;
             self.ttl = nanos(sent.ttl);
             self.deadline = self.deadline.later(sent.at.after(validity(sent.ttl)));
@@ -211,13 +211,13 @@ impl Validity {
 
     /// Whether a request that shortens the entry may still arrive, so that a renewal is useless.
     pub(super) const fn is_capped(&self) -> bool {
-        self.doubts.is_capped
+        self.uncertainty.is_capped
     }
 
     /// Whether the last request has a definite answer, and none can shorten the entry any more.
     /// Only then may another guard get the entry.
     pub(super) const fn is_settled(&self) -> bool {
-        !self.doubts.is_unknown && !self.doubts.is_capped
+        !self.uncertainty.is_unknown && !self.uncertainty.is_capped
     }
 }
 

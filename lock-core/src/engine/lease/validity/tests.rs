@@ -31,7 +31,7 @@ struct Request {
     /// `None` after the client has its outcome.
     sent: Option<Sent>,
     /// The store's answer to the first copy.
-    answer: Option<Ownership>,
+    response: Option<Ownership>,
     /// Whether a copy can still reach the store.
     may_arrive: bool,
 }
@@ -57,7 +57,7 @@ impl World {
             ttl,
             how,
             sent: Some(self.validity.sending(now, ttl, how)),
-            answer: None,
+            response: None,
             may_arrive: true,
         });
     }
@@ -73,10 +73,10 @@ impl World {
         // The contract lets each backend repeat a request that cannot end an entry.
         request.may_arrive = self.resends || request.how == Renew::AtLeast;
         if self.entry_end.left(&now).is_zero() {
-            request.answer.get_or_insert(Ownership::Absent);
+            request.response.get_or_insert(Ownership::Absent);
             return;
         }
-        request.answer.get_or_insert(Ownership::Held);
+        request.response.get_or_insert(Ownership::Held);
         // A store may count the ttl from any time between the sending and the arrival.
         let end = self
             .rng
@@ -96,11 +96,11 @@ impl World {
         let Some(mut sent) = request.sent.take() else {
             return;
         };
-        let outcome = match (request.answer, self.rng.u8(..8)) {
+        let outcome = match (request.response, self.rng.u8(..8)) {
             // The future of the request is dropped.
             (_, 0) => return,
             (_, 1) => Outcome::Unknown(BackendError::unknown("timed out")),
-            (Some(answer), _) => Outcome::Answered(answer),
+            (Some(response), _) => Outcome::Answered(response),
             (None, _) => {
                 request.may_arrive = false;
                 Outcome::NotApplied(BackendError::transient("refused"))
