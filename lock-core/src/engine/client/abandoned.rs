@@ -1,7 +1,8 @@
 //! The owners of attempts that the store may still apply.
 //!
-//! A release that finds no entry does not prove that there will be none: a read does not see a
-//! write that is stalled.
+//! After an attempt got no response, a release that finds no entry proves nothing: the attempt's
+//! write may be stalled in the store, and create the entry later. This list remembers such owners.
+//! If a later attempt finds one of them holding the lock, it releases that entry.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
@@ -12,7 +13,8 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The oldest attempt beyond this number is forgotten. Its entry, if any, ends with its ttl.
+/// The capacity of the list. When it is full, the oldest attempt is forgotten. If that attempt has
+/// created an entry, the entry expires with its ttl.
 const MAX_ATTEMPTS: usize = 1024;
 
 /// The key, the owner, and the owner's [`Holder::id`].

@@ -1,16 +1,16 @@
-//! The store client: the one path from the engine to a backend.
+//! The store client: the only path from the engine to a backend.
 //!
-//! The clones of one [`Locks`](crate::Locks) share a [`StoreClient`]. Its backend is private, so no
-//! request can leave without a timeout, and everything that the engine knows about the state of the
-//! store is learned in one place.
+//! The clones of one [`Locks`](crate::Locks) share a [`StoreClient`]. The backend is a private
+//! field, so no request can be sent without a timeout, and the latency of every request is recorded
+//! in one place.
 //!
 //! | File | Contents |
 //! |---|---|
 //! | `requests.rs` | a method for each request, and the steps that all of them take |
-//! | `outcome.rs` | answered, not applied or unknown |
+//! | `outcome.rs` | the result of a request: a response, not applied, or unknown |
 //! | `slowness.rs` | the longer timeouts after a slow request |
 //! | `window.rs` | flow control for the callers of a slow store |
-//! | `refusal.rs` | how long a caller that waits outlasts permanent errors |
+//! | `refusal.rs` | how long a waiting caller retries after permanent errors |
 //! | `abandoned.rs` | the attempts that the store may still apply |
 //! | `pending.rs` | lets the next attempt wait for a release of the same lock |
 
@@ -52,33 +52,37 @@ use slowness::Slowness;
 use window::Window;
 pub(crate) use window::{RequestPermit, needs_slot};
 
-/// How long a shutdown waits for the waiters that it has woken. Their futures may not be polled.
+/// How long a shutdown waits for the waiters that it has woken to leave the store's queue. The wait
+/// needs a limit, because the application may never poll their futures again.
 const WAITER_POLL_LIMIT: Duration = Duration::from_millis(500);
 
-/// Work at the store that a shutdown waits for. `C` is a value that leads to the [`StoreClient`].
+/// A guard for an operation that a shutdown must wait for. `C` is a reference to the
+/// [`StoreClient`], or to a value that contains one.
 pub(crate) type InFlightCall<C = Arc<StoreClient>> = Call<C>;
 
-/// A backend, and whether it may still be used.
+/// A backend, together with the state that all its requests share: flow control, the count of
+/// requests in flight, and whether a shutdown has begun.
 pub(crate) struct StoreClient {
     backend: Arc<dyn LockBackend>,
     pub(crate) capabilities: Capabilities,
     wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
-    /// The unanswered releases of locks without a position in a wait queue, and of places in the
-    /// store's queue.
+    /// The releases in flight that no wait queue tracks: those of locks without a head position,
+    /// and those of places in the store's queue.
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
     window: Window,
-    /// The bodies of jobs that are being polled, or have just returned. A shutdown closes this
-    /// first.
+    /// Counts the job bodies that are being polled, or have just returned. A shutdown closes this
+    /// counter first.
     pub(crate) job_polls: Arc<InFlight>,
-    /// The tasks of `LockGuard::spawn`, and the runs of `OncePer::spawn`.
+    /// Counts the tasks of `LockGuard::spawn`, and the runs of `OncePer::spawn`.
     pub(crate) spawned: Arc<InFlight>,
-    /// The places that waiters have in the store's queue.
+    /// Counts the places that this process's waiters have in the store's queue.
     pub(crate) places: Arc<InFlight>,
-    /// How many successes of jobs have a note that is missing, or that would end too early.
+    /// The number of successful job runs whose note in the store is missing, or would expire too
+    /// early.
     pub(crate) unrecorded_jobs: AtomicUsize,
     has_accepted: AtomicBool,
     in_flight: InFlight,
@@ -105,8 +109,8 @@ impl StoreClient {
         }
     }
 
-    /// Whether the store has ever answered an attempt of this client. A read would not show that
-    /// the client has the permissions for locks.
+    /// Whether the store has ever granted an attempt of this client, or reported it as busy. Reads
+    /// do not count, because they do not prove that the client has permission to take locks.
     pub(crate) fn has_accepted(&self) -> bool {
         self.has_accepted.load(Ordering::Relaxed)
     }
@@ -120,7 +124,7 @@ impl StoreClient {
         self.slowness.is_slow()
     }
 
-    /// The timeout of a request that is repeated if it fails.
+    /// The timeout for a request that is retried if it fails. It is longer while the store is slow.
     pub(crate) fn adaptive_timeout(&self, timeouts: Timeouts) -> Duration {
         if self.is_slow() {
             timeouts.extended
@@ -129,14 +133,14 @@ impl StoreClient {
         }
     }
 
-    /// Waits for a slot in the window, for a caller that [needs one](needs_slot). Returns `None` if
-    /// the caller must go on without one, as after a shutdown.
+    /// Waits for a permit from the window, for a caller that [needs one](needs_slot). Returns
+    /// `None` if the caller must continue without a permit, for example after a shutdown.
     pub(crate) async fn request_permit(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.unless_closed(pin!(self.window.enter(timeouts)))
             .await?
     }
 
-    /// Counts a request, or a series of them, as in flight until the result is dropped.
+    /// Counts a request, or a series of them, as in flight until the returned guard is dropped.
     pub(crate) fn call(&self) -> InFlightCall<&Self> {
         InFlightCall::new(self)
     }
@@ -146,7 +150,7 @@ impl StoreClient {
         InFlightCall::new(Arc::clone(self))
     }
 
-    /// Waits until no request is in flight, also in the background of the backend.
+    /// Waits until no request is in flight, including the backend's own background requests.
     pub(crate) async fn idle(&self) {
         self.in_flight.idle().await;
         self.backend_idle().await;
@@ -157,8 +161,8 @@ impl StoreClient {
         self.in_flight.close(release_scheduled);
     }
 
-    /// After [`close`](Self::close), waits until no request is in flight, also in the background of
-    /// the backend, and the waiters have left the store's queue.
+    /// Waits until the waiters have left the store's queue and no request is in flight, including
+    /// the backend's own background requests. Call it after [`close`](Self::close).
     pub(crate) async fn drained(&self) {
         self.in_flight.idle().await;
         timer::timeout(WAITER_POLL_LIMIT, pin!(self.places.idle())).await;
@@ -166,7 +170,8 @@ impl StoreClient {
         self.backend_idle().await;
     }
 
-    /// Waits for the requests that finished calls have left in the background of the backend.
+    /// Waits for the requests that the backend continues in the background after their calls have
+    /// returned.
     async fn backend_idle(&self) {
         if self.capabilities.background {
             self.backend.idle().await;
@@ -184,7 +189,8 @@ impl StoreClient {
         Ok(())
     }
 
-    /// Fails if the store can renew an entry only with the ttl of its grant, which `call` changes.
+    /// Fails if the store can renew an entry only with its original ttl. `call` names the method
+    /// that needs another ttl, for the error message.
     pub(crate) fn check_any_ttl(&self, key: &LockKey, call: &str) -> Result<(), LockError> {
         if self.capabilities.any_ttl {
             return Ok(());
@@ -195,7 +201,7 @@ impl StoreClient {
         })
     }
 
-    /// Fails if the store cannot give a lock to so many holders at the same time.
+    /// Fails if the store cannot give a lock to `at_most` holders at the same time.
     pub(crate) fn check_limit(&self, key: &LockKey, at_most: u32) -> Result<(), LockError> {
         let (is_supported, what) = match at_most {
             0 => return Err(LockError::invalid("at_most", "0; use at least 1")),
@@ -217,7 +223,7 @@ impl StoreClient {
         self.in_flight.closed().await;
     }
 
-    /// The output of `future`, or `None` if a shutdown begins first.
+    /// Returns the output of `future`, or `None` if a shutdown begins first.
     pub(crate) async fn unless_closed<F: Future + Unpin>(
         &self,
         mut future: F,
@@ -232,7 +238,7 @@ impl StoreClient {
         .await
     }
 
-    /// Interprets the store's answer to a release.
+    /// Interprets the store's response to a release.
     pub(crate) fn released(
         &self,
         key: &LockKey,
@@ -240,7 +246,8 @@ impl StoreClient {
     ) -> Result<Released, LockError> {
         Ok(match outcome.into_result(key)? {
             Ownership::Held => Released::Released,
-            // This may be the answer to a second copy of the request.
+            // The client may have sent the release twice, and the first copy may have removed the
+            // entry.
             Ownership::Absent if self.capabilities.resends => Released::Released,
             Ownership::Absent => Released::Expired,
             Ownership::Taken => Released::TakenOver,

@@ -1,17 +1,17 @@
 //! The three ways in which a request can end.
 //!
-//! The difference between the two failures decides what the engine must assume. After a request
-//! that was not applied, the store is unchanged. After an unknown outcome, the request may have
-//! been applied, or may still be applied at any later time.
+//! The engine must distinguish two kinds of failure. If a request was not applied, the store is
+//! unchanged. If its outcome is unknown, the store may have applied it, or may still apply it at
+//! any later time.
 
 use crate::backend::Ownership;
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::key::LockKey;
 
-/// How one request has ended.
+/// The result of one request.
 #[derive(Debug, Clone)]
 pub(crate) enum Outcome<T> {
-    /// The store has answered.
+    /// The store has responded.
     Answered(T),
     /// The request has failed, and the store will never apply it.
     NotApplied(BackendError),
@@ -30,7 +30,7 @@ impl<T> Outcome<T> {
         }
     }
 
-    /// The answer, or the error for the caller of a request for `key`.
+    /// Returns the response, or converts the failure into a [`LockError`] for `key`.
     pub(crate) fn into_result(self, key: &LockKey) -> Result<T, LockError> {
         match self {
             Self::Answered(response) => Ok(response),
@@ -42,7 +42,8 @@ impl<T> Outcome<T> {
 }
 
 impl Outcome<Ownership> {
-    /// The reason of the loss, if the store has answered that the entry is not the owner's.
+    /// Why the lock is lost, if the store has reported that the entry is missing or has another
+    /// owner.
     pub(crate) const fn loss(&self) -> Option<LossReason> {
         match self {
             Self::Answered(Ownership::Absent) => Some(LossReason::Absent),

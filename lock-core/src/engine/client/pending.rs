@@ -1,6 +1,8 @@
-//! Releases that the store has not answered yet, of locks and of places in its queue. A single
-//! attempt waits for them. Otherwise the line after a dropped guard would find its own lock busy,
-//! and the line after a wait that was given up would find itself in the queue.
+//! Tracks the releases in flight, both of locks and of places in the store's queue.
+//!
+//! A single attempt (`try_acquire`) first waits for the pending releases of its key. Otherwise a
+//! call right after dropping a guard would find the lock still held by that guard. Likewise, a call
+//! right after a cancelled wait would queue behind that wait's place.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::pin;
@@ -18,19 +20,19 @@ use crate::types::key::{KeyHash, LockKey};
 #[derive(Default)]
 pub(crate) struct PendingReleases {
     in_flight: Mutex<ReleasesByKey>,
-    /// The number of keys in `in_flight`, so that a check costs nothing if there are none.
+    /// The number of keys in `in_flight`. While it is zero, a check skips the mutex.
     keys: AtomicUsize,
     answered: Notify,
 }
 
 #[derive(Default)]
 struct ReleasesByKey {
-    /// The numbers of the releases of each key, in order.
+    /// The sequence numbers of each key's pending releases, in ascending order.
     numbers: HashMap<LockKey, VecDeque<u64>, KeyHash>,
     last: u64,
 }
 
-/// A release in flight. Drop it after the store has answered.
+/// A release in flight. Drop it after the store has responded.
 pub(crate) struct PendingRelease {
     releases: Arc<PendingReleases>,
     key: LockKey,
@@ -57,8 +59,9 @@ impl PendingReleases {
         self.keys.load(Ordering::Relaxed) > 0 && self.in_flight().numbers.contains_key(key)
     }
 
-    /// Waits until the releases of `key` that are in flight now were answered, for at most `limit`.
-    /// Later callers do not wait for those that take longer: perhaps nothing polls them any more.
+    /// Waits at most `limit` for the releases of `key` that are in flight now. Releases that take
+    /// longer are forgotten, so that later callers do not wait for them too: their futures may
+    /// never be polled again.
     pub(crate) async fn answered(&self, key: &LockKey, limit: Duration) {
         let last = self.in_flight().last;
         let all_answered = pin!(async {

@@ -1,9 +1,9 @@
-//! How long a caller that waits outlasts permanent errors.
+//! Decides how long a waiting caller retries after errors that are classified as permanent.
 //!
-//! A store that has accepted a client may refuse it for a moment: while it restarts, or while a
-//! password or a role is replaced. Such an error is permanent only in name, and must not end a
-//! candidate that has run for months. A refusal that lasts is reported, because only the
-//! application can get a new password.
+//! A store that has accepted a client before may reject it briefly, for example during a restart or
+//! the rotation of a password or role. Such an error must not stop a candidate that has been
+//! running for months. If the rejections continue, the caller gets the error, because only the
+//! application can supply a new password.
 
 use std::time::Duration;
 
@@ -11,21 +11,26 @@ use crate::backend::kit::Backoff;
 use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 
-/// A longer refusal ends a wait, so that the program can be restarted with a new password.
+/// A wait fails after the store has rejected it for this long, so that the program can be restarted
+/// with a new password. A restart of the store or a password rotation takes less time.
 pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
 
-/// The permanent errors that one waiting caller has got since the store last served it.
+/// Tracks the permanent errors that one waiting caller has received since its last successful
+/// request.
 #[derive(Default)]
 pub(crate) struct Refusal {
-    /// The time of the last error, if that was a refusal.
+    /// The time of the last error, if that error was permanent.
     since: Option<Moment>,
-    /// How long the store has refused before that. An outage between two refusals does not count.
+    /// For how long the store rejected the caller before `since`. An outage between two rejections
+    /// does not count.
     before: Duration,
     backoff: Backoff,
 }
 
 impl Refusal {
-    /// The minimum pause before the caller tries again after `error`. `None` if it must give up.
+    /// Returns the minimum delay before a retry after `error`, or `None` if the caller must give
+    /// up. A permanent error is retried only if the store has accepted this client before
+    /// (`was_accepted`).
     pub(crate) fn pause_after(
         &mut self,
         error: &LockError,
@@ -43,8 +48,8 @@ impl Refusal {
         (may_pass && self.before < LONGEST_REFUSAL).then(|| self.backoff.next_pause())
     }
 
-    /// Pauses after `error`, for a holder that has no retry policy of its own. Returns the error if
-    /// no retry can help, or if none fits into `time_left`.
+    /// Sleeps before a retry after `error`, for a holder that has no retry policy of its own.
+    /// Returns the error if a retry cannot help, or does not fit into `time_left`.
     #[cfg(feature = "calendar")]
     pub(crate) async fn wait_for_retry(
         &mut self,

@@ -1,16 +1,19 @@
-//! The request path: the only code of the engine that calls the backend, or times a request.
+//! The request path: the only code in the engine that calls the backend, or applies a timeout to a
+//! request.
 //!
 //! Every request takes the same steps, in [`StoreClient::send`]:
 //!
 //! 1. It counts as in flight, so that a shutdown waits for it.
-//! 2. The backend's future runs until the end of its [`Budget`].
-//! 3. The future is then polled once more, so that a backend that still waits for a connection can
-//!    answer that nothing was sent. After that it is dropped.
-//! 4. The latency is recorded, with or without an answer, and the slot in the window is freed.
+//! 2. The backend's future runs until it completes, or until the timeout of its [`Budget`].
+//! 3. After a timeout, the future is polled once more and then dropped. This lets a backend that is
+//!    still waiting for a connection report that nothing was sent.
+//! 4. The latency is recorded, with or without a response, and the request's permit is returned to
+//!    the window.
 //!
-//! A request is dropped before it is repeated, except in [`StoreClient::renew_on`]. Backends find a
-//! silent connection by that drop, and some can send only one request at a time. Nothing here
-//! repeats a request: only its caller knows whether a repetition is still useful.
+//! A request is always dropped before it is retried, except in [`StoreClient::renew_on`]. Backends
+//! rely on that drop to detect an unresponsive connection, and some can send only one request at a
+//! time. Retrying is left to the caller, because only the caller knows whether a retry is still
+//! useful.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -35,7 +38,7 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The time that one request may take, and its slot in the window, if it needs one.
+/// The timeout of one request, and its permit from the window, if it needs one.
 pub(crate) struct Budget {
     since: Moment,
     timeout: Duration,
@@ -44,12 +47,13 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// `timeout`, counted from now.
+    /// A budget of `timeout`, counted from now.
     pub(crate) fn of(timeout: Duration) -> Self {
         Self::since(Moment::now(), timeout)
     }
 
-    /// `timeout`, counted from a moment that the caller has just read.
+    /// A budget of `timeout`, counted from `since`. This saves a clock read if the caller has just
+    /// done one.
     pub(crate) const fn since(since: Moment, timeout: Duration) -> Self {
         Self {
             since,
@@ -59,26 +63,28 @@ impl Budget {
         }
     }
 
-    /// A login for this request is paced as one for the renewals of its lock.
+    /// Tells the kit the lock's renewal timeout. If this request needs a new connection, the kit
+    /// paces the logins as it would for a renewal of that lock.
     pub(crate) const fn for_lock(mut self, timeouts: Timeouts) -> Self {
         self.caller.renewal_timeout = Some(timeouts.renewal);
         self
     }
 
-    /// The request may fail as soon as its silent connection is replaced, as each renewal does.
+    /// Lets the request fail as soon as its unresponsive connection has been replaced, instead of
+    /// waiting for the timeout. All renewals do this.
     pub(crate) const fn failing_fast(mut self) -> Self {
         self.caller.fails_fast = true;
         self
     }
 
-    /// The request frees `slot` when it ends.
+    /// Attaches a permit, which is returned to the window when the request ends.
     pub(crate) fn with_permit(self, permit: Option<RequestPermit>) -> Self {
         Self { permit, ..self }
     }
 }
 
-/// The budget of a read. Only [`StoreClient::admit_read`] creates it, so no caller can forget the
-/// window.
+/// The budget of a read. Only [`StoreClient::admit_read`] creates it, so no read can bypass the
+/// window by accident.
 pub(crate) struct ReadBudget(Budget);
 
 impl StoreClient {
@@ -91,7 +97,7 @@ impl StoreClient {
         let request = request.with_patience(Some(budget.timeout));
         let call = self.backend.try_acquire(request);
         self.send("acquire", call, budget).inspect(|outcome| {
-            // All threads share the flag, so the common path does not write.
+            // All threads share this flag, so write it only if it changes.
             if matches!(outcome, Outcome::Answered(_)) && !self.has_accepted() {
                 self.has_accepted.store(true, Ordering::Relaxed);
             }
@@ -116,7 +122,7 @@ impl StoreClient {
         };
         let missing = BackendError::no_answer("renew", timeout);
         let outcomes = requests.iter().map(|_| match responses.next() {
-            // A value that is no lock has replaced the entry.
+            // Something has overwritten the entry with a value that is not a lock.
             Some(Err(error)) if error.kind() == BackendErrorKind::Conflict => {
                 Outcome::Answered(Ownership::Taken)
             }
@@ -126,12 +132,13 @@ impl StoreClient {
         outcomes.collect()
     }
 
-    /// Like [`renew`](Self::renew), for a caller whose own runtime has no connection yet: sends the
-    /// renewals over the connections of another `runtime`.
+    /// Like [`renew`](Self::renew), for a caller whose own runtime has no connection yet. Sends the
+    /// renewals from another `runtime`, which may have one.
     ///
-    /// That runtime may be blocked, and its connection may be dead. So this one goes on trying, and
-    /// the first answers count. It is the only request that may be in flight twice, which is
-    /// harmless unless it shortens an entry.
+    /// The other runtime may be blocked, or its connection may be dead. So the current runtime
+    /// keeps trying too, and the first side to finish provides the result. This is the only case in
+    /// which the engine has a request in flight twice. A duplicate is harmless unless it shortens
+    /// an entry, so a batch with such a request is sent only from the current runtime.
     pub(crate) async fn renew_on(
         self: &Arc<Self>,
         runtime: &Handle,
@@ -170,10 +177,10 @@ impl StoreClient {
         });
         let outcomes = match select(there, here).await {
             Either::Left((Ok(outcomes), _)) | Either::Right((outcomes, _)) => outcomes,
-            // The other runtime has ended.
+            // The other runtime has shut down.
             Either::Left((Err(_), here)) => here.await,
         };
-        // The request of the other side may have been applied.
+        // Even if this copy was not applied, the copy from the other runtime may have been.
         let outcomes = outcomes.into_iter().map(|outcome| match outcome {
             Outcome::NotApplied(error) => {
                 Outcome::Unknown(error.with_kind(BackendErrorKind::Unknown))
@@ -183,7 +190,7 @@ impl StoreClient {
         outcomes.collect()
     }
 
-    /// Sends one renewal alone.
+    /// Sends a single renewal in a call of its own.
     pub(crate) async fn renew_one(
         &self,
         request: RenewRequest<'_>,
@@ -202,8 +209,9 @@ impl StoreClient {
         self.send("release", self.backend.release(key, owner), budget)
     }
 
-    /// Waits until the store has room for a read, for as long as the caller has `time_to_spare`.
-    /// After that time the read is sent without a slot. Its `timeout` begins after the wait.
+    /// Waits at most `time_to_spare` for a permit from the window, and returns the budget for a
+    /// read. If no permit is available in time, the read is sent without one. The read's `timeout`
+    /// starts after this wait.
     pub(crate) async fn admit_read(
         &self,
         timeouts: Timeouts,
@@ -241,8 +249,8 @@ impl StoreClient {
     /// Subscribes to the wake-ups of `key` and `place`. Returns `None` if the store has no
     /// wake-ups, or if a shutdown begins first.
     ///
-    /// A subscription changes nothing at the store, so a shutdown does not wait for it. It runs in
-    /// the waiter's own future, which the application may have stopped polling.
+    /// A shutdown does not wait for this request. A subscription changes nothing in the store, and
+    /// it may run in the waiter's own future, which the application may have stopped polling.
     pub(crate) async fn subscribe(
         &self,
         key: &LockKey,
@@ -254,17 +262,19 @@ impl StoreClient {
         self.unless_closed(outcome).await
     }
 
-    /// Gives up `place` in the store's queue. After a failure, the store skips the place later.
+    /// Removes `place` from the store's queue. A failure is ignored, because the store eventually
+    /// skips a place whose waiter sends no more attempts.
     pub(crate) async fn leave(&self, key: &LockKey, place: &Place, budget: Budget) {
         if let Some(wakeups) = &self.wakeups {
             self.send("leave", wakeups.leave(key, place), budget).await;
         }
     }
 
-    /// Runs one call of the backend as a request in flight. `name` is for the error of a timeout.
+    /// Runs one backend call, and counts it as in flight. `name` appears in the error after a
+    /// timeout.
     ///
-    /// The steps are combinators, because each `async fn` would store its arguments once more, and
-    /// every attempt and release moves this future to the heap.
+    /// This uses combinators to keep the future small. Each nested `async fn` would store another
+    /// copy of its arguments, and every attempt and release moves this future to the heap.
     fn send<T>(
         &self,
         name: &'static str,
@@ -275,6 +285,8 @@ impl StoreClient {
         self.within(name, call, budget).inspect(|_| drop(in_flight))
     }
 
+    /// Runs `call` with the budget's timeout, and reports its latency to the adaptive timeout and
+    /// the window.
     fn within<T>(
         &self,
         name: &'static str,

@@ -1,8 +1,9 @@
 //! Adaptive timeouts: after a slow request, the next ones get more time, as in TCP.
 //!
-//! The operation timeout is short, so that a silent connection is found soon. On a store that
-//! needs longer for each answer, every repetition would time out too, and no attempt or release
-//! would ever get through. So requests that are repeated get the extended timeout for a while.
+//! The operation timeout is short, so that an unresponsive connection is detected quickly. If the
+//! store needs longer than that for every response, each retry would time out too, and no attempt
+//! or release would ever succeed. So after a slow request, requests that can be retried get the
+//! extended timeout for five minutes.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,20 +17,20 @@ use crate::telemetry;
 /// that slows down gradually causes no timeout.
 const SLOW_REQUEST: Duration = Duration::from_secs(1);
 
-/// How long a store counts as slow after a slow request. A quick answer proves nothing: it may be
-/// a read, or come from another node.
+/// How long a store counts as slow after a slow request. A fast response does not end this period,
+/// because it may belong to a cheap read, or come from another node.
 const SLOW_PERIOD: Duration = Duration::from_secs(300);
 
 /// Whether one store was slow recently.
 #[derive(Default)]
 pub(super) struct Slowness {
-    /// Whether `until` is set. On a quick store, requests read only this.
+    /// Whether `until` is set. While the store is fast, this flag lets requests skip the mutex.
     is_set: AtomicBool,
     until: Mutex<Option<Deadline>>,
 }
 
 impl Slowness {
-    /// Records that a request has ended after `latency`, with or without an answer.
+    /// Records that a request took `latency`, whether or not it got a response.
     pub(super) fn record(&self, latency: Duration) {
         if latency < SLOW_REQUEST {
             return;

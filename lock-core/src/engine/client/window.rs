@@ -1,28 +1,35 @@
-//! Flow control: a limit for the repeated requests of callers whose last request was slow.
+//! Flow control: limits the concurrent requests of callers whose last request was slow.
 //!
-//! The application decides how many first attempts there are. All further requests of a wait are
-//! load that the library adds on its own: retries, polls, subscriptions, and the releases of
-//! attempts without an answer. On a full store that load makes the answers slower, until every
-//! request times out and is repeated, and the renewals of held locks time out with them.
+//! The application decides how many first attempts there are. All later requests of a wait are load
+//! that the library adds: retries, polls, subscriptions, and the releases of attempts that got no
+//! response. On an overloaded store, this load slows the responses further, until every request
+//! times out and is retried. The renewals of held locks then time out too.
 //!
-//! So a caller whose last request was slow waits for a *slot* in this window, in FIFO order and
-//! outside the timeout of its request. The store then has few requests in its own queue, and
-//! answers those in time. Renewals, releases of guards, first attempts and waiters that were woken
-//! never wait here. Each caller judges by its own requests, so a silent shard does not slow down
+//! The *window* is a FIFO semaphore that prevents this collapse. A caller whose last request was
+//! slow must get a [`RequestPermit`] before it sends the next one. The wait for the permit does not
+//! count towards the request's timeout. The store's own queue then stays short, and the store
+//! responds in time.
+//!
+//! Renewals, releases of guards, first attempts and waiters that got a wake-up never wait for a
+//! permit. Each caller considers only its own latency, so an unresponsive shard does not slow down
 //! the callers of a healthy one.
 //!
-//! A read waits for a slot whenever its caller has time to spare, also on a quick store. Jobs begin
-//! together, and each sends a dozen reads before it could learn that the store is slow. Each write
-//! of a job follows a read, so the reads set the pace of the writes too.
+//! A read waits for a permit whenever its caller has time to spare, even if the store is fast.
+//! Scheduled jobs start at the same time, and each sends a dozen reads before it could notice that
+//! the store is slow. Each write of a job follows a read, so limiting the reads also limits the
+//! writes.
 //!
-//! # The size
+//! # The number of permits
 //!
-//! A store can be slow because it is full, or because it is far away. A distant store has room, and
-//! a small window would only delay its callers. The two differ in how their latency responds to
-//! load, which TCP Vegas uses too. The window grows while callers wait for it and answers come
-//! about as quickly as the quickest one. It shrinks with each slower answer and each failure.
+//! A store can be slow because it is overloaded, or because the network has high latency. In the
+//! second case, a small window would only delay the callers. As in TCP Vegas, the window tells the
+//! two apart by how the latency changes with the load:
 //!
-//! A mix of cheap and expensive requests makes the window stay small. That is the safe mistake.
+//! - It grows by one permit if all permits are in use, and a response is about as fast as the
+//!   fastest one so far.
+//! - It shrinks by one permit after each slower response and each failure.
+//!
+//! A mix of cheap and expensive requests keeps the window small, which errs on the safe side.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -35,7 +42,8 @@ use crate::runtime::duration::divide;
 use crate::runtime::mutex::lock;
 use crate::runtime::timer;
 
-/// The smallest size, and the size after a pause. So the window needs no recovery after an outage.
+/// The minimum number of permits. An idle window returns to this size. Failures never shrink it
+/// further, so it needs no time to recover after an outage.
 const MIN_SIZE: usize = 32;
 
 /// The window of one store client.
@@ -45,21 +53,23 @@ pub(super) struct Window {
 }
 
 struct State {
-    /// The number of slots, free or not.
+    /// The total number of permits, including those in use.
     size: usize,
-    /// The lowest latency since all slots were last free.
+    /// The lowest latency since the window was last idle.
     base_latency: Duration,
-    /// How many callers have received a slot.
+    /// How many callers have received a permit. A waiting caller uses it to detect progress.
     entered: u64,
 }
 
-/// The permission to send one request. Dropping it frees the slot.
+/// The permission to send one request. Dropping it returns it to the window.
 pub(crate) struct RequestPermit(OwnedSemaphorePermit);
 
-/// Whether a caller needs a slot for its next request, if its last one `took` this long.
+/// Whether a caller needs a [`RequestPermit`] for its next request, given that the last one `took`
+/// this long. The threshold is a quarter of the operation timeout, so that the window takes effect
+/// before requests time out.
 ///
-/// `took` includes the wait for the last slot. Otherwise the quick answers that the window brings
-/// about would let all callers leave it at once.
+/// `took` includes the wait for the last permit. The window itself keeps responses fast, so without
+/// that time all callers would stop using it at the same moment.
 pub(crate) fn needs_slot(took: Duration, timeouts: Timeouts) -> bool {
     took >= divide(timeouts.usual, 4)
 }
@@ -76,8 +86,10 @@ impl Window {
         }
     }
 
-    /// Waits for a slot. Returns `None` if no caller has received one for two timeouts: the slots
-    /// are then with futures that the application no longer polls.
+    /// Waits for a permit. Returns `None` if no caller has received one for two extended timeouts.
+    ///
+    /// A permit covers at most a subscription and an attempt. So after that time, the permits must
+    /// belong to futures that the application has stopped polling.
     pub(super) async fn enter(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.reset_if_idle();
         let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
@@ -96,7 +108,8 @@ impl Window {
         }
     }
 
-    /// Forgets what an earlier burst has shown, because the store may have changed since.
+    /// If no permit is in use, resets the size and the base latency, because the store may have
+    /// changed since the last burst.
     fn reset_if_idle(&self) {
         let mut state = lock(&self.state);
         if self.permits.available_permits() == state.size {
@@ -108,8 +121,8 @@ impl Window {
         }
     }
 
-    /// Frees the slot of a request that has ended, and adapts the size. `latency` is `None` after a
-    /// failure.
+    /// Returns the permit of a finished request, and adjusts the window's size. `latency` is `None`
+    /// if the request failed.
     pub(super) fn leave(
         &self,
         RequestPermit(permit): RequestPermit,
@@ -119,12 +132,12 @@ impl Window {
         let mut state = lock(&self.state);
         let base = state.base_latency.min(latency.unwrap_or(Duration::MAX));
         state.base_latency = base;
-        // Jitter is no sign of load, and a queue this short endangers no request.
+        // Tolerate jitter, and queueing delays that are negligible compared with the timeout.
         let tolerance = divide(base, 4).max(divide(timeout, 100));
         let has_room = latency.is_some_and(|latency| latency <= base.saturating_add(tolerance));
         if has_room && self.permits.available_permits() == 0 {
             state.size = state.size.saturating_add(1);
-            // Adding a permit runs the waker of the next caller.
+            // Unlock first, because adding a permit runs the waker of the next caller.
             drop(state);
             self.permits.add_permits(1);
         } else if !has_room && state.size > MIN_SIZE {
