@@ -1,15 +1,16 @@
 //! Background releases: of attempts with an unknown outcome, of dropped guards, and of releases
 //! that failed.
 //!
-//! An entry without a guard blocks its lock until its ttl ends. So its release belongs to a task of
-//! the library, which repeats it with pauses that double, for as long as the entry may exist:
+//! An entry without a guard blocks its lock until it expires. So a background task releases it, and
+//! retries with exponential backoff for as long as the entry may exist. There are two cases:
 //!
-//! - The entry of a guard exists already, so the first answer ends the task.
-//! - The entry of an attempt without an answer may be created at any later time. A release that
-//!   finds nothing proves nothing, so a second one follows after a pause. If the attempt or the
-//!   store was slow, the write may be stalled, and the task goes on until it has removed the entry.
+//! - The entry of a guard already exists, so the task ends after the first response.
+//! - An attempt that got no response may create its entry at any later time. A release that finds
+//!   no entry therefore proves nothing, and a second release follows after a delay. If the attempt
+//!   or the store was slow, the write may be stalled, and the task continues until it has removed
+//!   the entry or the ttl has passed.
 //!
-//! No release can harm another holder, because its owner is never used for another attempt.
+//! These releases cannot harm another holder, because an owner is never reused for another attempt.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,12 +30,12 @@ use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 use crate::types::released::Released;
 
-/// A release that fails sooner was refused. One that fails later may have waited for a connection
-/// that is still being opened.
+/// A release that fails faster than this was rejected. One that fails more slowly may have been
+/// waiting for a connection that is still being opened.
 const SLOW_FAILURE: Duration = Duration::from_millis(100);
 
 /// Releases an owner's entry in the background when it is dropped, unless it was cancelled. The
-/// runtime is that of the limiter.
+/// task runs on the runtime of the [`ReleaseLimiter`].
 pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
     store: &'a Arc<StoreClient>,
     releases: &'a Arc<ReleaseLimiter>,
@@ -43,7 +44,7 @@ pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
     timeouts: Timeouts,
     latest_expiry: Deadline,
     may_appear_later: bool,
-    /// Dropped when the first release was answered or has timed out.
+    /// A value that is kept alive until the first release gets a response or fails.
     keep: Option<K>,
     is_repeated: bool,
     is_done: bool,
@@ -56,26 +57,27 @@ struct BackgroundRelease<T> {
     key: LockKey,
     owner: Owner,
     timeouts: Timeouts,
-    /// The entry has ended by then on its own.
+    /// The latest time at which the entry expires if no release reaches the store.
     latest_expiry: Deadline,
-    /// The request that creates the entry may still be on its way, so one release is not enough.
+    /// The request that creates the entry may still be in transit, so one release is not enough.
     may_appear_later: bool,
-    /// Dropped when the first release was answered or has timed out.
+    /// A value that is kept alive until the first release gets a response or fails.
     until_response: Option<T>,
     /// Whether another release of this entry was sent, which may have removed it.
     is_repeated: bool,
-    /// How long the last request for this entry has taken.
+    /// How long the last request for this entry took.
     took: Duration,
-    /// Makes a shutdown wait. `None` once no entry is known to be left.
+    /// Makes a shutdown wait for this task. It is `None` once the task only watches for an entry
+    /// that might still appear.
     call: Option<InFlightCall>,
 }
 
-/// How one background release has ended.
+/// The result of one release request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReleaseOutcome {
-    /// This release has removed the entry, or the entry's time is over.
+    /// This release has removed the entry, or the entry has expired.
     Gone,
-    /// The store has no such entry now. An attempt that is still on its way may create it.
+    /// The store has no such entry now. An attempt that is still in transit may create it.
     NotFound,
     NotApplied,
     Unknown,
@@ -88,7 +90,7 @@ impl ReleaseOutcome {
 }
 
 impl<'a> CleanupGuard<'a> {
-    /// For an attempt that is about to be sent.
+    /// Creates the guard for an attempt that is about to be sent.
     pub(crate) fn for_attempt(
         store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
@@ -104,8 +106,10 @@ impl<'a> CleanupGuard<'a> {
 }
 
 impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
-    /// For an entry that exists and may last until `latest_expiry`. `keep` is dropped after the
-    /// first answer. It is `None` if another release is sent first.
+    /// Creates the guard for an entry that exists, and may last until `latest_expiry`.
+    ///
+    /// `keep` is dropped when the first release gets a response or fails. Pass `None` if the caller
+    /// sends a release of its own first: a missing entry is then not reported as a lost lock.
     pub(crate) fn for_entry(
         store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
@@ -129,25 +133,26 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
         }
     }
 
-    /// The attempt was granted, so the entry exists already.
+    /// Records that the attempt was granted, so the entry already exists and cannot appear later.
     pub(crate) fn granted(mut self) -> Self {
         self.may_appear_later = false;
         self
     }
 
-    /// Another release of the entry is sent too, and may remove it first.
+    /// Records that another release of the same entry is being sent, and may remove it first.
     pub(crate) fn repeated(mut self) -> Self {
         self.is_repeated = true;
         self
     }
 
-    /// There is nothing to release.
+    /// Disarms the guard, because there is nothing to release.
     pub(crate) fn cancel(mut self) {
         self.is_done = true;
     }
 
-    /// Starts the release now, for an attempt that `took` this long. The receiver resolves, with a
-    /// meaningless error, when the first release was answered or has timed out.
+    /// Starts the release immediately, for an attempt that `took` this long. The receiver resolves
+    /// when the first release gets a response or fails. Its result is always an error, and has no
+    /// meaning.
     pub(crate) fn start(mut self, took: Duration) -> oneshot::Receiver<()> {
         let (first_done, first) = oneshot::channel();
         self.spawn(Some(first_done), took);
@@ -186,7 +191,8 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 
     async fn run(&mut self, delay: Option<EndDelay>) {
         if self.call.is_none() {
-            // The runtime has ended during `watch_for_entry`, which does not delay the exit.
+            // The job was restarted because its runtime shut down during the last phase of
+            // `watch_for_entry`. That phase must not delay the exit of the process.
             return;
         }
         let was_slow = needs_slot(self.took, self.timeouts);
@@ -213,7 +219,8 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 }
 
 impl<T> BackgroundRelease<T> {
-    /// Repeats the release of an attempt without an answer. `last` is the end of the first release.
+    /// Keeps releasing the owner of an attempt that got no response, in case its entry appears
+    /// late. `last` is the result of the first release.
     async fn watch_for_entry(&mut self, mut last: ReleaseOutcome, was_slow: bool) {
         let store = Arc::clone(&self.store);
         let mut pause = self.timeouts.usual;
@@ -221,12 +228,14 @@ impl<T> BackgroundRelease<T> {
         if is_missing {
             store.abandoned.add(&self.key, &self.owner);
         }
-        // A shutdown waits until the store has answered a release that was sent after a pause.
+        // First phase: retry until the store responds to a release that was sent after a delay. A
+        // shutdown waits for this phase.
         loop {
             self.pause(pause).await;
             let before = std::mem::replace(&mut last, self.release().await);
             is_missing &= last != ReleaseOutcome::Gone;
-            // A store that wakes from a stall can handle the release before the waiting attempt.
+            // A store that recovers from a stall may process the release before the stalled
+            // attempt. So release once more.
             if (before, last) == (ReleaseOutcome::Unknown, ReleaseOutcome::NotFound) {
                 pause = self.timeouts.usual;
                 continue;
@@ -239,6 +248,9 @@ impl<T> BackgroundRelease<T> {
                 return store.losses.left_to_expire(&self.key);
             }
         }
+        // Second phase, only if the attempt or the store was slow: the write may still be stalled,
+        // so keep releasing until the entry is found or must have expired. A shutdown cancels this
+        // phase.
         self.call = None;
         is_missing &= was_slow || store.is_slow();
         let watch = async {
@@ -252,14 +264,15 @@ impl<T> BackgroundRelease<T> {
         store.unless_closed(pin!(watch)).await;
     }
 
-    /// The pauses double up to half a minute, so that the lock is free soon after a long outage.
+    /// Doubles the delay, but only up to 30 s. A long outage then causes few requests, and the lock
+    /// is still freed soon after it.
     fn next_pause(&self, pause: Duration) -> Duration {
         let longest = MAX_EXTENDED_TIMEOUT.saturating_mul(3);
         pause.saturating_mul(2).min(longest).min(self.time_left())
     }
 
-    /// Waits before the next release. After a long outage the pauses are longer than a shutdown
-    /// waits, so a shutdown cuts them to one operation timeout.
+    /// Sleeps before the next release. A shutdown shortens the delay to one operation timeout,
+    /// because after a long outage the backoff exceeds the time limit of the shutdown.
     async fn pause(&mut self, pause: Duration) {
         let start = Moment::now();
         let shortest = pause.min(self.timeouts.usual);
@@ -273,8 +286,8 @@ impl<T> BackgroundRelease<T> {
         }
     }
 
-    /// How long there may be an entry: until its latest expiry, and for another operation timeout,
-    /// within which a request without an answer may have been applied.
+    /// For how much longer the entry may exist. This adds one operation timeout to `latest_expiry`,
+    /// because the store may have applied a request that long after it was sent.
     fn time_left(&self) -> Duration {
         let now = Moment::now();
         let past = self.latest_expiry.past(&now);
@@ -282,12 +295,14 @@ impl<T> BackgroundRelease<T> {
         self.latest_expiry.left(&now).saturating_add(extra)
     }
 
-    /// As [`release`](Self::release), while the end of a runtime waits. The process may exit
-    /// afterwards, so a release that fails slowly is sent again at once.
+    /// Like [`release`](Self::release), for a runtime that is shutting down and waits for the
+    /// result. The process may exit afterwards, so a release that fails slowly is retried
+    /// immediately.
     async fn release_before_exit(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         loop {
-            // The slots may be with tasks of the runtime that ends.
+            // Bypass the window, whose permits may belong to tasks of the runtime that is shutting
+            // down.
             self.took = Duration::ZERO;
             let outcome = self.release().await;
             let is_rejected = self.took < SLOW_FAILURE;
@@ -300,9 +315,12 @@ impl<T> BackgroundRelease<T> {
     async fn release(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         let mut request_permit = None;
-        // An attempt may have failed because the store is full. Its release must not add to that.
+        // The attempt may have failed because the store is overloaded. Its release must not add to
+        // the overload.
         if self.may_appear_later && needs_slot(self.took, self.timeouts) {
-            // The wait ends, so that the bound on abandoned attempts also bounds these tasks.
+            // Limit the wait, and count a timeout as a failed release. The task then notices when
+            // its attempt has dropped out of `AbandonedAttempts`, which bounds the number of these
+            // tasks in a long outage.
             let limit = self.timeouts.extended.saturating_mul(5);
             match timer::timeout(limit, pin!(self.store.request_permit(self.timeouts))).await {
                 Some(granted) => request_permit = granted,
@@ -329,7 +347,8 @@ impl<T> BackgroundRelease<T> {
         };
         if !self.may_appear_later {
             let result = match outcome {
-                // A repeated release that finds no entry of its own proves no loss.
+                // An earlier release may have removed the entry, so a missing entry does not mean
+                // that the lock was lost.
                 Outcome::Answered(_) if self.is_repeated => Ok(Released::Released),
                 outcome => self.store.released(&self.key, outcome),
             };

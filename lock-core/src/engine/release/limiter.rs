@@ -1,8 +1,8 @@
 //! Limits the number of background releases that are in flight on one runtime.
 //!
-//! An application can drop many thousands of guards in one statement. Their releases wait here,
-//! outside their timeouts. The limit is wider than the client's window, because each release frees
-//! a lock that another process may wait for.
+//! An application can drop many thousands of guards in one statement. Their releases queue here,
+//! and their timeouts start only when they are sent. The limit is higher than that of the client's
+//! window, because each release frees a lock that another process may be waiting for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,23 +16,24 @@ use crate::runtime::spawner::Spawner;
 use crate::runtime::timer;
 
 /// Maximum number of background releases in flight per runtime. Without a limit, dropping 100,000
-/// guards at once would time out most releases before the store reached them.
+/// guards together would time out most releases before the store reached them.
 const MAX_IN_FLIGHT: usize = 512;
 
-/// How often a release without an answer checks whether it blocks others, within its time limit.
+/// How many times within its timeout a pending release checks whether it should return its permit
+/// early.
 const CHECKS: u32 = 16;
 
 /// The background releases of one runtime.
 ///
-/// A release returns its permit early if the store answers no release at all, or answers later ones
-/// first. So a part of the store that does not answer, such as one node of a cluster, delays the
-/// releases of other parts only briefly.
+/// A pending release returns its permit early if the store responds to no release at all, or
+/// responds to later releases first. So an unresponsive part of the store, such as one cluster
+/// node, delays the releases for the other parts only briefly.
 pub(crate) struct ReleaseLimiter {
     spawner: Arc<Spawner>,
     permits: Semaphore,
     /// The number of releases that were started.
     started: AtomicU64,
-    /// The highest number of a release that was answered.
+    /// The highest sequence number of a release that got a response.
     last_answered: AtomicU64,
 }
 
@@ -72,8 +73,8 @@ impl ReleaseLimiter {
 }
 
 impl ReleasePermit<'_> {
-    /// Runs `release`, which takes at most `limit`, and returns the permit early if it blocks
-    /// others.
+    /// Runs `release`, whose timeout is `limit`. Returns the permit early if the release seems to
+    /// be stuck.
     pub(crate) async fn run<T>(
         self,
         limit: Duration,
@@ -91,6 +92,8 @@ impl ReleasePermit<'_> {
                 break outcome;
             }
             let now = last_answered.load(Ordering::Relaxed);
+            // No newer release has completed since the last check, or a later one has overtaken
+            // this one. Either way, this release is not just waiting in line at the store.
             if now == before || now > number {
                 drop(self.permit);
                 break release.await;

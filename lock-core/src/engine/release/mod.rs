@@ -1,12 +1,12 @@
 //! Releases that no caller waits for.
 //!
-//! A destructor cannot await, and a caller that has got an error is gone. Their entries would block
-//! the lock until the ttl ends, so tasks of the library remove them.
+//! A destructor cannot await a release, and a caller whose attempt failed has already returned.
+//! Their entries would block the lock until they expire, so background tasks remove them.
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `cleanup.rs` | the task that repeats one release |
-//! | `limiter.rs` | how many of them are in flight |
+//! | `cleanup.rs` | the task that sends and retries one release |
+//! | `limiter.rs` | limits the number of releases in flight |
 
 pub(crate) mod cleanup;
 pub(crate) mod limiter;
