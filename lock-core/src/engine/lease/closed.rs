@@ -1,8 +1,8 @@
-//! A lease with one more request to send before the release.
+//! A lease that has ended for its holder, but whose entry is needed for one more request.
 //!
-//! A job must record its success while it still has the lock, or the next holder would run it
-//! again. So the lease ends for its holder at once, but a shutdown leaves its entry alone, and
-//! waits until the job has released it.
+//! A job must record its success while it still holds the lock, or the next holder would run the
+//! job again. So the lease ends for its holder immediately, but the entry stays. A shutdown does
+//! not release that entry, and waits until the job has released it.
 
 use std::sync::Arc;
 
@@ -17,24 +17,26 @@ use crate::runtime::timer;
 use crate::types::error::LossReason;
 use crate::types::released::Released;
 
-/// An entry that has left its schedule. A shutdown does not release it, but waits for this value.
-/// Without [`release`](Self::release), the entry ends with its ttl.
+/// An entry whose lease has left its schedule. A shutdown does not release the entry, but waits
+/// until this value is dropped. Unless [`release`](Self::release) is called, the entry expires with
+/// its ttl.
 pub(crate) struct ClosedLease {
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
-    /// A copy that no guard reads, so renewals do not revive the guard that has ended.
+    /// A private copy of the lease's validity, so that renewals cannot revive the guard.
     validity: Validity,
-    /// No renewal makes the entry last longer than this.
+    /// Renewals never extend the entry beyond this time.
     limit: Deadline,
-    /// Includes a renewal that has begun after the copy.
+    /// The latest expiry of the entry when the lease was closed. Unlike `validity`, it includes a
+    /// renewal that started between the copy and the closing.
     latest_expiry: Deadline,
 }
 
 impl Lease {
-    /// Ends the lease for its holder. Fails if it has ended before.
+    /// Ends the lease for its holder. Fails if it has already ended.
     pub(crate) fn close_for_later(self: &Arc<Self>) -> Result<ClosedLease, LossReason> {
         let deadline = Moment::now().after(self.check()?);
-        // Copied first, because closing lowers the deadline.
+        // Copy the validity first, because closing lowers the deadline.
         let mut validity = self.state().validity.handed_off();
         validity.lower_deadline(deadline);
         let ReleasePlan::Send {
@@ -58,10 +60,12 @@ impl Lease {
 }
 
 impl ClosedLease {
-    /// Renews the entry, and returns when it may have ended. A store can refuse new entries and
-    /// still renew the old ones, as a full Redis does.
+    /// Keeps renewing the entry, and returns once it may have expired or is lost. This helps while
+    /// a store rejects new entries but still renews existing ones, as Redis does when it is out of
+    /// memory.
     ///
-    /// Renewals end after two minutes, at a shutdown, and as the lock's renewal policy says.
+    /// Renewals stop after two minutes (`LONGEST_REFUSAL`), at a shutdown, or at the hold limit of
+    /// the lock's renewal policy.
     pub(crate) async fn keep_alive(&mut self) {
         let lease = Arc::clone(self.call.get());
         let store = lease.store();
@@ -93,7 +97,8 @@ impl ClosedLease {
         }
     }
 
-    /// Returns the store's answer. Without one, the release is repeated in the background.
+    /// Releases the entry, and returns the store's response. If the request fails, returns `None`
+    /// and retries in the background.
     pub(crate) async fn release(&self) -> Option<Released> {
         let lease = self.call.get();
         let response = lease.send_release(Moment::now()).await;

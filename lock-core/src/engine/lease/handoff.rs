@@ -1,14 +1,15 @@
-//! The hand-off: the next waiter of this process gets the lease without a round trip. The store's
-//! entry stays, and a new guard relies on it.
+//! The hand-off: passes a lease to the next waiter of this process, without a round trip. The entry
+//! stays in the store, and a new guard relies on it.
 //!
 //! Each guard has its own [`Lease`]. The new one has the key, owner and deadline of the old one,
 //! and the next fencing token.
 //!
-//! 1. The releasing guard offers the lease to the next waiter. Its own lease ends in the same step,
-//!    while its state is locked, so that two guards are never valid at once.
+//! 1. The releasing guard offers the lease to the next waiter. Its own lease ends under the same
+//!    lock of the state, so that two guards are never valid at the same time.
 //! 2. Until the waiter runs, the entry is [`Offered`](EntryState::Offered): no guard relies on it,
 //!    and it is not renewed.
-//! 3. Exactly one of three events ends the offer, because each locks the lease's state:
+//! 3. Three events can end the offer. Each locks the lease's state, so only the first one takes
+//!    effect:
 //!    - The waiter [accepts](Lease::accept) the lease.
 //!    - The waiter leaves, or does not run in time. The lease is then
 //!      [offered again](Lease::offer_again) or released.
@@ -38,7 +39,8 @@ pub(super) struct HandoffChain {
     /// When the store granted the lock.
     since: Moment,
     handoffs: u16,
-    /// The shortest linger of all holders since then, in microseconds to keep a lease small.
+    /// The shortest linger time of all holders since the grant. It is in microseconds, to keep a
+    /// lease small.
     linger: u32,
 }
 
@@ -72,7 +74,7 @@ impl HandoffChain {
     }
 }
 
-/// Rounds up, and saturates.
+/// Converts `time` to microseconds, rounding up and saturating.
 fn micros(time: Duration) -> u32 {
     u32::try_from(nanos(time).div_ceil(1000)).unwrap_or(u32::MAX)
 }
@@ -112,11 +114,12 @@ impl Holding for Lease {
 }
 
 impl Lease {
-    /// Hands the lease off to the next waiter. Returns whether the lease is on offer or lingers
-    /// now, from this call or an earlier one. If not, the caller must release it.
+    /// Hands the lease off to the next waiter. Returns `true` if the lease is now on offer or
+    /// lingering, as a result of this call or an earlier one. Otherwise the caller must release it.
     ///
-    /// A hand-off needs a valid lease, with no request in flight or of unknown outcome. The entry
-    /// must not last longer than the waiter's ttl.
+    /// A hand-off needs a valid lease that has no request in flight or with an unknown outcome.
+    /// Such a request could change the entry without the new lease knowing. Also, the entry must
+    /// not last longer than the waiter's ttl.
     pub(super) fn try_hand_off(self: &Arc<Self>) -> bool {
         if self.next_fencing().is_none() || self.context.store.is_closed() {
             return false;
@@ -125,7 +128,8 @@ impl Lease {
         self.reschedule(&self.context.store.call(), || self.hand_off(now))
     }
 
-    /// Makes the next waiter ask the store, where a checked transaction can keep it waiting.
+    /// Disables the hand-off, because a database transaction has checked this lock. The next waiter
+    /// must acquire the lock from the store, which can block it until that transaction ends.
     pub(crate) fn forbid_handoff(&self) {
         self.state().is_checked = true;
     }
@@ -163,8 +167,8 @@ impl Lease {
 
     /// Offers the lease to the next waiter, if there is one that may get it.
     ///
-    /// The caller has locked the lease's state. So a waiter that sees the offer at once cannot
-    /// accept the lease before the caller has ended it for the old guard.
+    /// The caller must hold the lease's mutex. Accepting needs the same mutex, so a waiter that
+    /// sees the offer immediately cannot accept it before the caller has invalidated the old guard.
     fn offer(self: &Arc<Self>, state: &mut State, now: Moment) -> Option<AfterUnlock<Self>> {
         let accepts = |requirements: &HandoffRequirements| {
             requirements.match_lease(&self.options, &self.owner)
@@ -210,7 +214,7 @@ impl Lease {
         state.schedule_slot = Some(slot);
     }
 
-    /// Takes back an offer that was not accepted in time.
+    /// Withdraws an offer that was not accepted in time.
     pub(super) fn withdraw_offer(self: &Arc<Self>, now: Moment) {
         if self.context.queues.withdraw_offer(&self.key, self) {
             return;
@@ -223,8 +227,8 @@ impl Lease {
         }
     }
 
-    /// Accepts the lease for a new guard with `options` and `linger`, which starts `now`. Returns
-    /// `None` if the lease is not on offer any more.
+    /// Accepts the offer, and returns the lease for a new guard with `options` and `linger`, whose
+    /// hold starts `now`. Returns `None` if the offer has ended, or the deadline has been reached.
     ///
     /// The new lease is not scheduled yet. The caller must pass the returned call to
     /// [`activate`](Self::activate).
@@ -264,10 +268,12 @@ impl Lease {
         Some((call, lease))
     }
 
-    /// Whether a lease that is handed off has enough time left to be given to the next holder
-    /// without a renewal. Enough is two thirds of the ttl, which a guard has just before a regular
-    /// renewal. If the next holder does not renew, or leaves the lock to expire, it is the whole
-    /// validity of a new grant.
+    /// Whether a lease that was handed off has enough time left to go to the next holder without a
+    /// renewal.
+    ///
+    /// Usually two thirds of the ttl are enough, which is what a guard has left just before a
+    /// regular renewal. If the next holder does not renew, or leaves the lock to expire, it needs
+    /// the full validity of a new grant.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
         let options = &self.options;
         let ttl = self.options.ttl();
@@ -284,8 +290,8 @@ impl Lease {
     /// Renews a lease that was accepted with less than the usual validity. After an error, or if
     /// the future is dropped, the caller must release the lease.
     ///
-    /// Automatic renewals pause meanwhile. Otherwise a caller that is never polled again would keep
-    /// the lock for ever, without a guard.
+    /// Automatic renewals are suspended meanwhile. Otherwise a caller that is never polled again
+    /// would keep the lock forever, without ever getting a guard.
     pub(crate) async fn renew_after_handoff(self: &Arc<Self>) -> Result<(), LockError> {
         self.state().awaits_holder = true;
         self.renew_fully().await?;
@@ -295,7 +301,7 @@ impl Lease {
         Ok(())
     }
 
-    /// The time left until the deadline. The holder's own limits may end the lease before.
+    /// The time left until the deadline. The holder's own limits may end the lease earlier.
     pub(crate) fn validity_left(&self, now: &Moment) -> Duration {
         self.deadline().left(now)
     }
@@ -313,8 +319,8 @@ impl Lease {
         self.offer_or_release(state);
     }
 
-    /// After its guard has ended, offers the lease to the next waiter or releases it. The caller
-    /// must have a call in flight, because the lease leaves its schedule.
+    /// Offers a lease whose guard has ended to the next waiter, or releases it. The caller must
+    /// have a call in flight, so that a shutdown waits while the lease is out of its schedule.
     pub(super) fn offer_or_release(self: &Arc<Self>, mut state: StateGuard<'_>) {
         let now = Moment::now();
         if let Some(slot) = state.schedule_slot.take() {

@@ -1,9 +1,9 @@
-//! Keeping the entry at the store after the holder is done, for work that runs once per period.
+//! Keeps the entry in the store after the holder has finished, for work that runs once per period.
 //!
-//! The lock stays busy until the period ends, without a process that renews it. That needs one
-//! update, which sets the end of the entry. If the update is lost, the work may run again too
-//! early. So it outlasts a dropped future and the end of the runtime, and is repeated until the
-//! lease's last deadline.
+//! The lock must stay busy until the period ends, although no process renews it. That takes one
+//! update, which sets the expiry of the entry. If the update is lost, the work may run again too
+//! early. So the update survives a dropped future and the shutdown of the runtime, and is retried
+//! until the lease's last deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,17 +19,17 @@ use crate::runtime::spawner::{EndDelay, Job};
 use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
 
-/// The future of `keep_for`, before its first poll. The lease is renewed until then. If the future
-/// is dropped before that poll, its work is done in the background.
+/// The state of the `keep_for` future. The lease is renewed until the first poll. If the future is
+/// dropped without being polled, its work is done in the background.
 struct KeepCall {
     lease: Arc<Lease>,
     period: Duration,
     has_begun: bool,
 }
 
-/// The job that makes the entry of a closed lease end with the period.
+/// The job that makes the entry of a closed lease expire at the end of the period.
 struct KeepEntry {
-    /// Holds the next waiter of this process back until the store has answered.
+    /// Blocks the next local waiter until the store has responded.
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
     /// The end of the period.
@@ -39,8 +39,8 @@ struct KeepEntry {
 }
 
 impl Lease {
-    /// Ends the lease, and lets its entry end `period` after the grant. After an error, the entry
-    /// ends with its ttl.
+    /// Ends the lease, and makes its entry expire `period` after the grant. After an error, the
+    /// entry expires with its ttl.
     pub(crate) fn keep_for(
         self: &Arc<Self>,
         period: Duration,
@@ -76,17 +76,17 @@ impl Lease {
         }
     }
 
-    /// Asks the store to end the entry at `end`, and retries until `last_try`.
+    /// Asks the store to expire the entry at `end`, and retries until `last_try`.
     async fn end_entry_at(
         self: &Arc<Self>,
         end: Deadline,
         last_try: Deadline,
     ) -> Result<(), LockError> {
-        // Wait for a renewal in flight, because it could extend the entry after this request. After
-        // its timeout, go on without its answer.
+        // Wait for any renewal in flight, because the store could apply it after this request, and
+        // extend the entry. If that wait times out, continue anyway.
         let timeout = self.renewal_timeout();
         let _permit = self.begin_update(self.options.renewal_class(timeout)).await;
-        // A late copy of an earlier shortening may still end the entry too soon.
+        // A late copy of an earlier shortening may still make the entry expire too soon.
         let is_capped = self.state().validity.is_capped();
         let update = Update {
             end,
@@ -118,7 +118,7 @@ impl KeepCall {
     }
 
     /// Closes the lease. Returns `None` if the period is over, and the caller must then release the
-    /// lease. After an error, the entry ends with its ttl.
+    /// lease. After an error, the entry expires with its ttl.
     fn begin(&mut self) -> Result<Option<KeepEntry>, LockError> {
         let entry = self.lease.close_for(self.period);
         self.has_begun = true;

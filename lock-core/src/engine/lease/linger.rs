@@ -1,18 +1,21 @@
-//! Lingering: a released lease without a waiter keeps its entry for a moment, because a task in a
-//! loop asks again just after its release. See `LocalHandoff::with_linger`.
+//! Lingering: if a lease is released while no task waits, it keeps its entry for a moment. A task
+//! that locks in a loop asks again right after its release, and can then get a hand-off. See
+//! `LocalHandoff::with_linger`.
 //!
-//! The guard ends as in a hand-off, and only the offer comes later. Meanwhile the lease keeps the
-//! head position of its wait queue and a place in its schedule, and is not renewed. So the next
-//! caller of this process becomes a waiter, and a shutdown finds the lease.
+//! The guard becomes invalid as in a hand-off, but the offer is made later. Meanwhile the lease is
+//! not renewed, but keeps the head position of its wait queue and a slot in its schedule. So the
+//! next local caller becomes a waiter, and a shutdown finds the lease.
 //!
 //! Each of these events [ends the linger](Lease::end_linger):
 //!
 //! - The first waiter arrives.
 //! - The schedule finds the lease due.
-//! - The holder's runtime ends, or the blocking locks are dropped. The process may exit next.
+//! - The holder's runtime shuts down, or the blocking `Locks` is dropped. The process may be about
+//!   to exit.
 //!
-//! No waiter is missed. The lease looks at its queue and begins to linger while its state is
-//! locked, and a waiter locks that state after it has entered the queue.
+//! A waiter cannot be missed. The lease checks its queue and starts to linger under one lock of its
+//! state, and the first waiter locks that state after it has entered the queue. So either the lease
+//! sees the waiter, or the waiter sees that the lease lingers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +27,7 @@ use crate::types::error::LossReason;
 
 impl Lease {
     /// Ends the lease for its guard and lets it linger, if its limits allow that and no task waits.
-    /// Returns whether it lingers. The caller has checked that the lease can be handed off.
+    /// Returns whether it lingers. The caller must have checked that the lease can be handed off.
     pub(super) fn try_linger<'a>(
         self: &'a Arc<Self>,
         mut state: StateGuard<'a>,
@@ -54,7 +57,8 @@ impl Lease {
         if state.entry != EntryState::Lingering {
             return;
         }
-        // Only one caller gets here. The guard stays ended.
+        // Leave the lingering state under the mutex, so that only one caller continues. The old
+        // guard stays invalid.
         state.entry = EntryState::Open;
         self.reschedule(&self.context.store.call(), || self.offer_or_release(state));
     }

@@ -1,27 +1,29 @@
-//! A lease: the state of one grant, from the store's answer to the end.
+//! A lease: the state of one grant, from the store's response until the lock is released or lost.
 //!
-//! A guard is only a handle to its lease. The lease answers "is the lock still held?" without I/O,
-//! from its deadline and the clock. So the answer is right even if no task of the library has run,
-//! for example after the process was paused. Read `validity` first: it explains why that deadline
-//! is safe. All other files only decide when to ask the store, and a mistake in them can lose a
-//! lock, but cannot move a deadline.
+//! A guard is only a handle to its lease. The lease decides whether the lock is still held by
+//! comparing its deadline with the clock, without I/O. So the result is correct even if no
+//! background task has run, for example after the process was suspended.
 //!
-//! A lease ends once, for one reason, and never becomes valid again. Each caller that sees the
-//! deadline pass ends the lease in the same step.
+//! Read `validity` first: it explains why that deadline is safe. The other files decide when to
+//! send requests. A bug in their timing can lose a lock, but only `validity` can move a deadline.
+//!
+//! A lease ends once, for one reason, and never becomes valid again. A caller that sees that the
+//! deadline has passed also ends the lease, before it unlocks the state. So a late response cannot
+//! revive a lease that the holder has already seen as lost.
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `validity/` | the deadline, and how requests and their answers move it |
+//! | `validity/` | the deadline, and how requests and their responses move it |
 //! | `state.rs` | the data behind the lease's mutex |
-//! | `renewal.rs` | when one lease is renewed, and what happens after the answer |
+//! | `renewal.rs` | when one lease is renewed, and what happens after the response |
 //! | `renewer.rs` | the task that sends the renewals of many leases in one call |
 //! | `permit.rs` | one request at a time for each lease |
 //! | `update.rs` | extending and shortening the entry |
 //! | `handoff.rs` | the hand-off of the lease to the next waiter of this process |
-//! | `linger.rs` | a released lease that waits for a task to come back |
+//! | `linger.rs` | keeps a released entry briefly, in case a local task asks again |
 //! | `release.rs` | the end: released by the holder or a shutdown, left to expire, or moved to another process |
 //! | `closed.rs` | the end of a job, which records its success before the release |
-//! | `keep.rs` | the end of work that runs once per period |
+//! | `keep.rs` | `keep_for`: keeps the entry after the lease, until a period is over |
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -63,7 +65,7 @@ use handoff::HandoffChain;
 use state::{State, StateGuard};
 use validity::{Sent, Validity};
 
-// The generic types of the lower modules, for leases.
+// The generic types of the lower modules, instantiated for `Lease`.
 pub(crate) type Context = context::Context<Lease>;
 pub(crate) type Schedule = schedule::Schedule<Lease>;
 pub(crate) type Entered = queue::Entered<Lease>;
@@ -71,17 +73,17 @@ pub(crate) type QueueHead = queue::QueueHead<Lease>;
 pub(crate) type QueuedWaiter = queue::QueuedWaiter<Lease>;
 type HeadPosition = queue::HeadPosition<Lease>;
 
-/// The holder is told of a loss this much before the deadline, because a timer can fire this much
-/// too late.
+/// The holder is notified of a loss this long before the deadline, because a timer can fire this
+/// much too late.
 const SIGNAL_LEAD: Duration = Duration::from_millis(1);
 
-/// The minimum pause before a renewal is retried.
+/// The minimum delay before a renewal is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// One grant and everything that is known about it. Each held lock has one, so it is kept small.
 ///
-/// Renewing many locks spends most of its time on cache misses. So `repr(C)` keeps the fields in
-/// this order, in which those that a renewal reads are next to each other.
+/// Cache misses dominate the cost of renewing many locks. `repr(C)` preserves this field order,
+/// which keeps the fields that a renewal reads next to each other.
 #[repr(C)]
 pub(crate) struct Lease {
     state: Mutex<State>,
@@ -95,8 +97,8 @@ pub(crate) struct Lease {
     /// hand-off uses the next one.
     fencing: Option<FencingRange>,
     chain: HandoffChain,
-    /// Wakes waiting tasks when the lease ends, when its deadline moves earlier, and when an update
-    /// ends that another task waits for. The first task that waits creates it.
+    /// Notified when the lease ends, when its deadline moves earlier, and when an awaited update
+    /// permit may be available. It is allocated when the first task waits.
     changed: OnceLock<Arc<Notify>>,
 }
 
@@ -137,8 +139,9 @@ impl Drop for NewLease {
 }
 
 impl Lease {
-    /// A lease that was requested at `sent` and granted at `now`. It is not scheduled yet, and may
-    /// `linger` for this time after its release.
+    /// Creates a lease whose attempt was sent at `sent` and granted at `now`. After its release, it
+    /// may linger for at most `linger`. The lease is not renewed until it is
+    /// [activated](Self::activate).
     #[allow(clippy::too_many_arguments, reason = "the parts of a grant")]
     pub(crate) fn new(
         context: Arc<Context>,
@@ -184,7 +187,7 @@ impl Lease {
         &self.context.store
     }
 
-    /// For the runtime on which the lock was acquired.
+    /// The spawner of the runtime on which the lock was acquired.
     pub(crate) fn spawner(&self) -> &Arc<Spawner> {
         self.schedule.spawner()
     }
@@ -200,14 +203,14 @@ impl Lease {
     }
 
     /// Takes the head position of the wait queue out of the lease. Dropping the result lets the
-    /// next waiter ask the store.
+    /// next waiter send attempts.
     fn take_head_position(&self, state: &mut State) -> Option<HeadPosition> {
         let generation = std::mem::take(&mut state.queue_generation);
         HeadPosition::restore(&self.context.queues, &self.key, generation)
     }
 
     /// Runs `change`, which puts this lease into its schedule, and releases the lease if a shutdown
-    /// has begun. The lease's state must not be locked.
+    /// has begun. The caller must not hold the lease's mutex.
     fn reschedule<T>(
         self: &Arc<Self>,
         call: &InFlightCall<impl AsRef<InFlight>>,
@@ -218,14 +221,14 @@ impl Lease {
 
     // Validity
 
-    /// How long the holder may rely on the lease; zero if it has ended. Needs no I/O, and is right
-    /// even if no background task has run since the grant.
+    /// How long the holder may rely on the lease; zero if it has ended. This needs no I/O, and is
+    /// correct even if no background task has run since the grant.
     pub(crate) fn remaining(&self) -> Duration {
         let mut state = self.state();
         let now = Moment::now();
         let remaining = state.remaining(&self.options, now);
         if remaining.is_zero() {
-            // End the lease now, so that a late answer to a renewal cannot make it valid again.
+            // End the lease now, so that a late response to a renewal cannot make it valid again.
             self.check_deadline(&mut state, now);
         }
         remaining
@@ -260,10 +263,11 @@ impl Lease {
         }
     }
 
-    /// Resolves when the lease may have ended, or its deadline may have moved earlier. A change
-    /// counts from this call on, also before the first poll.
+    /// Resolves when the lease may have ended, or its deadline may have moved earlier. The future
+    /// sees every change after this call, even one before its first poll.
     pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
-        // Registered before the deadline is read, or a change in between would wake no task.
+        // Register before reading the deadline. Otherwise a change between the two steps would be
+        // missed.
         let changed = Arc::clone(self.changed.get_or_init(Arc::default)).notified_owned();
         let now = Moment::now();
         let left = self.check().unwrap_or_default();
@@ -278,12 +282,13 @@ impl Lease {
     /// Records that the holder has made progress, for `RenewalPolicy::while_progressing`.
     pub(crate) fn checkpoint(self: &Arc<Self>) {
         let mut state = self.state();
-        // Read under the mutex. With an earlier time, the schedule could find the holder stuck and
-        // this call not, and no renewal would follow.
+        // Read the clock while holding the mutex. With an older timestamp, this call could consider
+        // the holder active after the schedule has found it stuck. Neither would then schedule
+        // another renewal.
         let now = Moment::now();
         if state.is_stuck(&self.options, now) {
-            // Renewals had stopped for lack of progress. Renew at once, because the next scheduled
-            // renewal might come after the deadline.
+            // Renewals have stopped for lack of progress. Renew immediately, because the next
+            // scheduled renewal might come after the deadline.
             self.schedule_at(&mut state, now, Duration::ZERO, Duration::ZERO);
         }
         match &mut state.last_progress {
@@ -294,8 +299,8 @@ impl Lease {
 
     // The end
 
-    /// Ends the lease for its holder, and removes it from the schedule. A lease that has ended
-    /// before keeps its first reason.
+    /// Ends the lease for its holder, and removes it from the schedule. A lease that has already
+    /// ended keeps its first reason.
     fn end<'a>(&'a self, state: &mut StateGuard<'a>, reason: LossReason) {
         if state.ended.is_none() {
             state.end(self, reason);
@@ -319,15 +324,16 @@ impl Lease {
         }
     }
 
-    /// The request that `sent` has recorded.
+    /// Builds the backend request that `sent` describes.
     fn request(&self, sent: &Sent) -> RenewRequest<'_> {
         RenewRequest::new(&self.key, &self.owner, sent.ttl(), sent.how())
     }
 
-    /// Applies the outcome of a renewal or an update: the deadline rises, or the lease is lost.
+    /// Applies the outcome of a renewal or an update, which may extend the deadline or end the
+    /// lease. Returns the locked state.
     ///
-    /// `now` may be slightly in the past. That cannot revive a lease: a caller that has seen the
-    /// deadline pass since then has also ended the lease.
+    /// `now` may be slightly in the past. That cannot revive a lease, because any caller that has
+    /// seen the deadline pass since then has also ended the lease.
     fn apply<'a>(
         &'a self,
         sent: Sent,
@@ -384,7 +390,8 @@ mod tests {
         assert!(size_of::<Lease>() <= 328, "{}", size_of::<Lease>());
     }
 
-    /// A batch reads the clock once for all its answers, so the holder may have seen a later time.
+    /// A batch reads the clock once for all its responses, so the holder may have seen a later
+    /// time.
     #[cfg(feature = "mock")]
     #[tokio::test(start_paused = true)]
     async fn an_end_that_the_holder_has_seen_is_final() {

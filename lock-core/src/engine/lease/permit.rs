@@ -1,8 +1,8 @@
-//! One request at a time for each lease: an update or a hand-over waits for the request in flight.
+//! Serializes the requests of a lease: an update or a hand-over waits for the request in flight.
 //!
-//! A renewal that is due goes before the next update. An update has only the operation timeout, and
-//! a renewal has much longer. On a slow store, a holder that calls `renew_for` in a loop would
-//! otherwise block the only request that can get an answer.
+//! A renewal that is due has priority over the next update, because its timeout is much longer than
+//! the operation timeout of an update. On a slow store, a renewal may be the only request that can
+//! succeed, and a holder that calls `renew_for` in a loop must not starve it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::types::error::{BackendError, LockError};
 pub(super) struct UpdatePermit(Arc<Lease>);
 
 impl Lease {
-    /// Waits until no request of this lease is in progress, at most for `limit`.
+    /// Waits at most `limit` until the lease has no request in flight and no renewal due.
     pub(super) async fn begin_update(
         self: &Arc<Self>,
         limit: Duration,
@@ -53,7 +53,8 @@ impl Lease {
         Some(UpdatePermit(Arc::clone(self)))
     }
 
-    /// The error of an update that was not sent, because an earlier request used up its time limit.
+    /// The error for an update that timed out before it was sent, while waiting for an earlier
+    /// request.
     pub(super) fn update_in_progress(&self) -> LockError {
         let source = BackendError::transient("an earlier renewal of this lock is not answered yet");
         LockError::from_backend(&self.key, source)

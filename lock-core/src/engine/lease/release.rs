@@ -1,9 +1,9 @@
 //! The end of a lease: released by its holder or a shutdown, left to expire, or moved to another
 //! process. Retries of a release run in `engine/release/cleanup.rs`.
 //!
-//! Each of these first closes the lease, and only then tells the store. So the guard is invalid
-//! before another process can be granted the lock. Only the first caller that closes a lease is
-//! responsible for its entry, which makes a drop, a shutdown and a release safe to race.
+//! Each of these closes the lease first, and only then sends a request. So the guard is invalid
+//! before the store can grant the lock to another process. Only the first caller that closes a
+//! lease is responsible for its entry, so a drop, a shutdown and a release can safely race.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,9 +26,9 @@ use crate::types::released::Released;
 /// What to do with the store's entry when a lease is closed.
 pub(super) enum ReleasePlan {
     /// The caller must release the entry, which may last until `latest_expiry`. It must drop
-    /// `successor` after the store has answered.
+    /// `successor` after the store has responded.
     Send {
-        /// The time of the closing.
+        /// When the lease was closed.
         now: Moment,
         latest_expiry: Deadline,
         successor: Successor,
@@ -37,17 +37,17 @@ pub(super) enum ReleasePlan {
     },
     /// The entry is known to be gone.
     Gone(Released),
-    /// The lease was closed before, for this reason.
+    /// The lease was already closed, for this reason.
     AlreadyClosed(LossReason),
 }
 
-/// A release keeps this value until the store has answered. Meanwhile no other task of this process
-/// sends an attempt for the lock, because the store would still answer that it is busy.
+/// Blocks local attempts for the lock until it is dropped. A release keeps it until the store has
+/// responded, because an earlier attempt would find the lock busy.
 pub(super) enum Successor {
     /// The head position of the wait queue, which the next waiter gets.
     Queue { _position: HeadPosition },
-    /// The lease had no head position, as that of a shared lock. Single attempts wait for this
-    /// marker.
+    /// The lease had no head position, for example because the lock is shared. Single attempts wait
+    /// for this marker.
     Anyone { _pending: PendingRelease },
 }
 
@@ -68,7 +68,9 @@ impl Lease {
                 (state, ended, was_closed)
             });
         if !was_closed {
-            // Waiters take the head position if the release is not answered by then.
+            // Waiters take over the head position once the holder's deadline has passed. Lower the
+            // deadline, so that a release that hangs blocks them only until it should have timed
+            // out.
             let timeout = self.options.op_timeout().saturating_add(OFFER_TIMEOUT);
             state.validity.lower_deadline(now.after(timeout));
         }
@@ -90,9 +92,9 @@ impl Lease {
         }
     }
 
-    /// Ends the lease without a release, so that the lock stays busy until its ttl ends. If an
-    /// unanswered request may have extended the entry beyond that time, a background task shortens
-    /// the entry.
+    /// Ends the lease without a release, so that the lock stays busy until the entry expires. If a
+    /// request without a response may have extended the entry beyond the expected time, a
+    /// background task shortens it again.
     pub(crate) fn leave_to_expire(self: &Arc<Self>) {
         let plan = self.close(LossReason::Released);
         let ReleasePlan::Send {
@@ -109,13 +111,15 @@ impl Lease {
         }
     }
 
-    /// Hands the lease off to the next waiter, or releases the entry. Waits for the answer, at most
-    /// for one operation timeout. Outside a runtime the entry is released in the background.
+    /// Hands the lease off to the next waiter, or releases the entry. Waits at most one operation
+    /// timeout for the response. Outside a runtime, it returns an error and releases the entry in
+    /// the background.
     pub(crate) async fn release(self: &Arc<Self>) -> Result<Released, LockError> {
         if self.try_hand_off() {
-            // Let the next holder start now, because the caller may go on computing without another
-            // await. After tokio's `yield_now`, all waiters could have had their hand-offs, and the
-            // lock would be released at the store before the caller asks for it again.
+            // Yield so that the next holder can start, because the caller may keep computing
+            // without another await. tokio's `yield_now` would yield for too long: all waiters
+            // could get their hand-offs, and the lock would be released in the store before this
+            // caller asks for it again.
             let_ready_tasks_run().await;
             return Ok(Released::Released);
         }
@@ -175,7 +179,7 @@ impl Lease {
 
     /// Releases the entry in the background on the runtime of `schedule`, without a hand-off. If
     /// the lease was acquired on another runtime, that runtime sends a release too, because either
-    /// one may be about to end.
+    /// one may be about to shut down.
     pub(crate) fn release_on(self: &Arc<Self>, schedule: &Arc<Schedule>, reason: LossReason) {
         if let ReleasePlan::Send {
             latest_expiry,
@@ -192,18 +196,20 @@ impl Lease {
         }
     }
 
-    /// Releases the lease in the background for a shutdown, whether it is held, offered or lingers.
+    /// Releases the lease in the background for a shutdown, whether it is held, offered or
+    /// lingering.
     pub(crate) fn shut_down(self: &Arc<Self>) {
-        // If the runtime of the lease has ended, the store may still work on that of the caller.
+        // If the lease's runtime has shut down, send the release from the caller's runtime.
         let is_abandoned = self.schedule.is_abandoned();
         let here = is_abandoned.then(|| self.context.schedule(&self.key).ok());
         let schedule = here.flatten().unwrap_or_else(|| Arc::clone(&self.schedule));
         self.release_on(&schedule, LossReason::ShutDown);
     }
 
-    /// Returns a guard. Dropping it releases the entry in a background task, which drops
-    /// `successor` after the first answer. The task keeps the lease alive until then, because
-    /// waiters would take the head position of a lease that no longer exists.
+    /// Returns a guard that releases the entry in a background task when it is dropped.
+    ///
+    /// The task drops `successor` when its first request ends. It keeps the lease alive until then,
+    /// because waiters immediately take over the head position of a lease that no longer exists.
     pub(super) fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,
@@ -221,8 +227,8 @@ impl Lease {
         )
     }
 
-    /// Ends the lease for its holder, and leaves the entry to the process that resumes it. Fails
-    /// without a change while the outcome of a request is unknown.
+    /// Ends the lease for a hand-over, and leaves the entry to the process that resumes it. Returns
+    /// the remaining time. While the outcome of a request is unknown, it fails and changes nothing.
     pub(crate) async fn detach(self: &Arc<Self>) -> Result<Duration, LockError> {
         let _permit = self.begin_update(self.options.op_timeout()).await?;
         let mut state = self.state();

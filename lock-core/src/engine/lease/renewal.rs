@@ -1,4 +1,4 @@
-//! The automatic renewal of one lease: when it is due, and what happens after the answer.
+//! The automatic renewal of one lease: when it is due, and what happens after the response.
 //! `renewer.rs` sends the requests.
 //!
 //! ```text
@@ -9,11 +9,12 @@
 //!          behind an update
 //! ```
 //!
-//! A queued lease may wait for seconds, and can be released or get stuck meanwhile. So
-//! `start_renewal` decides again whether to send, and only it reads the time and the ttl.
+//! A queued lease may wait for seconds. Meanwhile it can be released, or its holder can stop making
+//! progress. So `start_renewal` checks again whether to send the renewal, and only then are its
+//! timestamp and ttl determined.
 //!
-//! A lease stays in its schedule in all these states, at its deadline at the latest. So its loss is
-//! signalled in time and a shutdown finds it, whatever happens to the request.
+//! In all these states, the lease stays in its schedule, and is due no later than its deadline. So
+//! whatever happens to the request, the loss is signalled in time, and a shutdown finds the lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ const MIN_PARTS: u32 = 973;
 
 /// How to renew a lease that is due.
 pub(super) struct RenewalPlan {
-    /// The time limit for the answer.
+    /// The timeout of the request.
     pub(super) timeout: Duration,
     /// Whether the renewal must be sent alone, outside of any batch.
     pub(super) alone: bool,
@@ -65,8 +66,10 @@ impl Lease {
         });
     }
 
-    /// Schedules the next renewal after the entry has got a new end. The interval counts from the
-    /// request, as the deadline does: counted from a slow answer, the renewal would come too late.
+    /// Schedules the next renewal after the entry's expiry has changed.
+    ///
+    /// The interval counts from when the request was sent, as the deadline does. If it counted from
+    /// a slow response, the renewal could come too late.
     pub(super) fn schedule_renewal(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
         self.schedule_renewal_after(state, now, Duration::ZERO);
     }
@@ -85,8 +88,10 @@ impl Lease {
     }
 
     /// Returns the time until the next renewal, and its slack: how much earlier the renewal may be
-    /// sent to join a batch. The entry was confirmed `age` ago. At least `min_parts` of the
-    /// interval's [`PARTS`] pass between two renewals.
+    /// sent to join a batch.
+    ///
+    /// The last confirmed request was sent `age` ago. The jittered interval is at least `min_parts
+    /// / PARTS` of the full one.
     fn renewal_delay(&self, ttl: Duration, min_parts: u32, age: Duration) -> (Duration, Duration) {
         let Some(interval) = self.options.renewal_interval(ttl.min(self.options.ttl())) else {
             return (Duration::MAX, Duration::ZERO);
@@ -122,17 +127,17 @@ impl Lease {
         state.schedule_slot = Some(slot);
     }
 
-    /// Handles a lease that its schedule has found due. `slot` is the place that the lease had
-    /// there, and `now` may be slightly in the past.
+    /// Handles a lease that has become due. The schedule has already removed it from `slot`, and
+    /// `now` may be slightly in the past.
     ///
-    /// After `Some`, the lease is queued: the caller must pass it to a renewer.
+    /// If this returns `Some`, the lease is queued, and the caller must pass it to a renewer.
     pub(super) fn plan_renewal(
         self: &Arc<Self>,
         slot: ScheduleSlot,
         now: Moment,
     ) -> Option<RenewalPlan> {
         let mut state = self.state();
-        // A lease that has left this place in the schedule was rescheduled or has ended.
+        // If the lease no longer has this slot, it was rescheduled or has ended in the meantime.
         state.schedule_slot.take_if(|current| *current == slot)?;
         if state.entry == EntryState::Offered {
             drop(state);
@@ -148,7 +153,8 @@ impl Lease {
         if state.is_updating {
             state.renewal = NextRenewal::Blocked;
         } else if state.renewal == NextRenewal::Queued {
-            // It has waited for its call for a whole interval.
+            // The previous renewal is still queued after a whole interval. Do not queue a second
+            // one.
         } else if self.may_renew(&state, now) {
             return Some(self.queue_renewal(&mut state, now));
         } else {
@@ -160,7 +166,8 @@ impl Lease {
 
     fn queue_renewal(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) -> RenewalPlan {
         state.renewal = NextRenewal::Queued;
-        // This expects a success, and so saves a second change of the schedule after the answer.
+        // Schedule the following renewal now, assuming that this one succeeds. That saves a second
+        // update of the schedule after the response.
         let (due, slack) = self.renewal_delay(self.options.ttl(), MIN_PARTS, Duration::ZERO);
         self.schedule_at(state, now, due, slack);
         RenewalPlan {
@@ -169,14 +176,14 @@ impl Lease {
         }
     }
 
-    /// The timeout of the next renewal. An entry that was shortened has less time.
+    /// The timeout of the next renewal. It is shorter if the entry was shortened.
     pub(super) fn current_renewal_timeout(&self, state: &StateGuard<'_>) -> Duration {
         let ttl = state.validity.ttl().min(self.options.ttl());
         self.options.renewal_timeout(ttl)
     }
 
-    /// Whether a renewal is allowed and can raise the deadline. A checkpoint of a holder that is
-    /// stuck schedules a renewal again.
+    /// Whether a renewal is allowed and can extend the deadline. If the holder is stuck, its next
+    /// checkpoint restarts the renewals.
     fn may_renew(&self, state: &StateGuard<'_>, now: Moment) -> bool {
         state.ended.is_none()
             && !state.awaits_holder
@@ -188,7 +195,7 @@ impl Lease {
     /// Records that the renewal of a queued lease is sent `now`, and returns its route and its
     /// timeout. Returns `None` if nothing must be sent, because the lease has changed meanwhile.
     ///
-    /// After `Some`, the caller must call [`finish_renewal`](Self::finish_renewal) or
+    /// If this returns `Some`, the caller must call [`finish_renewal`](Self::finish_renewal) or
     /// [`abandon_renewal`](Self::abandon_renewal).
     pub(super) fn start_renewal(&self, now: Moment) -> Option<(Sent, Route, Duration)> {
         let mut state = self.state();
@@ -198,7 +205,8 @@ impl Lease {
             return None;
         }
         state.is_updating = true;
-        // A renewal does not undo an extension.
+        // If the holder has extended the entry beyond the ttl, ask for that longer time, so that
+        // the lease does not forget the extension.
         let ttl = self.options.ttl().max(state.validity.entry_time_left(now));
         let sent = state.validity.sending(now, ttl, Renew::AtLeast);
         Some((sent, state.route, self.current_renewal_timeout(&state)))
@@ -207,8 +215,8 @@ impl Lease {
     /// Applies the outcome of a renewal, and sets the `route` of the next one. `now` may be
     /// slightly in the past.
     ///
-    /// Returns `true` if the renewal has failed, and has taken so long that the retry is due. The
-    /// lease is then queued again, for the caller's next call.
+    /// Returns `true` if the renewal failed so slowly that its retry is already due. The lease is
+    /// then queued again, and the caller must include it in its next call.
     pub(super) fn finish_renewal(
         self: &Arc<Self>,
         sent: Sent,
@@ -222,10 +230,12 @@ impl Lease {
         state.route = route;
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
-            // Usually `plan_renewal` has scheduled the next renewal already. But if the old
-            // deadline came first, it could only schedule a check at exactly that time.
+            // Usually `plan_renewal` has already scheduled the next renewal. But if the old
+            // deadline was earlier than that, it scheduled only a check at the deadline. Such a
+            // slot has no slack.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
-                // If answers take a whole interval, updates can only go out in this gap.
+                // Leave a gap. If each response takes a whole interval, back-to-back renewals would
+                // otherwise starve the updates.
                 let gap = self.min_retry_pause(&state);
                 self.schedule_renewal_after(&mut state, now, gap);
             }
@@ -240,8 +250,8 @@ impl Lease {
         pause.is_zero()
     }
 
-    /// Schedules a retry of a renewal in flight whose renewer has ended, because the backend has
-    /// panicked, the runtime has ended or a shutdown has begun.
+    /// Schedules a retry for a renewal that was in flight when its renewer was dropped. That
+    /// happens if the backend panics, the runtime shuts down, or the locks are shut down.
     pub(super) fn abandon_renewal(self: &Arc<Self>) {
         telemetry::renewed(&self.key, "unknown");
         let mut state = self.state();
@@ -251,7 +261,7 @@ impl Lease {
         self.unqueue();
     }
 
-    /// Schedules a retry for a queued lease whose renewer has ended.
+    /// Schedules a retry for a queued lease whose renewer was dropped.
     pub(super) fn unqueue(self: &Arc<Self>) {
         let mut state = self.state();
         let now = Moment::now();
@@ -260,8 +270,9 @@ impl Lease {
         self.schedule_retry(&mut state, now, pause);
     }
 
-    /// The time from one failed renewal to the next. It is short enough for several retries before
-    /// the deadline.
+    /// The time from sending a failed renewal to sending its retry: an eighth of the remaining
+    /// time, and at most a quarter of the renewal interval. So several retries fit before the
+    /// deadline.
     fn retry_pause(&self, state: &StateGuard<'_>, now: Moment) -> Duration {
         let ttl = self.options.ttl();
         let interval = self.options.renewal_interval(ttl).unwrap_or(Duration::MAX);
@@ -270,7 +281,8 @@ impl Lease {
         pause.max(self.min_retry_pause(state))
     }
 
-    /// An entry that was shortened has less time for its retries.
+    /// The minimum delay before a retry: 1 % of the entry's ttl, so that a shortened entry is
+    /// retried sooner.
     fn min_retry_pause(&self, state: &StateGuard<'_>) -> Duration {
         RETRY_PAUSE.max(divide(state.validity.ttl().min(self.options.ttl()), 100))
     }

@@ -1,15 +1,16 @@
 //! The renewer: a task that renews many leases with one call of the backend.
 //!
-//! Usually each batch of due leases gets its own renewer, so a slow request delays no other batch.
-//! That fails on a store that commits one call at a time: the calls come at the pace of the locks,
-//! queue at the store, and all time out. Such a store declares `Capabilities::merged_renewals`. It
-//! gets one renewer for each class of timeouts. The leases that fall due during a call, and the
-//! updates of their holders, wait in the schedule's backlog for the next one. The slower the store,
-//! the fewer and larger the calls.
+//! Usually each batch of due leases gets its own renewer, so that a slow request delays no other
+//! batch. That does not work on a store that commits one call at a time: the calls arrive faster
+//! than the store completes them, queue up, and all time out.
 //!
-//! A slow renewal is not sent again before its timeout. A second request beside a slow one would
-//! take capacity from a store that is short of it, and would hide a silent connection from the
-//! backend.
+//! Such a store declares `Capabilities::merged_renewals`, and gets only one renewer for each class
+//! of timeouts. Renewals and updates that become due during a call wait in the schedule's backlog
+//! for the next call. The slower the store, the fewer and larger the calls.
+//!
+//! A slow renewal is not retried before its timeout. A concurrent second request would add load to
+//! a store that may be overloaded, and would keep the backend from detecting an unresponsive
+//! connection.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -51,8 +52,8 @@ impl Scheduled for Lease {
         self.end_linger();
     }
 
-    /// Renews the leases that are due. Renewals with the same timeout share a call, and merged ones
-    /// with the same class.
+    /// Renews the leases that are due. Renewals share a call if they have the same timeout or, on a
+    /// store that merges renewals, the same timeout class.
     fn handle_due(due: DueBatch<Self>) {
         let Some(call) = due.call else {
             return;
@@ -82,12 +83,12 @@ impl Scheduled for Lease {
     }
 }
 
-/// Sends one call after the other, until nothing is queued. If it is dropped before, its leases go
-/// back to their schedule, and its updates fail.
+/// Sends calls one after another, until nothing is queued. If it is dropped earlier, its leases are
+/// scheduled for a retry, and its updates fail.
 pub(super) struct Renewer {
     store: Arc<StoreClient>,
     schedule: Arc<Schedule>,
-    /// The list of the schedule's backlog in which requests wait for this renewer.
+    /// The timeout class whose backlog this renewer drains. `None` if it drains no backlog.
     class: Option<Duration>,
     /// The requests of the next call.
     queued: Vec<Queued>,
@@ -95,8 +96,8 @@ pub(super) struct Renewer {
 }
 
 impl Renewer {
-    /// Queues an update for the next call of the lease's merged renewals. The caller has the
-    /// lease's update permit, and runs on the runtime of the schedule's task.
+    /// Queues an update for the next call of the lease's merged renewals. The caller must have the
+    /// lease's update permit, and run on the runtime of the schedule's task.
     pub(super) fn queue_update(
         lease: &Arc<Lease>,
         update: Update,
@@ -127,15 +128,15 @@ impl Renewer {
             queued,
             in_flight: Vec::new(),
         };
-        // The current runtime is that of the schedule's task, which may be on the thread of the
-        // library.
+        // The current runtime is that of the schedule's task, which may be on the renewal thread.
         Handle::current().spawn(renewer.run());
     }
 
     async fn run(mut self) {
         let store = Arc::clone(&self.store);
         while !self.queued.is_empty() {
-            // A shutdown releases the leases, and must not wait for a silent connection.
+            // A shutdown releases the leases, and must not wait for a renewal on an unresponsive
+            // connection.
             if store
                 .unless_closed(pin!(self.send_queued()))
                 .await
@@ -150,7 +151,7 @@ impl Renewer {
         }
     }
 
-    /// Sends one call for the queued requests. Renewals whose retry is due at once are queued
+    /// Sends one call for the queued requests. Renewals whose retry is already due are queued
     /// again.
     async fn send_queued(&mut self) {
         let sent_at = Moment::now();
@@ -191,8 +192,8 @@ impl Renewer {
         self.store.losses.check();
     }
 
-    /// Records that the queued requests are sent `now`, and leaves out those that are of no use any
-    /// more. Returns whether the call must use the application's runtime, and its timeout.
+    /// Records that the queued requests are sent `now`, and drops those that are no longer needed.
+    /// Returns whether the call must use the application's runtime, and its timeout.
     fn start_queued(&mut self, now: Moment) -> (bool, Duration) {
         let mut via_application = false;
         let mut longest = Duration::ZERO;
@@ -221,13 +222,13 @@ impl Renewer {
 
 /// Whether a renewal that `took` this long seems to have waited for a connection.
 ///
-/// A store may need a connection of its own on the renewal thread, and a login takes several round
-/// trips. On a distant store that can take longer than the lease has, while the application's
-/// connection is open. So the retry uses that one too.
+/// A store may need a separate connection on the renewal thread, and a login takes several round
+/// trips. With high latency, that can take longer than the lease has left, although the
+/// application's runtime has an open connection. So the retry also uses that connection.
 ///
-/// A quick failure is a refusal. An unknown outcome near the timeout is a silent connection, which
-/// the backend replaces. A quorum reports an unknown outcome sooner if only some of its members
-/// have a connection.
+/// A failure within a sixteenth of the timeout is a rejection. An unknown outcome near the timeout
+/// means an unresponsive connection, which the backend replaces. An earlier unknown outcome counts,
+/// because a quorum reports one if only some of its members have a connection.
 fn lacks_connection(outcome: &Outcome<Ownership>, took: Duration, timeout: Duration) -> bool {
     match outcome {
         Outcome::Answered(_) => false,

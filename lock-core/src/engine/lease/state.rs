@@ -1,9 +1,9 @@
 //! The state of a lease behind its mutex.
 //!
-//! The holder, the schedule's task, the tasks that send requests and the waiters of the same lock
-//! all use one lease, from any thread. Each decision is made while the mutex is locked, so that it
-//! sees the deadline, the end and the request in flight at one instant. Wakers and log subscribers
-//! are code of the application, and run only after the mutex is unlocked: see [`StateGuard`].
+//! The holder, the schedule's task, the tasks that send requests and the lock's waiters all access
+//! a lease, from any thread. Each decision is made while holding the mutex, so that it sees a
+//! consistent view of the deadline, the end and the request in flight. Wakers and log subscribers
+//! are application code, and run only after the mutex is unlocked: see [`StateGuard`].
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -20,16 +20,19 @@ use crate::telemetry;
 use crate::types::error::LossReason;
 
 pub(super) struct State {
-    /// The start of the hold, for the limits on its length and on the time without progress.
+    /// When the hold began. The limits of `hold_at_most` and `while_progressing` count from this
+    /// time.
     pub(super) granted: Moment,
     pub(super) validity: Validity,
     /// Whether a renewal, an update or a hand-over is in progress: see `permit.rs`.
     pub(super) is_updating: bool,
     /// Whether a task waits for an update permit.
     pub(super) update_awaited: bool,
-    /// Whether a transaction may rely on the store to keep the next holder out.
+    /// Whether a database transaction may have checked this lock, and relies on the store to block
+    /// the next holder. A hand-off would bypass the store, so it is not allowed.
     pub(super) is_checked: bool,
-    /// Whether the next holder has yet to return from the renewal that follows its hand-off.
+    /// Whether the lease was handed off, and its new holder is still waiting for the initial
+    /// renewal. Automatic renewals are suspended meanwhile.
     pub(super) awaits_holder: bool,
     pub(super) renewal: NextRenewal,
     pub(super) route: Route,
@@ -38,23 +41,22 @@ pub(super) struct State {
     pub(super) ended: Option<LossReason>,
     pub(super) entry: EntryState,
     pub(super) schedule_slot: Option<ScheduleSlot>,
-    /// The generation in which the lease has the head position of its wait queue; zero if it has no
-    /// position.
+    /// The queue generation of the head position that this lease owns, or zero if it owns none.
     pub(super) queue_generation: u64,
 }
 
-/// How far the next automatic renewal has come.
+/// The status of the next automatic renewal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextRenewal {
     /// The renewal is not due.
     Scheduled,
-    /// The renewal is due, and waits for the end of this lease's request in flight.
+    /// The renewal is due, and waits for this lease's request in flight to finish.
     Blocked,
-    /// The renewal is due, and a renewer sends it with its next call.
+    /// The renewal is due, and a renewer will send it with its next call.
     Queued,
 }
 
-/// How the next automatic renewal reaches the store, after the last one has failed.
+/// How the next automatic renewal is sent. Some failures make the retry take another route.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Route {
     /// In a batch, from the runtime of the schedule's task.
@@ -62,7 +64,7 @@ pub(super) enum Route {
     /// In a call of its own. The backend has panicked, perhaps because of another lock in the
     /// batch.
     Alone,
-    /// Also from the runtime of the application, because the renewal thread has no connection yet.
+    /// From the application's runtime as well, because the renewal thread has no connection yet.
     Application,
 }
 
@@ -73,15 +75,16 @@ pub(super) enum EntryState {
     Open,
     /// The entry is offered to the next waiter: see `handoff.rs`.
     Offered,
-    /// The guard has ended, and the entry is kept for a task that may come back: see `linger.rs`.
+    /// The guard has ended, and the entry is kept in case a local task asks for the lock again: see
+    /// `linger.rs`.
     Lingering,
     /// The entry was released, handed off, handed over or left to expire. The lease no longer
     /// renews it.
     Closed,
 }
 
-/// The locked state. Tasks that wait for a change are woken after the state is unlocked, because
-/// their wakers may use the lease at once, or panic.
+/// The locked state of a lease. It defers wake-ups until the mutex is unlocked, because a waker may
+/// access the lease immediately, or panic.
 pub(super) struct StateGuard<'a> {
     // Fields are dropped in order, so the mutex is unlocked before `notify` wakes tasks.
     state: MutexGuard<'a, State>,
@@ -94,8 +97,8 @@ struct DeferredNotify<'a> {
     is_due: bool,
     /// A lease that has ended, with the start of its hold and the reason, for the log.
     ended: Option<(&'a Lease, Moment, LossReason)>,
-    /// The head position of a lost lease. Dropping it wakes the next waiter, after the holder was
-    /// told of the loss.
+    /// The head position of a lost lease. It is dropped last, so that the holder is notified of the
+    /// loss before the next waiter is woken.
     head_position: Option<HeadPosition>,
 }
 
@@ -115,22 +118,22 @@ impl<'a> StateGuard<'a> {
         self.notify.is_due = true;
     }
 
-    /// Lets the tasks that wait for an update permit check again.
+    /// Wakes the tasks that wait for an update permit.
     pub(super) fn notify_updates(&mut self) {
         if std::mem::take(&mut self.update_awaited) {
             self.notify();
         }
     }
 
-    /// Records that no renewal is due, so that updates no longer give way to one.
+    /// Records that no renewal is due, so that updates no longer have to wait for one.
     pub(super) fn clear_renewal(&mut self) {
         self.renewal = NextRenewal::Scheduled;
         self.notify_updates();
     }
 
     /// Ends `lease`, to which this state belongs. After a loss, the next waiter gets the head
-    /// position at once. After a release, the lease keeps the position until the store has
-    /// answered.
+    /// position immediately. After a release, the position is kept until the store has responded,
+    /// because an earlier attempt would find the lock busy.
     pub(super) fn end(&mut self, lease: &'a Lease, reason: LossReason) {
         self.ended = Some(reason);
         self.validity.end();

@@ -1,16 +1,16 @@
-//! Updates: requests that give the entry another end than the automatic renewal would.
+//! Updates: requests, other than automatic renewals, that change the expiry of an entry.
 //!
-//! `extend`, `renew_for` and `keep_for` are updates, and so are the renewal of a lease that was
-//! handed off late, and the shortening of an entry that is left to expire. All of them run one
-//! loop, [`Lease::send_update`], which repeats the request until the store answers or the time is
-//! over.
+//! `extend`, `renew_for` and `keep_for` are updates. So are the renewal after a late hand-off, and
+//! the shortening of an entry that is left to expire. They all use [`Lease::send_update`], which
+//! retries the request until the store responds or the time is up.
 //!
-//! On a store that merges renewals, the updates of holders share their calls. A call for each
-//! update would fill the store's queue, and the renewals of all locks would time out behind it.
+//! On a store that merges renewals, a holder's update is sent in the same call as the renewals. A
+//! separate call for each update would fill the store's queue, and the renewals of all locks would
+//! time out behind them.
 //!
 //! An update first waits for its [`UpdatePermit`], because the store may apply two concurrent
-//! requests in either order. The deadline would stay correct, but the entry could end at another
-//! time than the holder has asked for.
+//! requests in either order. The deadline would stay correct, but the entry might not expire when
+//! the holder has asked it to.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -29,19 +29,19 @@ use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{BackendError, LockError};
 
-/// The end that an update gives the entry, and how long it may try.
+/// The expiry that an update sets, and how long it may be retried.
 #[derive(Clone, Copy)]
 pub(super) struct Update {
     pub(super) end: Deadline,
     pub(super) how: Renew,
     /// The timeout of one request.
     pub(super) timeout: Duration,
-    /// The update fails if the store has not answered by then.
+    /// The update fails if the store has not responded by then.
     pub(super) give_up: Deadline,
     /// Whether the update stops when the lease ends. `false` for `keep_for` and for a dropped
     /// guard, which change the entry of a lease that has ended already.
     pub(super) for_holder: bool,
-    /// Whether the update goes out with the next call of the merged renewals.
+    /// Whether the update is sent with the next call of the merged renewals.
     pub(super) is_merged: bool,
 }
 
@@ -57,7 +57,8 @@ impl Lease {
         self.update(|left| left.saturating_add(additional)).await
     }
 
-    /// Changes the remaining time of the entry with `target`.
+    /// Changes the remaining time of the entry. `target` maps the current remaining time to the new
+    /// one.
     async fn update(
         self: &Arc<Self>,
         target: impl FnOnce(Duration) -> Duration,
@@ -77,10 +78,12 @@ impl Lease {
         if entry.is_capped() && target > left {
             return Err(self.deadline_capped());
         }
-        // Only a request that must shorten the entry may do so, because it caps the deadline.
+        // Use `Renew::Exactly` only to shorten the entry, because it caps the deadline: see
+        // `validity`.
         let how = if target < left {
-            // A task sends the request. The caller may drop this future before that, and must not
-            // read a deadline then that the task takes back.
+            // Lower the deadline here, and not only in the task that sends the request. The caller
+            // may drop this future before that task runs, and must not then read a deadline that is
+            // about to be lowered.
             let mut state = self.state();
             state.validity.shorten(now, target);
             self.schedule_renewal(&mut state, now);
@@ -108,11 +111,13 @@ impl Lease {
             .await
     }
 
-    /// Sends an update, and waits until one operation timeout after it was `called`. The request
-    /// itself has a whole timeout: a shortening that is cut off would end the renewals.
+    /// Sends an update, and waits for the result until one operation timeout after `called`. The
+    /// request itself gets a full timeout, even if the caller stops waiting earlier: a shortening
+    /// without a response would cap the deadline, and stop the renewals.
     ///
-    /// It runs in a task, on the thread of the library if that renews the lease. Otherwise a caller
-    /// that stops polling, or blocks its runtime, would keep the permit, and so stop all renewals.
+    /// The update runs in a task, on the renewal thread if that thread renews the lease. Otherwise
+    /// a caller that stops polling, or blocks its runtime, would keep the permit and block all
+    /// renewals of the lease.
     async fn update_for_holder(
         self: &Arc<Self>,
         permit: UpdatePermit,
@@ -123,7 +128,8 @@ impl Lease {
         let lease = Arc::clone(self);
         let timeout = self.options.op_timeout();
         let thread = self.schedule.thread();
-        // The update may start the renewer, which must run where the schedule's task does.
+        // A merged update may start a renewer, which must run on the same runtime as the schedule's
+        // task.
         let shares_renewal_runtime = thread.is_some() || self.schedule.spawner().is_here();
         let update = Update {
             end,
@@ -156,7 +162,7 @@ impl Lease {
         }
     }
 
-    /// Shortens the entry of a dropped guard in the background, so that it ends at `end`.
+    /// Shortens the entry of a dropped guard in the background, so that it expires at `end`.
     pub(super) fn shorten_in_background(self: &Arc<Self>, end: Deadline) {
         if !self.context.store.capabilities.any_ttl {
             return;
@@ -174,16 +180,17 @@ impl Lease {
                     for_holder: false,
                     is_merged: false,
                 };
-                // After a failure the entry ends with the ttl that it has.
+                // If this fails, the entry keeps its current expiry.
                 drop(lease.send_update(update).await);
             }
             drop(call);
         });
     }
 
-    /// Sends `update` until the store answers, an error is permanent, or the time is over.
+    /// Sends `update` until the store responds, an error is permanent, or the time is up.
     pub(super) async fn send_update(self: &Arc<Self>, update: Update) -> Result<(), LockError> {
         let _call = self.store().call();
+        // A sixteenth of the timeout, so that several retries fit into one call of `extend`.
         let pause = RETRY_PAUSE.max(divide(update.timeout, 16));
         let mut unknown = None;
         loop {
@@ -192,8 +199,10 @@ impl Lease {
             };
             let now = Moment::now();
             let is_last = !error.is_retryable() || update.give_up.left(&now) <= pause;
-            // An earlier request may have been applied, whatever happened to this one. It may also
-            // have ended the entry as intended, and a missing entry then proves no loss.
+            // If an earlier request had an unknown outcome, report that instead of the last error:
+            // that request may have been applied. Only a real loss takes precedence. A missing
+            // entry after `update.end` is not one, because the earlier request may have made the
+            // entry expire as intended.
             let is_loss =
                 matches!(error, LockError::Lost { .. }) && !update.end.left(&now).is_zero();
             if is_last {
@@ -219,8 +228,8 @@ impl Lease {
         self.finish_update(update, sent, outcome, Moment::now())
     }
 
-    /// Records that a request for the time until the end of `update` is sent `now`. Fails if it
-    /// must not be sent any more.
+    /// Records that a request for `update` is sent `now`, with the time until `update.end` as its
+    /// ttl. Fails if the request must no longer be sent.
     pub(super) fn start_update(
         self: &Arc<Self>,
         update: &Update,
@@ -228,7 +237,7 @@ impl Lease {
     ) -> Result<Sent, LockError> {
         let mut state = self.state();
         self.check_deadline(&mut state, now);
-        // The update runs on without its caller, so the lease may have been released meanwhile.
+        // The update continues without its caller, so the lease may have been released meanwhile.
         if let Some(reason) = state.ended.filter(|_| update.for_holder) {
             return Err(self.lost(reason));
         }
@@ -243,7 +252,8 @@ impl Lease {
         };
         let sent = state.validity.sending(now, ttl, update.how);
         if update.how == Renew::Exactly {
-            // The lower deadline needs an earlier renewal, and an earlier signal of the loss.
+            // The deadline may now be earlier, so reschedule the renewal, and wake the tasks that
+            // wait for a loss.
             self.schedule_renewal(&mut state, now);
             state.notify();
         }
@@ -274,7 +284,7 @@ impl Lease {
         }
     }
 
-    /// The error of an extension that is refused, because a late copy of a shortening could undo
+    /// The error for an extension that is rejected because a late copy of a shortening could undo
     /// it.
     fn deadline_capped(&self) -> LockError {
         if !self.context.store.capabilities.resends {

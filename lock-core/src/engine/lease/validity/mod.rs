@@ -1,29 +1,30 @@
-//! The deadline of a lease, as a function of the requests that were sent and of their answers.
+//! The deadline of a lease, as a function of the requests that were sent and of their responses.
 //!
-//! Mutual exclusion rests on one invariant: **until a lease ends, its deadline is never after the
-//! end of the store's entry.** The store grants the lock to another owner only after that end, so
-//! two guards are never valid together. [`Validity`] is the only code that moves a deadline. It has
-//! no clock, mutex or I/O, so a property test can check it against a model of the store.
+//! Mutual exclusion rests on one invariant: **until a lease ends, its deadline is never later than
+//! the expiry of the store's entry.** The store grants the lock to another owner only after that
+//! expiry, so two guards are never valid at the same time. [`Validity`] is the only code that moves
+//! a deadline. It has no clock, mutex or I/O, so a property test can check it against a model of
+//! the store.
 //!
-//! # Why a late answer cannot give two holders
+//! # Why a late response cannot cause two holders
 //!
-//! A request can be lost, be applied long after it was sent, or be applied twice. Its answer can be
-//! lost or late too. Four rules keep the invariant in all these cases:
+//! A request can be lost, be applied long after it was sent, or be applied twice. Its response can
+//! be lost or late too. Four rules preserve the invariant in all these cases:
 //!
 //! 1. **Time counts from sending.** The store applies a request at some time after it was sent, so
 //!    the entry lasts at least until `sent + ttl`. [`Sent`] carries that time, and the time of the
-//!    answer never moves a deadline. A late answer only leaves less of the ttl.
-//! 2. **The worst case applies at once.** A request that may shorten the entry lowers the deadline
-//!    before it is sent. It also *caps* the deadline: no renewal raises it any more, because the
-//!    request could still arrive after that renewal and undo it. Only a definite answer lifts the
-//!    cap. So a timeout, a dropped future or a panic needs no code to be safe.
-//! 3. **Only the answer to the latest request counts.** An older answer may describe the entry as
-//!    it was before a later shortening.
-//! 4. **An end is final.** No answer raises a deadline that has passed, or that of a lease that was
-//!    released, handed off or handed over. The entry may have a new guard by then, and that guard
-//!    may have shortened it.
+//!    response never moves a deadline. A late response only leaves less of the ttl.
+//! 2. **The worst case applies immediately.** A request that may shorten the entry lowers the
+//!    deadline before it is sent. It also *caps* the deadline: renewals no longer extend it,
+//!    because the request could still arrive after a renewal and undo it. Only a definite outcome
+//!    lifts the cap. So a timeout, a dropped future or a panic is safe without any cleanup.
+//! 3. **Only the response to the latest request counts.** An older response may describe the entry
+//!    as it was before a later shortening.
+//! 4. **An end is final.** No response extends a deadline that has passed, or that of a lease that
+//!    was released, handed off or handed over. The entry may have a new guard by then, and that
+//!    guard may have shortened it.
 //!
-//! A late copy of any other request is harmless. A renewal with [`Renew::AtLeast`] only lengthens
+//! A late copy of any other request is harmless. A renewal with [`Renew::AtLeast`] can only extend
 //! the entry, and the store ignores requests of an owner that no longer has the entry.
 
 use std::time::Duration;
@@ -34,39 +35,39 @@ use crate::policy::validity;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::nanos;
 
-/// What a lease knows about the end of its entry.
+/// What a lease knows about the expiry of its entry.
 #[derive(Debug, Clone)]
 pub(super) struct Validity {
     /// The entry lasts for at least `ttl` from this time on.
     since: Moment,
-    /// In nanoseconds, because each held lock stores it.
+    /// The ttl in nanoseconds, which takes less space than a `Duration` in each held lock.
     ttl: u64,
     deadline: Deadline,
     latest_expiry: Deadline,
-    /// The number of the latest request.
+    /// The sequence number of the latest request.
     requests: u32,
     uncertainty: Uncertainty,
     has_ended: bool,
 }
 
-/// What requests without a definite answer may still do.
+/// The effects that requests without a definite outcome may still have.
 #[derive(Debug, Clone, Copy, Default)]
 struct Uncertainty {
     /// A request that was sent after the last confirmed one has an unknown outcome.
     is_unknown: bool,
-    /// The store may apply a request that shortens the entry.
+    /// The store may still apply a request that shortens the entry.
     is_capped: bool,
 }
 
-/// A request that [`Validity::sending`] has recorded. Without [`Validity::answered`], its outcome
-/// stays unknown.
+/// A request that [`Validity::sending`] has recorded. Its outcome counts as unknown until it is
+/// passed to [`Validity::answered`].
 #[derive(Debug)]
 pub(super) struct Sent {
     at: Moment,
     ttl: Duration,
     how: Renew,
     number: u32,
-    /// The doubts that remain if the store has not applied this request.
+    /// The uncertainty to restore if this request turns out not to be applied.
     uncertainty_before: Uncertainty,
 }
 
@@ -117,8 +118,8 @@ impl Validity {
         }
     }
 
-    /// Lets the entry count as ending `ttl` after `now`, unless it ends earlier. That is always
-    /// safe, also if no request follows.
+    /// Assumes that the entry expires `ttl` after `now`, unless it expires earlier. This is always
+    /// safe, even if no request is sent.
     pub(super) fn shorten(&mut self, now: Moment, ttl: Duration) {
         self.lower_deadline(now.after(validity(ttl)));
         if ttl < self.entry_time_left(now) {
@@ -141,7 +142,8 @@ impl Validity {
         match outcome {
             Outcome::Answered(Ownership::Held) => self.confirm(&sent, now, resends),
             Outcome::NotApplied(_) => self.uncertainty = sent.uncertainty_before,
-            // The lease ends after a loss, and the worst case applies already.
+            // The lease ends after a loss, and `sending` has already assumed the worst case for an
+            // unknown outcome.
             Outcome::Answered(_) | Outcome::Unknown(_) => {}
         }
     }
@@ -149,7 +151,8 @@ impl Validity {
     fn confirm(&mut self, sent: &Sent, now: Moment, resends: bool) {
         self.uncertainty.is_unknown = false;
         if sent.how == Renew::Exactly && !resends {
-            // The only copy of the request has been applied by now.
+            // The only copy of the shortening has been applied, so it cannot undo a later renewal.
+            // The cap of an earlier shortening stays.
             self.uncertainty.is_capped = sent.uncertainty_before.is_capped;
             self.latest_expiry = now.after(sent.ttl);
         }
@@ -160,7 +163,7 @@ impl Validity {
         }
     }
 
-    /// The lease has ended for its holder, so its deadline never rises again.
+    /// Records that the lease has ended for its holder. The deadline is never extended again.
     pub(super) const fn end(&mut self) {
         self.has_ended = true;
     }
@@ -170,8 +173,8 @@ impl Validity {
         self.deadline = self.deadline.earlier(deadline);
     }
 
-    /// The validity of the same entry after the end of this lease. Another guard may get it only
-    /// if the lease has ended while it was [settled](Self::is_settled).
+    /// Returns a copy for the next user of the same entry, whose deadline can be extended again.
+    /// Another guard may get it only if the lease was [settled](Self::is_settled) when it ended.
     pub(super) fn handed_off(&self) -> Self {
         Self {
             has_ended: false,
@@ -199,12 +202,13 @@ impl Validity {
         self.since.until(&now)
     }
 
-    /// The time left of the entry, without the allowance for clock drift.
+    /// The time until the entry expires, without the allowance for clock drift.
     pub(super) fn entry_time_left(&self, now: Moment) -> Duration {
         self.ttl().saturating_sub(self.age(now))
     }
 
-    /// The end of the entry if all requests without an answer were applied when they were sent.
+    /// The expiry of the entry, assuming that every request without a response was applied when it
+    /// was sent.
     pub(super) const fn latest_expiry(&self) -> Deadline {
         self.latest_expiry
     }
@@ -214,7 +218,7 @@ impl Validity {
         self.uncertainty.is_capped
     }
 
-    /// Whether the last request has a definite answer, and none can shorten the entry any more.
+    /// Whether the last request has a definite outcome, and no request can still shorten the entry.
     /// Only then may another guard get the entry.
     pub(super) const fn is_settled(&self) -> bool {
         !self.uncertainty.is_unknown && !self.uncertainty.is_capped

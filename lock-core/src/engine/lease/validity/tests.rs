@@ -1,6 +1,6 @@
-//! [`Validity`] against a model of the store's entry, on a network that loses, delays, reorders and
-//! repeats requests and answers. Unlike a lease, the model's client does not wait for one request
-//! before it sends the next.
+//! Tests [`Validity`] against a model of the store's entry, on a network that loses, delays,
+//! reorders and duplicates requests and responses. Unlike a lease, the model's client does not wait
+//! for one request before it sends the next.
 
 use fastrand::Rng;
 use tokio::time::advance;
@@ -15,11 +15,11 @@ const STEPS: usize = 60;
 /// A mistake in the use of a [`Sent`], which the property must find.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Mistake {
-    /// An answer raises the deadline although a later request has shortened the entry.
+    /// A response extends the deadline although a later request has shortened the entry.
     OldAnswerCounts,
-    /// An answer raises the deadline of a lease whose entry has another guard by now.
+    /// A response extends the deadline of a lease whose entry has another guard by now.
     EndIsForgotten,
-    /// The ttl counts from the answer.
+    /// The ttl counts from the response.
     SentIsTakenLate,
 }
 
@@ -30,7 +30,7 @@ struct Request {
     how: Renew,
     /// `None` after the client has its outcome.
     sent: Option<Sent>,
-    /// The store's answer to the first copy.
+    /// The store's response to the first copy.
     response: Option<Ownership>,
     /// Whether a copy can still reach the store.
     may_arrive: bool,
@@ -70,7 +70,7 @@ impl World {
         else {
             return;
         };
-        // The contract lets each backend repeat a request that cannot end an entry.
+        // The contract lets each backend resend a request that cannot shorten an entry.
         request.may_arrive = self.resends || request.how == Renew::AtLeast;
         if self.entry_end.left(&now).is_zero() {
             request.response.get_or_insert(Ownership::Absent);
@@ -125,8 +125,8 @@ impl World {
     }
 }
 
-/// Whether the deadline stays within the entry in the history of this seed. Also returns how often
-/// the deadline has risen.
+/// Whether the deadline never exceeds the entry's expiry in the history of this seed. Also returns
+/// how often the deadline has risen.
 async fn holds(seed: u64, mistake: Option<Mistake>) -> (bool, usize) {
     let mut rng = Rng::with_seed(seed);
     let start = Moment::now();
@@ -142,7 +142,7 @@ async fn holds(seed: u64, mistake: Option<Mistake>) -> (bool, usize) {
     for _ in 0..STEPS {
         let now = Moment::now();
         let before = world.validity.remaining(now);
-        // Mostly a recent request, so that histories get far before the entry ends.
+        // Prefer a recent request, so that a history has many steps before the entry expires.
         let recent = if world.rng.bool() { 2 } else { STEPS };
         let index = world
             .requests
