@@ -1,8 +1,9 @@
 //! One attempt: one request to the store with a new owner.
 //!
-//! The owner is new each time, so that an attempt without an answer can be released at any later
-//! time: that release can never hit the entry of a later attempt. The attempt runs to its end even
-//! if the caller's future is dropped, and a grant that no caller receives is released.
+//! Each attempt has a new owner. So an attempt that got no response can be released at any later
+//! time, without the risk of removing the entry of a later attempt. Once started, an attempt runs
+//! to completion even if the caller's future is dropped. A grant that no caller receives is
+//! released.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,11 +30,11 @@ pub(super) enum Purpose {
     Single,
     /// The caller takes the entry over from this owner.
     TakeOver(Owner),
-    /// The caller asks for a lock of a set. It takes no place in the store's queue, but tries again
+    /// The caller acquires one lock of a set. It takes no place in the store's queue, but retries
     /// after a failure.
     Batch,
-    /// The caller waits for the lock, and has done so `since` this time. It `was_busy` if the store
-    /// has said so to an earlier attempt.
+    /// The caller has been waiting for the lock `since` this time. `was_busy` is set if an earlier
+    /// attempt found the lock busy.
     Wait {
         since: Moment,
         permit: Option<RequestPermit>,
@@ -44,14 +45,15 @@ pub(super) enum Purpose {
 /// An attempt that was not granted. Boxed where it is returned, to keep the result small.
 pub(super) struct FailedAttempt {
     pub(super) failure: AttemptFailure,
-    /// How long the request has taken.
+    /// How long the request took.
     pub(super) latency: Duration,
     /// The time after which the store advises to try again.
     pub(super) recheck: Option<Duration>,
-    /// The wake-ups of the waiter's place were active before the attempt.
+    /// Whether the store was already delivering wake-ups for the waiter's place before the attempt.
+    /// If so, a new subscription cannot have missed one.
     pub(super) listening: bool,
-    /// Resolves when the release of this attempt was answered or has timed out. `None` if there is
-    /// nothing to release.
+    /// Resolves when the release of this attempt has got a response or has failed. `None` if there
+    /// is nothing to release.
     pub(super) released: Option<oneshot::Receiver<()>>,
     pub(super) head: Option<QueueHead>,
 }
@@ -65,8 +67,8 @@ struct PendingAttempt {
     owner: Owner,
     from: Option<Owner>,
     at_most: u32,
-    /// Whether the caller waits if the lock is busy. If not, it does not use the place that its
-    /// queue may have: the next waiter needs it.
+    /// Whether the caller waits if the lock is busy. If not, the attempt must not use the session's
+    /// place in the store's queue, because the next waiter needs it.
     waits: bool,
     wait_kind: WaitKind,
     /// How long the lease may linger after its release.
@@ -78,7 +80,8 @@ impl Acquirer<'_> {
     /// Sends one request with a new owner. The validity counts from `now`, which may be in the past
     /// but not in the future.
     ///
-    /// A grant that comes too late is released, and so is one that may exist without an answer.
+    /// A grant that arrives with less than the minimum validity is released. So is an attempt with
+    /// an unknown outcome, which may have been granted.
     pub(super) async fn attempt(
         &self,
         head: Option<QueueHead>,
@@ -120,8 +123,11 @@ impl Acquirer<'_> {
         Shield::new(self.schedule.runtime(), run_attempt(attempt, budget, head)).await
     }
 
-    /// Returns the timeout of an attempt. On a slow store it is extended for a caller that repeats
-    /// its attempts, up to the end of its wait. The waiters behind `head` are then told.
+    /// Returns the timeout of an attempt.
+    ///
+    /// On a slow store, a caller that retries gets the extended timeout, but at most one operation
+    /// timeout more than the rest of its wait. The heartbeat of `head` is then extended too, so
+    /// that the waiters behind it do not take over.
     fn begin_attempt(
         &self,
         head: Option<&QueueHead>,
@@ -158,6 +164,8 @@ fn run_attempt(
             let error = LockError::Closed { key: attempt.key };
             return Err(FailedAttempt::error(error, Duration::ZERO, None, head));
         };
+        // Arm the cleanup before sending. Unless it is cancelled below, it releases the owner, even
+        // if the backend panics or the runtime drops this future.
         let cleanup = attempt.cleanup(&attempt.owner);
         let response = attempt.send(&mut head, budget).await;
         let now = Moment::now();
@@ -199,6 +207,8 @@ fn run_attempt(
                 if let Some(head) = &mut head {
                     attempt.keep_place(head, busy.place, busy.is_queued);
                 }
+                // The holder may be an earlier attempt of this process that the store applied late.
+                // No guard exists for it, so release it.
                 let abandoned = &attempt.context.store.abandoned;
                 if let Some(owner) = abandoned.take_holder(&attempt.key, &busy.holder) {
                     drop(attempt.cleanup(&owner).granted());
@@ -264,14 +274,14 @@ impl PendingAttempt {
         )
     }
 
-    /// Sends the request, and waits for the answer until the timeout.
+    /// Sends the request, and waits for the response until the timeout.
     fn send<'a>(
         &'a self,
         head: &'a mut Option<QueueHead>,
         budget: Budget,
     ) -> impl Future<Output = Outcome<Attempt>> {
         let options = &self.options;
-        // Fencing tokens for later hand-offs are needed only if there is a waiter for them, or if
+        // Reserve extra fencing tokens only if a hand-off is likely: a suitable waiter exists, or
         // the lease may linger for one.
         let expects_handoff = head.as_mut().is_some_and(|head| {
             head.next_waiter_satisfies(|next| next.allow_handoff(options, &self.owner))
@@ -312,7 +322,7 @@ impl PendingAttempt {
         )
     }
 
-    /// Keeps the place in the store's queue that a busy answer returned.
+    /// Keeps the place in the store's queue that a busy response returned.
     fn keep_place(&self, head: &mut QueueHead, place: Option<Place>, is_queued: bool) {
         if place.is_none() && (head.session.is_none() || !self.waits) {
             return;

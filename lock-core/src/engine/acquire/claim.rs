@@ -1,11 +1,12 @@
 //! Claims: how a waiter gets its turn without a place in the store's queue.
 //!
-//! A process that releases a lock can take it again before a high-latency waiter's attempt arrives,
-//! each time. Such a store does not tell that process about the waiter. So the waiter does:
+//! A process that releases a lock can reacquire it every time before the attempt of a high-latency
+//! waiter arrives. A store without a queue does not tell that process about the waiter, so the
+//! waiter announces itself:
 //!
 //! 1. A waiter that was overtaken creates a *claim*: an ordinary entry under a helper key of the
 //!    lock. Its attempts keep the claim alive, and the end of its wait releases the claim.
-//! 2. A process that takes the lock again and again reads that key periodically
+//! 2. A process that repeatedly acquires the lock reads that key periodically
 //!    (`fairness/claim_check.rs`). If it finds a claim, it sends no attempt until that claim is
 //!    gone.
 //!
@@ -27,13 +28,13 @@
 //! # When a claim does not help
 //!
 //! - Both sides must call `acquire` on an exclusive lock. `try_acquire`, other libraries, and a
-//!   caller at the end of its wait ignore claims. A caller with limited retries gives way for only
-//!   one retry delay.
+//!   caller that has reached its time limit ignore claims. A caller with limited retries yields for
+//!   only one retry delay.
 //! - Except in the queues of MySQL and etcd, a process checks for claims only after it has held the
 //!   lock twice. So a stream of short-lived processes can starve the waiter.
 //! - A waiter makes no claim if it polls less than once a second, or if its key and prefix together
-//!   exceed 495 bytes. Nor does it if the store reports neither an `id` nor a fencing token in
-//!   [`Holder`].
+//!   exceed 495 bytes. It also makes none if the store reports neither an `id` nor a fencing token
+//!   in [`Holder`].
 
 use std::num::NonZeroU32;
 use std::pin::pin;
@@ -58,21 +59,23 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The ttl of a claim. A waiter that has died or is frozen delays other processes for this time.
+/// The ttl of a claim. A waiter that has died or is frozen delays other processes for this long, as
+/// it would in a store's queue.
 const TTL: Duration = Duration::from_secs(3);
 
-/// A waiter lets a random 50 to 100 % of this time pass before each request for its claim. So a
-/// nearby waiter asks hardly more often than a distant one, and both have a similar chance to get
-/// the next claim.
+/// A waiter waits for a random 50 to 100 % of this time between two requests for its claim. So the
+/// request rate barely depends on latency, and all waiters have a similar chance to get the next
+/// claim.
 const MAX_REQUEST_INTERVAL: Duration = Duration::from_millis(750);
 
-/// The longest pause between two attempts that keeps a claim alive.
+/// The longest delay between two attempts that keeps a claim alive.
 pub(super) const MAX_CLAIMANT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The longest time between two checks while a process waits for a claim to end.
 const MAX_CHECK_PAUSE: Duration = Duration::from_millis(100);
 
-/// The values that tell one grant from the next. A store may report only one of them.
+/// Identifies a grant, so that a waiter can see that the holder has changed. A store may report
+/// only one of the two values.
 type GrantId = (Option<NonZeroU32>, Option<FencingToken>);
 
 fn grant_id(holder: &Holder) -> GrantId {
@@ -82,7 +85,7 @@ fn grant_id(holder: &Holder) -> GrantId {
 /// The waiter's side of a claim. Dropping it releases the claim.
 #[derive(Default)]
 pub(super) struct Claimant {
-    /// The grant in the waiter's last busy answer, and the earliest time of its next request.
+    /// The grant in the waiter's last busy response, and the earliest time of its next request.
     seen: Option<(GrantId, Deadline)>,
     /// When the waiter last saw that the store has granted the lock to another caller.
     overtaken_at: Option<Moment>,
@@ -101,8 +104,9 @@ impl Claimant {
         if std::mem::replace(last, grant) != grant {
             self.overtaken_at = Some(now);
         }
-        // A leader may stay for months, and a claim costs a write each second. Other waiters keep
-        // their claims, or they could starve.
+        // A candidate drops its claim once the leader has not changed for a ttl: a leader may stay
+        // for months, and a claim costs a write each second. Other waiters keep their claims, or
+        // they could starve.
         let is_settled = |at: Moment| at.until(&now) >= acquirer.options.ttl();
         if acquirer.options.is_candidate() && self.overtaken_at.is_some_and(is_settled) {
             self.overtaken_at = None;
@@ -187,13 +191,15 @@ impl ClaimTask {
 }
 
 impl Acquirer<'_> {
-    /// Whether a waiter may be outside the store's queue.
+    /// Whether this process makes and respects claims, which it does if some waiters may be outside
+    /// the store's queue.
     pub(super) fn respects_claims(&self) -> bool {
         self.context.store.capabilities.unqueued_waiters || !self.context.queues.is_in_order()
     }
 
     /// Waits while a waiter of another process has a claim, at most for the rest of the wait that
-    /// began at `start`. A caller that counts its retries waits for one retry delay at most.
+    /// began at `start`. A caller with a limited number of retries waits for one retry delay at
+    /// most.
     pub(super) async fn yield_to_claim(
         &self,
         head: &mut QueueHead,
@@ -236,7 +242,7 @@ impl Acquirer<'_> {
     async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
         let store = Arc::clone(&self.context.store);
         let key = key.clone();
-        // This read is a part of the attempt that follows.
+        // This read belongs to the attempt that follows, so it does not wait for a request permit.
         let timeouts = self.resolved.timeouts();
         let budget = store
             .admit_read(timeouts, timeouts.usual, Duration::ZERO)

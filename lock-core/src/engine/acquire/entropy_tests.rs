@@ -11,7 +11,7 @@ use crate::{BackendCall, LockError, LockGuard, Locks, Moment, Observed, RetryPol
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Locks, and the number of calls to their store.
+/// Returns locks, and the number of calls to their store.
 fn locks() -> (Locks, Arc<AtomicUsize>) {
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&calls);

@@ -1,18 +1,18 @@
 //! Acquiring a lock: the retry loop.
 //!
-//! A caller first enters the wait queue of its process, so that a thousand tasks that want one lock
-//! send one request. The queue head alternates between an attempt and a pause, until the store
-//! grants the lock, the previous holder hands it off, or the retry policy gives up. Only the
-//! store's answer to an attempt, or the lease of the previous holder, makes a caller the holder.
+//! A caller first enters the wait queue of its process, so that a thousand tasks that want the same
+//! lock send only one request at a time. The queue head alternates between attempts and delays,
+//! until the store grants the lock, the previous holder hands it off, or the retry policy gives up.
+//! A grant and a hand-off are the only ways to become the holder.
 //!
 //! | File | Contents |
 //! |---|---|
 //! | `attempt.rs` | one request to the store |
 //! | `single.rs` | a caller that tries once |
-//! | `wait.rs` | when to send the next one, and when to give up |
-//! | `pause.rs` | the length of the pause between two attempts, as a pure function |
-//! | `sleep.rs` | what the head waits for: a wake-up, the end of its pause, or a slot in the window |
-//! | `claim.rs` | how a waiter gets its turn on a store without a queue |
+//! | `wait.rs` | when to send the next attempt, and when to give up |
+//! | `pause.rs` | the delay between two attempts, as a pure function |
+//! | `sleep.rs` | what the head waits for: a wake-up, the end of its delay, or a request permit |
+//! | `claim.rs` | keeps a waiter from starving on a store without a queue |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,23 +44,23 @@ use attempt::{FailedAttempt, Purpose};
 use single::Admission;
 use wait::RetryLoop;
 
-/// A caller that wants a lock, after its options were checked.
+/// A caller that wants a lock, with its validated options.
 pub(crate) struct Acquirer<'a> {
     context: &'a Arc<Context>,
     schedule: Arc<Schedule>,
     key: &'a LockKey,
     options: &'a LockOptions,
     resolved: ResolvedOptions,
-    /// How many may hold the lock at the same time.
+    /// The maximum number of concurrent holders.
     at_most: u32,
     /// Counts the retries of a caller that waits for several locks in turn.
     counter: Option<&'a RetryCounter>,
 }
 
-/// The result of a waiter's try to accept a lease from the previous holder.
+/// The result of trying to accept a lease from the previous holder.
 enum Handoff {
     Accepted(NewLease),
-    /// The lease does not suit the waiter, which is back in the queue at its earlier rank.
+    /// The waiter cannot use the lease, and is back in the queue at its original rank.
     Requeued(Entered),
 }
 
@@ -107,7 +107,8 @@ impl<'a> Acquirer<'a> {
             .await
     }
 
-    /// Tries once, for a caller that waits for a set of locks. So a slow store gets more time.
+    /// Tries once, for a caller that waits for a set of locks and does its own retries. On a slow
+    /// store, the attempt gets the extended timeout.
     pub(crate) async fn try_in_batch(&self) -> Result<NewLease, LockError> {
         self.run(|start| self.attempt_once(Purpose::Batch, start))
             .await
@@ -129,8 +130,8 @@ impl<'a> Acquirer<'a> {
     where
         F: Future<Output = Result<NewLease, LockError>>,
     {
-        // Many attempts are answered without waiting. A task that tries in a loop must still let
-        // others run, such as the holder.
+        // Many attempts complete without ever returning `Pending`. Yield periodically, so that a
+        // task that tries in a loop does not starve other tasks, such as the holder.
         consume_budget().await;
         let start = Moment::now();
         let reporter = OutcomeReporter::new(&self.context.store.losses, self.key, start);
@@ -139,7 +140,7 @@ impl<'a> Acquirer<'a> {
     }
 
     async fn take_over(&self, from: &Owner, start: Moment) -> Result<NewLease, LockError> {
-        // Without the wait queue: only the ticket's owner can have the lock.
+        // Bypass the wait queue, because only the ticket can take over this entry.
         let result = self
             .attempt(None, Purpose::TakeOver(from.clone()), start)
             .await;
@@ -160,6 +161,8 @@ impl<'a> Acquirer<'a> {
         })
     }
 
+    /// The fast path of a wait: sends the first attempt directly if the caller becomes the queue
+    /// head. Everything else happens in [`retry_until_granted`](Self::retry_until_granted).
     async fn attempt_until_granted(&self, start: Moment) -> Result<NewLease, LockError> {
         let timeout = self.resolved.op_timeout();
         let queues = &self.context.queues;
@@ -196,17 +199,19 @@ impl<'a> Acquirer<'a> {
             entered => NextStep::Attempt(entered),
         };
         let _waiting = WaitingCaller::new();
-        // Boxed, so that the future of a lock that is free stays small.
+        // Box the retry loop, so that the future stays small for the uncontended case.
         Box::pin(self.retry_until_granted(start, next)).await
     }
 
+    /// The retry loop. Each iteration takes one step: it sleeps after a failed attempt, or waits
+    /// for the head position and then accepts a hand-off, yields to a claim, or sends an attempt.
     async fn retry_until_granted(
         &self,
         start: Moment,
         mut next: NextStep,
     ) -> Result<NewLease, LockError> {
         let mut retries = RetryLoop::new(self, start);
-        // When the head last stopped waiting. `None` for a task that has just become the head.
+        // When the head last finished sleeping. `None` for a task that has just become the head.
         let mut ready_at = None;
         let mut was_busy = false;
         loop {
@@ -255,6 +260,8 @@ impl<'a> Acquirer<'a> {
             let now = Moment::now();
             let timeout = self.resolved.op_timeout();
             ready_at = Some(now);
+            // If this task ran late, another waiter may have taken over the head position. The task
+            // then returns to the queue at its original rank.
             next = NextStep::Attempt(if head.heartbeat(now, timeout, false) {
                 Entered::Head(head)
             } else {
@@ -271,8 +278,8 @@ impl<'a> Acquirer<'a> {
         let requirements = self.requirements();
         let now = Moment::now();
         let accepted = head.lease.as_ref().and_then(|lease| {
-            // The previous holder has checked the limits, but for the waiter to which it offered
-            // the lease.
+            // The previous holder checked the hand-off limits only for the waiter that got the
+            // offer. A waiter that took over the offer must check its own.
             let is_allowed = !head.took_over || lease.allows_handoff_to(&requirements, now);
             let matches = requirements.match_lease(lease.options(), lease.owner());
             if !is_allowed || !matches {
@@ -281,7 +288,7 @@ impl<'a> Acquirer<'a> {
             lease.accept(&self.schedule, self.key, self.resolved, self.linger(), now)
         });
         let Some((call, lease)) = accepted else {
-            // This returns the lease.
+            // Requeuing drops the head, which gives the lease back to be offered again or released.
             return Ok(Handoff::Requeued(head.requeue(timeout, requirements)));
         };
         head.lease = None;
@@ -298,8 +305,8 @@ impl<'a> Acquirer<'a> {
         if is_renewed && lease.validity_left(&Moment::now()) >= self.resolved.min_validity() {
             return Ok(Handoff::Accepted(new_lease));
         }
-        // A new grant may still succeed. The caller gets its place in the queue back before the
-        // release wakes the next waiter.
+        // The renewal failed or left too little time, but a new attempt may succeed. Re-enter the
+        // queue before the release wakes the next waiter, so that the caller keeps its rank.
         let queues = &self.context.queues;
         let entered = queues.reenter(self.key, rank, timeout, self.requirements());
         lease.release_on(&self.schedule, LossReason::Released);
@@ -313,7 +320,8 @@ impl<'a> Acquirer<'a> {
 
     /// How long a contended lease of this caller may linger after its release.
     fn linger(&self) -> Duration {
-        // On other stores, the end of the runtime could not release a lingering lease.
+        // If the store does not work on any runtime, a lingering lease could not be released when
+        // its runtime shuts down.
         let any_runtime = self.context.store.capabilities.any_runtime;
         if any_runtime && !self.is_shared() && self.resolved.guard() == GuardPolicy::Release {
             self.options.local_handoff().linger()

@@ -1,7 +1,7 @@
-//! How long the queue head pauses before its next attempt.
+//! Computes the queue head's delay before its next attempt.
 //!
 //! The options, the store and the holder's entry each suggest a time, and the earliest one wins.
-//! The choice has no clock and no I/O, so a table of cases can test it.
+//! The computation needs no clock and no I/O, so it is tested with a table of cases.
 
 use std::time::Duration;
 
@@ -9,11 +9,13 @@ use super::claim::MAX_CLAIMANT_PAUSE;
 use crate::policy::{MIN_DELAY, ResolvedOptions, validity};
 use crate::runtime::duration::divide;
 
-/// A process that freezes while its attempt is parked can block the lock for a ttl.
+/// The longest time for which the store may park an attempt. It is short, because a process that
+/// freezes during this time may be granted the lock, and block it for a whole ttl.
 const MAX_PARKING: Duration = Duration::from_millis(50);
 
-/// How long the store may park an attempt. Two round trips must fit beside it, without a timeout
-/// or a late grant.
+/// How long the store may *park* an attempt: hold back its response, and grant the lock as soon as
+/// it is free. The time leaves room for two round trips, so that parking causes neither a timeout
+/// nor a late grant.
 pub(super) fn parking_time(options: &ResolvedOptions, round_trip: Duration) -> Duration {
     let until_late = validity(options.ttl()).saturating_sub(options.min_validity());
     let share = divide(options.op_timeout().min(until_late), 4);
@@ -23,39 +25,39 @@ pub(super) fn parking_time(options: &ResolvedOptions, round_trip: Duration) -> D
     share.min(MAX_PARKING)
 }
 
-/// What ends a pause, unless a wake-up comes first.
+/// The event that ends a delay, unless a wake-up comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WakeReason {
     /// The time limit of the wait.
     TimeLimit,
     /// The delay of the retry policy.
     RetryDelay,
-    /// The holder's entry should have ended.
+    /// The holder's entry should have expired.
     Expiry,
     /// A regular check, in case a wake-up was lost.
     Recheck,
 }
 
-/// Everything that changes the pause that the caller's options ask for.
+/// The inputs that can override the delay that the caller's options ask for.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Situation {
-    /// The minimum pause after a refusal.
+    /// The minimum delay after the store has rejected an attempt.
     pub(super) backoff: Duration,
-    /// The pause that the store prefers to a default of the options.
+    /// The store's preferred polling interval, which replaces the default delay.
     pub(super) preferred: Option<Duration>,
     /// Whether the waiter has claimed the next turn. Its attempts keep the claim alive.
     pub(super) has_claim: bool,
     pub(super) has_wakeups: bool,
     /// The time after which the store advises to try again.
     pub(super) recheck: Option<Duration>,
-    /// The time after which the holder's entry should have ended.
+    /// The time after which the holder's entry should have expired.
     pub(super) expiry: Option<Duration>,
-    /// The time left of the wait.
+    /// The time left until the wait's limit.
     pub(super) time_left: Option<Duration>,
 }
 
 impl Situation {
-    /// The pause and its reason, if the options ask for `regular`.
+    /// Returns the delay and its reason, given that the options ask for `regular`.
     pub(super) fn pause(&self, regular: Duration, reason: WakeReason) -> (Duration, WakeReason) {
         let regular = self
             .preferred

@@ -1,5 +1,6 @@
-//! A caller that tries once. It does not wait for a holder, but for a release of its own process:
-//! otherwise the line after a dropped guard would find the lock busy.
+//! A caller that tries once. It does not wait for a holder, but it does wait for a pending release
+//! of its own process. Otherwise a `try_acquire` right after dropping a guard would find the lock
+//! busy.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -13,11 +14,12 @@ use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, LockError};
 
-/// What the wait queue gives to a caller that tries once.
+/// How the wait queue admits a caller that tries once.
 pub(super) enum Admission {
-    /// The head position, and the time at which the attempt must be sent.
+    /// The caller may send an attempt with this head. The attempt's validity counts from the given
+    /// time.
     Attempt(QueueHead, Moment),
-    /// A lease that has lingered.
+    /// The caller has received a lingering lease.
     Accepted(NewLease),
 }
 
@@ -37,13 +39,14 @@ impl Acquirer<'_> {
     }
 
     /// Becomes the queue head for a single attempt, or takes a lease that lingers. If this process
-    /// has just released the lock, waits for the answer for at most one operation timeout.
+    /// has just released the lock, first waits at most one operation timeout for that release.
     pub(super) async fn enter_once(&self, start: Moment) -> Result<Admission, AttemptFailure> {
         let mut now = start;
         let timeout = self.resolved.op_timeout();
         let queues = &self.context.queues;
         let releases = &self.context.store.pending_releases;
-        // Rare futures are boxed, so that the future of a lock that is free stays small.
+        // Box the futures of the rare cases, so that the future stays small for the uncontended
+        // case.
         if releases.is_pending(self.key) {
             Box::pin(releases.answered(self.key, timeout)).await;
             now = Moment::now();
@@ -65,9 +68,9 @@ impl Acquirer<'_> {
         }
     }
 
-    /// Waits until the store has answered the release of the previous holder, because the lock is
-    /// busy before. Waits for at most `limit`. If the holder's lease lingers, the caller's arrival
-    /// starts that release, or the hand-off.
+    /// Waits at most `limit` for the store to respond to the previous holder's release, because the
+    /// lock is busy until then. If the holder's lease is lingering, the caller's arrival triggers
+    /// that release, or a hand-off.
     async fn enter_after_release(
         &self,
         start: Moment,
@@ -91,7 +94,8 @@ impl Acquirer<'_> {
             let left = limit.saturating_sub(start.until(&now));
             let offered = timer::timeout(left, pin!(waiter.offered())).await;
             if offered.is_none() && was_requeued {
-                // No holder was seen.
+                // The caller could not use the offered lease, and is waiting for its release.
+                // Nobody is known to hold the lock, so do not report it as busy.
                 let error = BackendError::no_answer("release", limit);
                 return Err(AttemptFailure::Error(LockError::from_backend(
                     self.key, error,

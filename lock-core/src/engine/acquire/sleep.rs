@@ -1,8 +1,8 @@
 //! What a queue head waits for between two attempts: the release of its last attempt, a
-//! subscription, the end of its pause or a wake-up, and a slot in the window.
+//! subscription, the end of its delay or a wake-up, and a request permit.
 //!
-//! `wait.rs` decides which of these are needed. Each wait here ends with the caller's time limit,
-//! and begins with a heartbeat, so that the waiters behind the head do not take its position.
+//! `wait.rs` decides which of these are needed. No wait here lasts beyond the caller's time limit.
+//! Each begins with a heartbeat, so that the waiters behind the head do not take over its position.
 
 use std::future::pending;
 use std::pin::pin;
@@ -26,22 +26,22 @@ use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::LockError;
 
-/// The time after which a failed subscription is tried again.
+/// The delay before a failed subscription is retried. Each retry can hold up the waiter's attempts.
 const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(5);
 
 /// A queue head between two attempts.
 pub(super) struct Sleeper<'a> {
     acquirer: &'a Acquirer<'a>,
     head: QueueHead,
-    /// The end of the last attempt.
+    /// When the last attempt finished.
     since: Moment,
     end_of_wait: Deadline,
-    /// Whether the next request needs a slot in the window.
+    /// Whether the next request needs a permit from the window.
     needs_permit: bool,
     permit: Option<RequestPermit>,
 }
 
-/// Why [`Sleeper::sleep`] has ended.
+/// Why [`Sleeper::sleep`] has returned.
 enum Awake<T> {
     Woken,
     Ready(T),
@@ -66,7 +66,7 @@ impl<'a> Sleeper<'a> {
         }
     }
 
-    /// Returns the head, and the slot for its next attempt.
+    /// Returns the head, and the permit for its next attempt.
     pub(super) fn finish(self) -> (QueueHead, Option<RequestPermit>) {
         (self.head, self.permit)
     }
@@ -79,14 +79,15 @@ impl<'a> Sleeper<'a> {
         self.session().is_queued
     }
 
-    /// Waits for the first release of an attempt without an answer, at most for one timeout.
+    /// Waits at most one timeout for the first release of a failed attempt that may have created an
+    /// entry.
     pub(super) async fn wait_for_release(&mut self, released: oneshot::Receiver<()>) {
         timer::timeout(self.begin_request(), released).await;
     }
 
     /// Subscribes to wake-ups, unless that was tried already for this place in the store's queue.
-    /// Returns whether a new subscription is active. An attempt that follows at once has the same
-    /// slot.
+    /// Returns whether a new subscription is active. An attempt that follows immediately uses the
+    /// same request permit.
     pub(super) async fn subscribe(&mut self) -> Result<bool, LockError> {
         if !self.store().has_wakeups() {
             return Ok(false);
@@ -97,7 +98,8 @@ impl<'a> Sleeper<'a> {
         let has_failed = matches!(session.subscription, Subscription::Failed(_));
         match &session.subscription {
             Subscription::NotTried => {}
-            // Not earlier for a new place: a subscription without an answer delays the wait.
+            // Wait for the full delay even if the place has changed, because a subscription that
+            // hangs holds up the waiter.
             Subscription::Failed(when) if when.elapsed() > RESUBSCRIBE_AFTER => {}
             // A store that changes the place each time must not cause a busy loop.
             Subscription::Active(_, tried) if *tried != place => min_delay(since).await,
@@ -123,14 +125,17 @@ impl<'a> Sleeper<'a> {
                 }
                 _ => {}
             }
-            // The delays of the retry policy are used instead.
+            // Without wake-ups, the waiter polls according to its retry policy.
             Subscription::Failed(Moment::now())
         });
-        // On a slow store, polling beside the subscription would add load.
+        // If subscribing takes long, for example because its login hangs, it continues in a task
+        // while the waiter polls. On a slow store, the waiter keeps waiting instead, because
+        // polling would add load.
         let poll_after = if self.needs_permit {
             Duration::MAX
         } else {
-            // A distant waiter needs a login, and must listen before it enters the queue.
+            // Allow for the round trips of a login, so that a waiter with high latency is
+            // subscribed before its next attempt.
             let login = self.session().round_trip.saturating_mul(8);
             divide(self.acquirer.resolved.op_timeout(), 4).saturating_add(login)
         };
@@ -140,10 +145,12 @@ impl<'a> Sleeper<'a> {
         Ok(self.has_wakeups())
     }
 
-    /// Waits for `pause`, and then for a slot if the head needs one. If the head `listens`, a
-    /// wake-up ends both: the lock is free then, and the store may keep it for this waiter alone.
+    /// Sleeps for `pause`, and then waits for a request permit if the head needs one. If `listens`
+    /// is set, a wake-up ends both waits: the lock is probably free, and the store may be reserving
+    /// it for this waiter.
     ///
-    /// Returns whether there was a wake-up. `had_spurious_wakeup` says that the last one was wrong.
+    /// Returns whether there was a wake-up. `had_spurious_wakeup` says that the attempt after the
+    /// previous wake-up failed.
     pub(super) async fn pause(
         &mut self,
         pause: Duration,
@@ -158,7 +165,7 @@ impl<'a> Sleeper<'a> {
             return Ok(false);
         }
         if had_spurious_wakeup {
-            // A store that wakes all the time must not cause a busy loop.
+            // A store that sends wake-ups continuously must not cause a busy loop.
             min_delay(self.since).await;
         }
         let time = parking_time(&self.acquirer.resolved, self.session().round_trip);
@@ -166,8 +173,9 @@ impl<'a> Sleeper<'a> {
         Ok(true)
     }
 
-    /// Waits for a slot if the head needs one. Returns whether a wake-up came first. At the end of
-    /// the wait the head goes on without a slot, because each wait ends with an attempt.
+    /// Waits for a request permit if the head needs one. Returns whether a wake-up came first. At
+    /// the caller's time limit, the head continues without a permit, because every wait ends with
+    /// an attempt.
     async fn wait_for_permit(&mut self, listens: bool) -> Result<bool, LockError> {
         if !self.needs_permit {
             return Ok(false);
@@ -192,7 +200,7 @@ impl<'a> Sleeper<'a> {
         Ok(is_woken)
     }
 
-    /// Waits for `future`, at most for `limit`, and for a wake-up if the head `listens`. Fails if a
+    /// Waits at most `limit` for `future`, or for a wake-up if `listens` is set. Fails if a
     /// shutdown begins.
     async fn sleep<F: Future + Unpin>(
         &mut self,
@@ -213,7 +221,8 @@ impl<'a> Sleeper<'a> {
         })
     }
 
-    /// Returns the timeout of a request that begins now, and tells the waiters behind the head.
+    /// Returns the timeout of a request that begins now, and extends the head's heartbeat to cover
+    /// it.
     fn begin_request(&self) -> Duration {
         let timeout = self
             .store()

@@ -1,9 +1,9 @@
 //! Waiting between attempts: when to send the next one, and when to give up.
 //!
-//! A caller waits in the wait queue of its process until it is the head. After each failed attempt,
-//! the head decides on its pause from the store's answer and its retry policy, and `sleep.rs`
-//! carries the decision out. A wake-up only shortens a pause, so a lost one costs time, and never
-//! the lock.
+//! A caller waits in the wait queue of its process until it becomes the head. After each failed
+//! attempt, the head computes a delay from the store's response and its retry policy, and
+//! `sleep.rs` does the waiting. A wake-up only shortens that delay, so a lost wake-up cannot keep a
+//! waiter from getting the lock.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -27,16 +27,17 @@ use crate::types::error::{BackendError, LockError};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
-/// The random part of the recheck interval.
+/// Jitter shortens a polling interval by up to this fraction.
 const RECHECK_JITTER: f64 = 0.25;
 
-/// The maximum pause between attempts when the holder's entry should have ended already.
+/// The maximum delay between attempts when the holder's entry should already have expired.
 const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A store's preferred pause grows to this part of the time waited, and at most of the ttl.
+/// If the store prefers its own polling interval, that interval grows to this fraction of the time
+/// waited so far, but at most to this fraction of the ttl.
 const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
 
-/// The longest [`WaitKind::Short`].
+/// The longest wait that counts as [`WaitKind::Short`].
 const SHORT_WAIT: Duration = Duration::from_secs(60);
 
 impl Acquirer<'_> {
@@ -57,14 +58,15 @@ pub(super) struct RetryLoop<'a> {
     delays: Delays,
     /// When the policy allows the next attempt, counted from `start`. `None` after that attempt.
     next_retry: Option<Duration>,
-    /// The minimum pause if the remaining time of the holder's entry is too short. It doubles each
-    /// time that the entry lasts longer than reported.
+    /// The minimum delay while waiting for the holder's entry to expire. It doubles each time that
+    /// the entry outlives its reported expiry, which prevents a busy loop.
     expiry_pause: Duration,
-    /// The last attempt followed a wake-up, and found the lock busy.
+    /// Whether the last attempt followed a wake-up. If the loop continues, that wake-up was
+    /// spurious.
     had_spurious_wakeup: bool,
     claimant: Claimant,
     refusal: Refusal,
-    /// The slot in the window for the next attempt.
+    /// The request permit for the next attempt.
     pub(super) permit: Option<RequestPermit>,
     pub(super) outage: Retrying<'a>,
 }
@@ -92,7 +94,8 @@ impl<'a> RetryLoop<'a> {
         &mut self,
         waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
-        // Only a head sends attempts, so a former head cannot use the turn that it has claimed.
+        // Release any claim from an earlier time as the head. A queued waiter sends no attempts, so
+        // its claim would only block other processes.
         self.claimant = Claimant::default();
         let head = self.wait_for_position(waiter).await?;
         let pause = head.pause.min(self.time_left().unwrap_or(Duration::MAX));
@@ -111,7 +114,8 @@ impl<'a> RetryLoop<'a> {
         mut waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
         let retry = self.acquirer.options.retry();
-        // A head that pauses as the store prefers is not late for a waiter that would do the same.
+        // If this waiter would also poll at the store's preferred interval, it must not take over
+        // from a head for doing so.
         let is_paced = self.store().capabilities.pause.is_some() && retry.has_default_pace();
         let longest_delay = retry.longest_delay().filter(|_| !is_paced);
         loop {
@@ -121,7 +125,8 @@ impl<'a> RetryLoop<'a> {
                 QueueCheck::CheckAgainIn(pause) => pause,
             };
             if retry.is_counted() {
-                // Each delay uses up an attempt, because the lock is still busy then.
+                // The policy limits the number of attempts. A queued waiter sends none, so each
+                // delay that passes counts as an attempt that found the lock busy.
                 let Some(next_retry) = self.next_retry() else {
                     return self.give_up_in_queue(&waiter);
                 };
@@ -145,11 +150,13 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Gives up, unless the lock may have room for the waiter. Then it gets one attempt.
+    /// Returns the error for a waiter that gives up in the queue. If a shared lock may still have
+    /// room for the waiter, returns a detached head for one last attempt instead.
     fn give_up_in_queue(&self, waiter: &QueuedWaiter) -> Result<QueueHead, LockError> {
         let head = waiter.pass_group();
         head.ok_or_else(|| match waiter.last_failure() {
-            // The lock may be free: no holder was seen.
+            // No holder was seen, so the lock may be free. Report the slow store instead of a busy
+            // lock.
             AttemptFailure::Busy { holder, .. }
                 if holder == Holder::new() && self.store().is_slow() =>
             {
@@ -190,14 +197,15 @@ impl<'a> RetryLoop<'a> {
         );
         let mut sleeper = Sleeper::new(self.acquirer, head, self.time_left(), is_slow);
         if let Some(released) = released {
-            // The entry of the last attempt would make the next one fail.
+            // If the last attempt created an entry, the next one would find the lock busy. Wait for
+            // its release first.
             sleeper.wait_for_release(released).await;
         }
         let is_busy = matches!(failure, AttemptFailure::Busy { .. });
         let is_counted = self.acquirer.options.retry().is_counted();
         let may_listen = is_busy && (!is_counted || self.next_retry().is_some());
-        // After a new subscription, the head tries again at once: the lock may have been released
-        // just before it.
+        // After a new subscription, retry immediately: a release between the last attempt and the
+        // subscription has sent its wake-up too early.
         let is_ready = may_listen && sleeper.subscribe().await? && !listening;
         if !is_ready {
             let situation = Situation {
@@ -219,7 +227,7 @@ impl<'a> RetryLoop<'a> {
         Ok(head)
     }
 
-    /// Decides on the pause after `failure`. `None` if the retry policy gives up.
+    /// Computes the delay after `failure`. Returns `None` if the retry policy gives up.
     fn next_pause(
         &mut self,
         failure: &AttemptFailure,
@@ -238,7 +246,7 @@ impl<'a> RetryLoop<'a> {
         Some(situation.pause(regular, reason))
     }
 
-    /// The minimum pause after `failure`. `None` if no retry can help.
+    /// The minimum delay after `failure`, or `None` if a retry cannot help.
     fn backoff_after(&mut self, failure: &AttemptFailure) -> Option<Duration> {
         let AttemptFailure::Error(error) = failure else {
             self.refusal = Refusal::default();
@@ -247,7 +255,7 @@ impl<'a> RetryLoop<'a> {
         self.refusal.pause_after(error, self.store().has_accepted())
     }
 
-    /// The pause that the caller's options ask for. `None` if its retry policy gives up.
+    /// The delay that the caller's options ask for, or `None` if its retry policy gives up.
     fn regular_pause(&mut self, relies_on_wakeups: bool) -> Option<(Duration, WakeReason)> {
         if relies_on_wakeups {
             self.next_retry = None;
@@ -260,7 +268,8 @@ impl<'a> RetryLoop<'a> {
         Some((delay, WakeReason::RetryDelay))
     }
 
-    /// An attempt follows each pause, also the last: the lock may have become free meanwhile.
+    /// Updates the retry state after a delay. An attempt follows every delay, even the one that
+    /// ends the wait, because the lock may have become free meanwhile.
     fn end_pause(&mut self, woken: bool, reason: WakeReason) {
         self.had_spurious_wakeup = woken;
         match reason {
@@ -273,9 +282,9 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Tells the log whether the store works, after an attempt that will be repeated.
+    /// Reports to the outage log whether the store works, after an attempt that will be retried.
     fn report(&mut self, failure: &AttemptFailure) {
-        // A short wait soon returns the error to its caller.
+        // Only long waits log errors. A short wait soon returns the error to its caller.
         let is_long = self.acquirer.wait_kind() != WaitKind::Short;
         match failure {
             AttemptFailure::Error(error) if is_long => self.outage.failed(error),
@@ -284,11 +293,12 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Claims the next turn after a busy answer, if the caller is in no queue and other processes
-    /// have overtaken it. Returns whether they have.
+    /// After a busy response, claims the next turn if the caller is outside the store's queue and
+    /// other processes have overtaken it. Returns whether they have.
     fn claim_turn(&mut self, holder: &Holder, has_wakeups: bool) -> bool {
         let acquirer = self.acquirer;
-        // The lock would stay free for long while a waiter with longer delays sleeps.
+        // A waiter that polls slowly must not claim the lock, which would stay unused while it
+        // sleeps.
         let delay = acquirer.options.retry().longest_delay();
         let is_prompt = has_wakeups || delay.is_some_and(|delay| delay <= MAX_CLAIMANT_PAUSE);
         let is_queued = has_wakeups && acquirer.context.queues.is_in_order();
@@ -306,7 +316,7 @@ impl<'a> RetryLoop<'a> {
         &self.acquirer.context.store
     }
 
-    /// The time left of the wait; `None` without a limit.
+    /// The time left until the wait's limit; `None` without a limit.
     fn time_left(&self) -> Option<Duration> {
         self.time_left_at(&Moment::now())
     }
@@ -336,7 +346,8 @@ impl<'a> RetryLoop<'a> {
         self.next_retry
     }
 
-    /// The pause that the store prefers, if the option for `reason` has its default value.
+    /// The store's preferred polling interval. It applies only if the caller has kept the default
+    /// for the option behind `reason`.
     fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
         let least = self.store().capabilities.pause?;
         let options = self.acquirer.options;
