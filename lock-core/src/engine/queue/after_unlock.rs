@@ -1,8 +1,8 @@
 //! The part of a transition that must not run while the queue's shard is locked.
 //!
-//! Wakers and destructors are code of the application or of a backend. They may use the same lock
-//! again, which would deadlock on the shard. So a transition returns them, and its caller runs
-//! them.
+//! Wakers and destructors run code of the application or of a backend. That code may use the same
+//! lock again, which would deadlock on the shard's mutex. So a transition returns this work, and
+//! its caller runs it after unlocking.
 
 use std::task::Waker;
 

@@ -1,7 +1,8 @@
 //! The reason why an attempt failed, and its conversion into the error that the caller gets.
 //!
 //! Only the queue head talks to the store. A waiter that gives up behind it reports the head's last
-//! failure, so the failure keeps the time at which the holder was seen.
+//! failure, which may be old. So the failure records when the holder was seen, and the error
+//! adjusts the holder's remaining time.
 
 use std::time::Duration;
 

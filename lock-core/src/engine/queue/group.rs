@@ -1,16 +1,16 @@
-//! Groups: waiters that can hold a lock together also ask the store together.
+//! Groups: waiters that can hold a lock concurrently also send their attempts concurrently.
 //!
-//! With a single head, a process would get one grant per round trip. So the leading readers and
-//! semaphore tasks of a queue share the head position. Each member of this group has a place of its
-//! own in the store's queue, and leaves the group with its grant. An exclusive waiter becomes the
-//! head when the group is empty, and the waiters behind it wait for it.
+//! With a single head, a process would get one grant per round trip. So the readers and semaphore
+//! tasks at the front of a queue share the head position. Each member of this group has a place of
+//! its own in the store's queue, and leaves the group when it gets its grant. An exclusive waiter
+//! becomes the head when the group is empty, and the waiters behind it wait for it.
 //!
-//! The size of a group is limited, because each member asks the store once a second while the lock
+//! The size of a group is limited, because each member polls the store once a second while the lock
 //! is busy.
 
 use super::heartbeat::Heartbeat;
 
-/// The size limit of a new group. A group returns to it after a refused attempt.
+/// The size limit of a new group. A failed attempt resets the limit to this value.
 const MIN_SIZE: usize = 32;
 
 /// The size limit of a group after many grants in a row.
@@ -51,9 +51,9 @@ impl HeadGroup {
     }
 }
 
-/// The largest group that a waiter may join. `at_most` is the number of holders that the waiter
-/// tolerates. Each of the `grants` in a row adds a place, so on a free lock the limit doubles with
-/// each round trip.
+/// The size limit of a group that a waiter wants to join. `at_most` is the waiter's limit for
+/// concurrent holders. Each of the consecutive `grants` raises the limit by one, so on a free lock
+/// it doubles with each round trip.
 pub(super) fn size_limit(at_most: u32, grants: usize) -> usize {
     let limit = MIN_SIZE.saturating_add(grants).min(MAX_SIZE);
     limit.min(usize::try_from(at_most).unwrap_or(usize::MAX))

@@ -1,8 +1,9 @@
 //! The head of a wait queue: the task of the process that talks to the store about a key, alone or
 //! as a member of a group.
 //!
-//! The position is a value with a destructor. So a caller whose future is dropped at any point
-//! passes it on, together with its subscription and any lease that it has not accepted.
+//! The position is an RAII guard. If the caller's future is dropped at any point, the position
+//! passes to the next waiter, together with the subscription and any lease that the caller has not
+//! accepted.
 
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::runtime::clock::Moment;
 use crate::telemetry::catch_panic;
 use crate::types::key::LockKey;
 
-/// The right of one task to ask the store for a lock. Dropping it offers that right to the next
-/// waiter.
+/// The permission for one task to send attempts for a lock. Dropping it offers the head position to
+/// the next waiter.
 pub(crate) struct QueueHead<H: Holding> {
     position: HeadPosition<H>,
     /// The rank with which the task returns to the queue if it has to wait again.
@@ -26,13 +27,13 @@ pub(crate) struct QueueHead<H: Holding> {
     /// The lease that the previous holder handed off. If the head is dropped with it, the lease is
     /// offered to the next waiter or released.
     pub(crate) lease: Option<Arc<H>>,
-    /// The position was offered to another waiter, which did not accept it.
+    /// Whether the position was first offered to another waiter, which did not accept it.
     pub(crate) took_over: bool,
     /// The time to wait before the first attempt, so that other processes get the lock.
     pub(crate) pause: Duration,
-    /// This head created the queue, and has not sent an attempt yet.
+    /// Whether this head created the queue, and has not sent an attempt yet.
     is_new: bool,
-    /// This head is a member of a group, which has the position together.
+    /// Whether this head is a member of a group that shares the position.
     is_member: bool,
 }
 
@@ -163,8 +164,8 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Whether the queue has a next waiter whose requirements satisfy `predicate`. A queue that was
-    /// just created has no waiters, so its first call saves locking the shard and returns `false`.
+    /// Whether the queue has a next waiter whose requirements satisfy `predicate`. The first call
+    /// on the head of a new queue assumes that there is none, which saves locking the shard.
     pub(crate) fn next_waiter_satisfies(
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,
@@ -180,7 +181,7 @@ impl<H: Holding> QueueHead<H> {
             .is_some_and(|next| predicate(&next.requirements))
     }
 
-    /// Gives the head position up, and puts the task back into the queue at its earlier rank.
+    /// Gives up the head position, and puts the task back into the queue at its earlier rank.
     pub(crate) fn requeue(
         self,
         timeout: Duration,
@@ -193,8 +194,8 @@ impl<H: Holding> QueueHead<H> {
             .reenter(&position.key, self.rank, timeout, requirements)
     }
 
-    /// Leaves the subscription and the place in the store's queue to the next waiter. Without a
-    /// waiter, drops them.
+    /// Passes the subscription and the place in the store's queue to the next waiter, or drops them
+    /// if there is none.
     fn leave_session(&mut self) {
         let Some(session) = self.session.take() else {
             return;
@@ -299,8 +300,8 @@ impl<H: Holding> HeadPosition<H> {
         (generation != 0).then(|| Self::new(queues, key, generation))
     }
 
-    /// Turns the position into its generation, without giving the position up. A lease stores only
-    /// this number, because it has the key and the queues already.
+    /// Converts the position into its generation, without giving it up. A lease stores only this
+    /// number, because it has the key and the queues already.
     pub(crate) fn into_generation(mut self) -> u64 {
         std::mem::take(&mut self.generation)
     }
@@ -317,7 +318,7 @@ impl<H: Holding> HeadPosition<H> {
         self.queues.shard(&self.key)
     }
 
-    /// Gives the position up, and leaves `session` to the next head.
+    /// Gives up the position, and passes `session` to the next head.
     fn leave(&mut self, session: Option<Box<StoreSession>>) {
         let generation = std::mem::take(&mut self.generation);
         if generation == 0 {

@@ -1,8 +1,9 @@
-//! The heartbeat by which waiters tell a queue head that waits from one whose task does not run.
+//! The heartbeat, which lets waiters distinguish a head that is waiting from one that is no longer
+//! polled.
 //!
 //! The application may keep a future without polling it, and the queue has no task that could
-//! notice that. So the head says before each wait how long that takes, and waiters take over after
-//! that time.
+//! notice that. So before each wait, the head announces how long the wait can take. If the head has
+//! not run again by then, a waiter takes over.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::runtime::clock::Moment;
 pub(super) struct Heartbeat {
     pub(super) since: Moment,
     pub(super) timeout: Duration,
-    /// The head sleeps for a retry delay, and no wake-up ends that sleep early.
+    /// Whether the head sleeps for a retry delay that no wake-up can shorten. A waiter with a much
+    /// shorter delay may then take over.
     pub(super) polls_without_wakeups: bool,
 }
 

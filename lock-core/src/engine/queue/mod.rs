@@ -1,14 +1,14 @@
 //! The wait queues of one process: the tasks that want the same lock form a queue, and only its
 //! head talks to the store.
 //!
-//! A queue saves requests and keeps the order. It does not provide mutual exclusion: only the
-//! store's entry does.
+//! A queue reduces the number of requests, and serves its waiters in FIFO order. It does not
+//! provide mutual exclusion: only the store's entry does.
 //!
 //! # Structure
 //!
 //! [`WaitQueues`] maps keys to queues, in shards with a mutex each. A queue exists while it has a
-//! head, a holder or a waiter. No waker and no destructor of a foreign value runs while a shard is
-//! locked: see [`AfterUnlock`].
+//! head, a holder or a waiter. No waker, and no destructor of an application's or a backend's
+//! value, runs while a shard is locked: see [`AfterUnlock`].
 //!
 //! # States
 //!
@@ -22,41 +22,44 @@
 //!
 //! - *Acquiring*: the [`QueueHead`] sends attempts, or waits for the store to wake it. Its
 //!   *heartbeat* says when its task will run again.
-//! - *Held*: the head was granted the lock. Attempts of this process are answered "busy" without
-//!   asking the store. A released lease may *linger* in this state: the first waiter that comes
-//!   makes it pass the position on (`lease/linger.rs`).
+//! - *Held*: the head was granted the lock. Single attempts in this process fail as busy, without a
+//!   request. A released lease may *linger* in this state until the first waiter arrives
+//!   (`lease/linger.rs`).
 //! - *Offered*: the first waiter was woken to become the head. If the previous holder hands its
-//!   lease off, the lease is part of the offer, and the store is not asked.
+//!   lease off, the lease is part of the offer, and no request is sent.
 //! - *Sharing* replaces *Acquiring* for readers and semaphore tasks: several of them have the head
-//!   position together, and give it up with their grants. See `group.rs`.
+//!   position together, and each gives it up when it gets its grant. See `group.rs`.
 //!
-//! The *head position* is the right to ask the store. A holder keeps the position until its release
-//! is answered. A waiter's *rank* is its number in the order of arrival.
+//! The *head position* is the permission to send attempts. A holder keeps the position until the
+//! store has responded to its release. A waiter's *rank* is its sequence number in the order of
+//! arrival.
 //!
-//! Each transition increments the queue's *generation*. A head of an older generation has lost its
-//! position, and its calls have no effect.
+//! Each time the position changes hands, the queue gets a new *generation*. A head from an older
+//! generation has lost its position, and its calls have no effect on the queue.
 //!
 //! # Wake-ups
 //!
 //! A head that leaves wakes the first waiter, and a waiter that leaves with an offer wakes the
-//! next. A shutdown wakes all. Nothing here has a task or a timer of its own.
+//! next. A shutdown wakes all. The queue has no task or timer of its own.
 //!
-//! # Waiters that do not run
+//! # Futures that are not polled
 //!
-//! Dropping a waiter or a head removes it. But a task may also exist without being polled, for
-//! example in a `select!` branch, or on a runtime that does not run. So waiters check the queue
-//! regularly, the first every [`OFFER_TIMEOUT`] and the last every [`MAX_POLL_INTERVAL`]. They take
-//! over the position of
+//! Dropping a waiter or a head removes it from the queue. But a future can also exist without being
+//! polled, for example in a `select!` branch, or on a blocked runtime. It must not block the queue
+//! forever.
+//!
+//! So waiters check the queue periodically: the first one every [`OFFER_TIMEOUT`], and those
+//! further back at least every [`MAX_POLL_INTERVAL`]. They take over the position from
 //!
 //! - a head that does not run by the end of its heartbeat, plus the offer timeout;
 //! - a waiter that does not accept an offer within the offer timeout;
-//! - a holder whose deadline has passed, or whose release is not answered in time;
+//! - a holder whose deadline has passed, or whose release gets no response in time;
 //! - a head that gets no wake-ups, and sleeps for more than twice the waiter's longest retry delay.
 //!
-//! The first waiter may take over at once. The others wait one more offer timeout each time the
-//! number of waiters ahead of them doubles, so that the waiters that do run keep their order. A
-//! waiter that was passed is *skipped*: it keeps its rank, but gets no offer until it is polled
-//! again. All other waiters are *active*.
+//! The first waiter may take over immediately. The others wait one more offer timeout each time the
+//! number of waiters ahead of them doubles, so that the waiters that are being polled keep their
+//! order. A waiter that was overtaken is marked as *skipped*: it keeps its rank, but active waiters
+//! get the offers until it is polled again. All other waiters are *active*.
 //!
 //! # What the next head inherits
 //!
@@ -67,7 +70,8 @@
 //!
 //! If the store keeps no queue, a head sometimes waits before its first attempt:
 //!
-//! - for a few milliseconds, so that nearby processes get the lock: see `fairness/hold_streak.rs`;
+//! - for a few milliseconds, so that other processes can get the lock: see
+//!   `fairness/hold_streak.rs`;
 //! - while a waiter of another process has claimed the next turn: see `fairness/claim_check.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -103,16 +107,15 @@ use snapshot::Lateness;
 use state::QueueState;
 pub(crate) use waiter::{QueueCheck, QueuedWaiter};
 
-/// How long the head position is reserved for the waiter to which it was offered. After that, other
-/// waiters may take it.
+/// How long the head position is reserved for the waiter to which it was offered. After that, its
+/// task is assumed not to be running, and other waiters may take over.
 pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Every waiter checks the queue at least this often.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// If the store has told the queue head that the lock is busy, `try_acquire` in the same process
-/// returns that answer too, for this long. Later it asks the store itself, because the lock may
-/// have come free, or the store may have failed.
+/// How long `try_acquire` may reuse a busy response that the queue head has received. After that it
+/// sends its own attempt, because the lock may have become free, or the store may have failed.
 const MAX_BUSY_AGE: Duration = Duration::from_millis(100);
 
 /// The number of mutexes over which the queues are spread. It must be a power of two.
@@ -129,11 +132,11 @@ pub(crate) trait Holding: Send + Sync + Sized + 'static {
     /// Tells the lease that the waiter to which it was offered has not accepted it.
     ///
     /// `position` is `Some` if that waiter still had the head position. The lease may then be
-    /// offered to the next waiter. With `None`, another task has become the head and asks the
-    /// store, so the lease must be released.
+    /// offered to the next waiter. With `None`, another task has become the head and is sending
+    /// attempts, so the lease must be released.
     fn returned(self: &Arc<Self>, position: Option<HeadPosition<Self>>);
 
-    /// Tells the holder that its queue, which was empty, has a waiter now.
+    /// Tells the holder that the first waiter has entered its queue.
     fn waiter_arrived(self: &Arc<Self>);
 }
 
@@ -172,14 +175,14 @@ impl<H: Holding> WaitQueues<H> {
     }
 
     /// Makes the caller the head for a single attempt, which it must send now and finish within
-    /// `timeout`. If the queue has a head without a recent busy answer, the caller gets a
+    /// `timeout`. If the queue has a head without a recent busy response, the caller gets a
     /// [detached](QueueHead::detached) head, because only the store can tell whether the lock is
     /// busy.
     ///
     /// # Errors
     ///
-    /// The lock has a holder in this process, a waiter of this process is about to get it, or the
-    /// store has just answered that it is busy.
+    /// Fails if the lock has a holder in this process, if a local waiter is about to get it, or if
+    /// the store has just reported it as busy.
     pub(crate) fn try_enter(
         self: &Arc<Self>,
         key: &LockKey,
@@ -233,7 +236,8 @@ impl<H: Holding> WaitQueues<H> {
     ///
     /// # Errors
     ///
-    /// A task of this process holds the lock exclusively, or the release of that hold is in flight.
+    /// Fails if a task of this process holds the lock exclusively, or if its release is still in
+    /// flight.
     pub(crate) fn check_shared(&self, key: &LockKey, now: Moment) -> Result<(), EnterError> {
         let (snapshot, has_waiters) = {
             let shard = self.shard(key);
@@ -287,8 +291,8 @@ impl<H: Holding> WaitQueues<H> {
         self.enqueue(shard, key, rank, timeout, requirements)
     }
 
-    /// Adds a waiter to the queue of `key`, which must exist. The holder is told of the first one
-    /// after the shard is unlocked, because a lease must be locked before a shard.
+    /// Adds a waiter to the queue of `key`, which must exist. The holder is notified of the first
+    /// waiter only after the shard is unlocked, because the lock order is lease before shard.
     fn enqueue(
         self: &Arc<Self>,
         mut shard: MutexGuard<'_, Shard<H>>,
@@ -320,7 +324,7 @@ impl<H: Holding> WaitQueues<H> {
     }
 
     /// Offers `lease` to the next waiter. The lease must have the head position of `generation`.
-    /// Returns `None` if no waiter is active, or if `accepts` refuses the next waiter's
+    /// Returns `None` if no waiter is active, or if `accepts` rejects the next waiter's
     /// requirements.
     pub(crate) fn offer(
         &self,
@@ -336,7 +340,7 @@ impl<H: Holding> WaitQueues<H> {
         queue.offer_lease(next, lease, now, accepts)
     }
 
-    /// Takes back an offer of `lease` that no waiter has accepted, and calls [`Holding::returned`].
+    /// Withdraws an offer of `lease` that no waiter has accepted, and calls [`Holding::returned`].
     /// Returns whether there was such an offer.
     pub(crate) fn withdraw_offer(self: &Arc<Self>, key: &LockKey, lease: &Arc<H>) -> bool {
         let heartbeat = Heartbeat::attempt(Moment::now(), Duration::ZERO);
@@ -344,7 +348,7 @@ impl<H: Holding> WaitQueues<H> {
         let Some(promotion) = promotion else {
             return false;
         };
-        // Dropping a head with a lease returns the lease.
+        // Dropping a head that has a lease calls `Holding::returned`.
         drop(QueueHead::new(self, key, promotion.generation, promotion));
         true
     }
@@ -389,7 +393,7 @@ impl From<AttemptFailure> for EnterError {
 pub(crate) struct HandoffRequirements {
     pub(crate) ttl: Duration,
     pub(crate) label: Option<Arc<str>>,
-    /// How many may hold the lock at the same time.
+    /// The maximum number of concurrent holders.
     pub(crate) at_most: u32,
     pub(crate) handoff: LocalHandoff,
 }

@@ -1,9 +1,9 @@
 //! A shard: the wait queues behind one mutex. Its methods create and remove queues, and give each
 //! transition its generation.
 //!
-//! Keys are spread over shards, so that tasks with different locks rarely wait for the same mutex.
-//! Generations come from the shard, so that a new queue for a key never repeats one of the old
-//! queue.
+//! Keys are spread over shards, so that tasks with different locks rarely contend for the same
+//! mutex. The shard allocates the generations, so that a new queue for a key never reuses one.
+//! Otherwise a stale head of an earlier queue could pass as the head of the new one.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -47,7 +47,7 @@ pub(super) enum Removal<H> {
     MustReturnLease(Promotion<H>),
 }
 
-/// The result of a waiter's look for an offer.
+/// The result of a waiter's check for an offer.
 pub(super) enum Acceptance<H> {
     Promoted(Promotion<H>),
     /// The waiter stays in the queue. The unused waker must be dropped after the shard is unlocked.
@@ -89,9 +89,9 @@ impl<H: Holding> Shard<H> {
         queue.filter(|queue| queue.generation == generation)
     }
 
-    /// Removes the head or the holder, and offers the head position to the next waiter. Without
-    /// waiters, the queue ends. With `may_pause`, the next head pauses if this process has had the
-    /// lock for long.
+    /// Removes the head or the holder, and offers the head position to the next waiter. If there
+    /// are no waiters, removes the queue. With `may_pause`, the next head pauses if this process
+    /// has had the lock for a long time.
     pub(super) fn leave_head(
         &mut self,
         key: &LockKey,
@@ -122,7 +122,7 @@ impl<H: Holding> Shard<H> {
     }
 
     /// Whether the head of this `generation` must check for a claim. Starts the queue's claim timer
-    /// if it does not run yet.
+    /// if it is not running yet.
     pub(super) fn is_claim_check_due(
         &mut self,
         key: &LockKey,
@@ -137,7 +137,7 @@ impl<H: Holding> Shard<H> {
         })
     }
 
-    /// Removes the member `rank` from the group. The last member gives the head position up.
+    /// Removes the member `rank` from the group. The last member gives up the head position.
     pub(super) fn leave_group(
         &mut self,
         key: &LockKey,

@@ -1,9 +1,9 @@
 //! A snapshot of a queue, from which a waiter learns the lock's holder, and whether it may become
 //! the head.
 //!
-//! A lease must be locked before a shard, so a waiter cannot ask the holder while it looks at the
-//! queue. It decides on this copy, and the generation shows later whether the copy is still
-//! current.
+//! The lock order is lease before shard, so a waiter cannot read the holder's lease while it has
+//! the shard locked. It copies the queue's state, unlocks the shard, and decides based on the copy.
+//! Before a takeover, it checks that the queue still has the copy's generation.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,13 +15,12 @@ use crate::policy::MIN_DELAY;
 use crate::runtime::clock::Moment;
 use crate::types::holder::Holder;
 
-/// A copy of a queue's state. Waiters examine it after the shard is unlocked, because reading the
-/// holder locks the holder's lease, and a lease must be locked before a shard.
+/// A copy of a queue's state, to be examined after the shard is unlocked.
 pub(super) struct QueueSnapshot<H> {
     pub(super) generation: u64,
     position: Position<H>,
     pub(super) waiters_ahead: usize,
-    /// The position is offered to a waiter that was skipped before.
+    /// Whether the position is offered to a waiter that was skipped before.
     pub(super) offered_to_skipped: bool,
 }
 
@@ -32,7 +31,7 @@ enum Position<H> {
     Offered(Offer<H>),
 }
 
-/// Whether the task that has the head position has missed its time.
+/// Whether the task that has the head position is overdue.
 #[derive(Clone, Copy)]
 pub(super) enum Lateness {
     /// The task is late by this time, and the first waiter may take the position.
@@ -112,8 +111,8 @@ impl<H: Holding> QueueSnapshot<H> {
         }
     }
 
-    /// The time until the waiter's next look at the queue, if the position becomes overdue in
-    /// `left`. Waiters further back look less often.
+    /// The time until the waiter's next check of the queue, if the position becomes overdue in
+    /// `left`. Waiters further back check less often.
     pub(super) fn next_check(&self, left: Duration) -> Duration {
         let factor = doublings(self.waiters_ahead).saturating_add(1);
         let interval = OFFER_TIMEOUT.saturating_mul(factor);

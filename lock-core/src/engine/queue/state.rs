@@ -20,11 +20,13 @@ pub(super) struct WaitQueue<H> {
     pub(super) generation: u64,
     pub(super) state: QueueState<H>,
     pub(super) waiters: Waiters,
-    /// Why the head's last attempt failed. `None` before the first answer, and after a grant.
+    /// Why the head's last attempt failed. `None` before the first response, and after a grant.
     pub(super) last_failure: Option<Box<AttemptFailure>>,
-    /// `None` until a holder releases the lock at the store while the queue has waiters.
+    /// How long this process has had the lock. `None` until a holder releases the lock in the store
+    /// while the queue has waiters.
     streak: Option<Box<HoldStreak>>,
-    /// `None` if the store keeps a queue, and until a caller that may wait is the head.
+    /// When to check for another process's claim. `None` until a head that may wait first asks
+    /// whether a check is due.
     pub(super) claim_timer: Option<ClaimTimer>,
 }
 
@@ -45,13 +47,13 @@ pub(super) struct Offer<H> {
 /// The values that a task receives from the queue when it becomes the head.
 pub(super) struct Promotion<H> {
     pub(super) generation: u64,
-    /// The head is a member of a group.
+    /// Whether the head is a member of a group.
     pub(super) is_member: bool,
     /// The wakers of further waiters that may join the group. The new head wakes them.
     pub(super) joining: Vec<Waker>,
     pub(super) session: Option<Box<StoreSession>>,
     pub(super) lease: Option<Arc<H>>,
-    /// The position was offered to another waiter, which did not accept it.
+    /// Whether the position was first offered to another waiter, which did not accept it.
     pub(super) took_over: bool,
     /// The new head must wait this long before its first attempt, so that other processes can get
     /// the lock.

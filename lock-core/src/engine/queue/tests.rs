@@ -1,5 +1,5 @@
-//! Queues exist only while they are used, and keep their order. A plain struct stands for the
-//! lease.
+//! Tests that queues exist only while they are used, and keep their order. A plain struct stands in
+//! for the lease.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -28,11 +28,11 @@ pub(crate) struct QueuedWaiter<H: Holding> {
     is_queued: bool,
 }
 
-/// The result of a waiter's look at its queue.
+/// The result of [`QueuedWaiter::check`].
 pub(crate) enum QueueCheck<H: Holding> {
     /// The waiter has become the head.
     Promoted(QueueHead<H>),
-    /// The waiter must look again within this time.
+    /// The waiter must check again within this time.
     CheckAgainIn(Duration),
 }
 
@@ -94,7 +94,7 @@ impl<H: Holding> QueuedWaiter<H> {
 
     /// Waits until the position is offered to this waiter. Returns `None` if the queues are closed.
     ///
-    /// Dropping the future has no effect: the next call finds an offer that came meanwhile.
+    /// This method is cancel safe: the next call finds any offer that was made in the meantime.
     pub(crate) async fn offered(&mut self) -> Option<QueueHead<H>> {
         poll_fn(|context| {
             let waker = Some(context.waker().clone());
@@ -113,8 +113,8 @@ impl<H: Holding> QueuedWaiter<H> {
         .await
     }
 
-    /// Returns a detached head for one last attempt, if only the group's size limit has kept this
-    /// reader or semaphore task from asking the store. The lock may have room for it.
+    /// Returns a detached head for one last attempt, if this reader or semaphore task was held back
+    /// only by the group's size limit. The lock may still have room for it.
     pub(crate) fn pass_group(&self) -> Option<QueueHead<H>> {
         let shard = self.queues.shard(&self.key);
         let queue = shard.queues.get(&self.key)?;

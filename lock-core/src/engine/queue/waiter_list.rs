@@ -1,7 +1,7 @@
-//! The waiters of one queue, in order. Plain data: nothing here wakes a task.
+//! The waiters of one queue, in FIFO order. This is plain data, and wakes no tasks.
 //!
-//! A waiter that does not run is skipped, and keeps its rank. So it delays no other waiter, and has
-//! its old place in the order when it runs again.
+//! A waiter that is not being polled is skipped, but keeps its rank. So it delays no other waiter,
+//! and regains its position in the order when it is polled again.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -25,11 +25,11 @@ struct List {
 }
 
 pub(super) struct Waiter {
-    /// Waiters that came earlier have a lower rank.
+    /// Waiters that arrived earlier have a lower rank.
     pub(super) rank: u64,
     pub(super) waker: Option<Waker>,
-    /// Another task took the head position, because this waiter did not run. The flag is cleared
-    /// when this waiter is polled again.
+    /// Whether another task took the head position because this waiter was not polled in time. The
+    /// next poll of this waiter clears the flag.
     pub(super) skipped: bool,
     pub(super) requirements: HandoffRequirements,
 }
@@ -96,7 +96,7 @@ impl Waiters {
             return Err(0);
         };
         let waiters = &list.waiters;
-        // Most waiters come at the back and leave at the front.
+        // Fast paths: most waiters are added at the back and removed from the front.
         match (waiters.front(), waiters.back()) {
             (Some(first), _) if first.rank == rank => Ok(0),
             (_, Some(last)) if last.rank == rank => Ok(waiters.len().saturating_sub(1)),
