@@ -1,7 +1,7 @@
-//! The items that are due, and wait for a call that is in flight.
+//! Requests that are due, but must wait until the backend call in flight has finished.
 //!
-//! A list exists exactly while a task works on it. Opening, joining and closing each take one step
-//! under the mutex, so no item is left in a list whose task has ended.
+//! A list exists exactly as long as a task is draining it. Opening, joining and closing a list are
+//! each atomic under the mutex, so an item is never added to a list whose task has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::runtime::mutex::lock;
 
-/// A list of waiting items for each class of timeouts with a call in flight.
+/// One list of waiting items for each timeout class that has a call in flight.
 pub(crate) struct Backlog<T>(Mutex<BTreeMap<Duration, Vec<T>>>);
 
 impl<T> Backlog<T> {
@@ -17,8 +17,9 @@ impl<T> Backlog<T> {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// Moves `items` to the list for `class`, and returns `true`. If there is none, opens an
-    /// empty one, and the caller must work on it.
+    /// Moves `items` to the list for `class`, and returns `true`. If there is no such list, opens
+    /// an empty one and returns `false`. The caller must then send `items` itself, and drain the
+    /// new list.
     pub(crate) fn join_or_open(&self, class: Duration, items: &mut Vec<T>) -> bool {
         let mut lists = lock(&self.0);
         if let Some(list) = lists.get_mut(&class) {

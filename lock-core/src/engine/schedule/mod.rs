@@ -1,9 +1,9 @@
-//! A schedule: what is due when, for one runtime of the application. One task serves all items of a
-//! backend.
+//! A schedule: a timer queue for the leases of one backend on one runtime of the application. A
+//! single task handles all its items.
 //!
-//! If the backend works on any runtime, that task runs on a thread of the library
-//! ([`threads`](crate::runtime::threads)), because the application may block its own threads. It
-//! then serves the items even after the application's runtime has ended.
+//! If the backend works on any runtime, that task runs on the renewal thread
+//! ([`threads`](crate::runtime::threads)), because the application may block its own threads. The
+//! task then keeps running even after the application's runtime has shut down.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -30,21 +30,22 @@ use backlog::Backlog;
 /// The maximum number of items in one call of a backend that does not merge renewals.
 pub(crate) const MAX_BATCH: usize = 200;
 
-/// An item may be handled this much earlier, to go together with one that is due. Waking the task
-/// costs as much as renewing dozens of locks.
+/// An item may be handled up to this much early, in one batch with an item that is due. Waking the
+/// task costs as much as renewing dozens of locks.
 const MAX_SLACK: Duration = Duration::from_millis(35);
 
-/// Items that are not due yet are added up to this number, which bounds the burst at the store.
+/// Items that are not yet due join a batch only until it has this size, which limits the burst of
+/// requests to the store.
 const MAX_BURST: usize = 4 * MAX_BATCH;
 
-/// While items come and go, the task wakes up this often, and it ends this long after the last one
-/// came. So a caller that takes and releases locks in a loop neither starts nor wakes a task each
-/// time.
+/// While items are being inserted, the task wakes up at least this often. It exits only after a
+/// whole interval without insertions. So a caller that acquires and releases locks in a loop does
+/// not have to spawn or wake the task each time.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An item of a [`Schedule`].
 pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
-    /// What waits in the schedule's [`Backlog`].
+    /// The type of the requests in the schedule's [`Backlog`].
     type Queued: Send;
 
     /// The store of the item. A shutdown must wait while the item is handled.
@@ -53,31 +54,31 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
     /// Handles the items that are due. Called by the schedule's task.
     fn handle_due(due: DueBatch<Self>);
 
-    /// Tells the item that the application's runtime may be ending: see
+    /// Tells the item that the application's runtime may be shutting down: see
     /// [`Schedule::watch_runtime_end`].
     fn runtime_may_end(self: &Arc<Self>);
 }
 
-/// The items of one runtime, ordered by the time when they are due. The task runs while there are
-/// any, and a little longer ([`IDLE_INTERVAL`]).
+/// The items of one runtime, ordered by due time. The schedule's task runs while there are items,
+/// and for up to [`IDLE_INTERVAL`] after that.
 pub(crate) struct Schedule<T: Scheduled> {
-    /// For the runtime of the application.
+    /// Spawns jobs on the application's runtime.
     spawner: Arc<Spawner>,
     releases: Arc<ReleaseLimiter>,
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
     backlog: Backlog<T::Queued>,
-    /// Wakes the task, and its stand-by, for an item that is due earlier than all others.
+    /// Wakes the task and its standby when a new item is due before their next wake-up.
     earlier: watch::Sender<()>,
 }
 
 struct Entries<T> {
     items: BTreeMap<ScheduleSlot, Arc<T>>,
     next_number: NonZeroU32,
-    /// An item was inserted since the task last woke up.
+    /// Whether an item was inserted since the task last woke up.
     was_used: bool,
     task: Option<RunningTask>,
-    /// Whether the next task may run on the thread of the library.
+    /// Whether the next task may run on the renewal thread.
     may_use_library_thread: bool,
     /// When the task wakes up next, if it sleeps.
     next_check: Option<Reading>,
@@ -88,20 +89,21 @@ struct RunningTask {
     number: NonZeroU32,
     /// `None` if it runs on the application's runtime.
     thread: Option<ThreadUser>,
-    /// Dropping it ends the task that watches for the end of the application's runtime.
+    /// Dropping it ends the task that watches for the shutdown of the application's runtime.
     watcher: Option<oneshot::Sender<()>>,
 }
 
-/// A place in a schedule. Numbers repeat after 2^32 insertions.
+/// The key of an item in a schedule. `number` distinguishes items with the same due time, and wraps
+/// around after 2^32 insertions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ScheduleSlot {
     due: Reading,
     number: NonZeroU32,
-    /// How much earlier it may be handled, in microseconds.
+    /// How much earlier than `due` the item may be handled, in microseconds.
     slack: u32,
 }
 
-/// Items that are due. They are not in the schedule any more.
+/// Items that are due, and have been removed from the schedule.
 pub(crate) struct DueBatch<T> {
     pub(crate) items: BTreeMap<ScheduleSlot, Arc<T>>,
     pub(crate) now: Moment,
@@ -120,7 +122,7 @@ impl<T> DueBatch<T> {
 }
 
 impl ScheduleSlot {
-    /// Whether the item must not be handled earlier.
+    /// Whether the item must not be handled before its due time.
     pub(crate) fn is_exact(&self) -> bool {
         self.slack == 0
     }
@@ -131,7 +133,7 @@ impl ScheduleSlot {
 }
 
 impl<T> Entries<T> {
-    /// Creates a place that is due `after` from `now`, or up to `slack` earlier.
+    /// Creates a slot that is due `after` from `now`, or up to `slack` earlier.
     fn new_slot(&mut self, now: Moment, after: Duration, slack: Duration) -> ScheduleSlot {
         ScheduleSlot {
             due: now.reading().after(after),
@@ -154,7 +156,8 @@ impl<T> Entries<T> {
         self.items.keys().next().map(|slot| slot.due)
     }
 
-    /// Takes out the items that are due.
+    /// Removes and returns the items that are due. If there are any, it adds the following items
+    /// whose slack allows that, up to [`MAX_BURST`].
     fn take_due(&mut self, now: Reading) -> BTreeMap<ScheduleSlot, Arc<T>> {
         if self.first_due().is_none_or(|due| due > now) {
             return BTreeMap::new();
@@ -172,7 +175,7 @@ impl<T> Entries<T> {
 }
 
 impl<T: Scheduled> Schedule<T> {
-    /// With `may_use_library_thread`, the items may be handled on the thread of the library.
+    /// With `may_use_library_thread`, the items may be handled on the renewal thread.
     pub(crate) fn new(runtime: Handle, may_use_library_thread: bool) -> Arc<Self> {
         let spawner = Spawner::new(runtime, may_use_library_thread);
         Arc::new(Self {
@@ -200,13 +203,13 @@ impl<T: Scheduled> Schedule<T> {
         &self.spawner
     }
 
-    /// Whether there are items, but their task has ended with its runtime.
+    /// Whether there are items, but their task was dropped when its runtime shut down.
     pub(crate) fn is_abandoned(&self) -> bool {
         let entries = self.entries();
         entries.task.is_none() && !entries.items.is_empty()
     }
 
-    /// The thread of the library, if the items are handled there and the caller has the same clock.
+    /// The renewal thread, if the items are handled there and the caller has the same clock.
     pub(crate) fn thread(&self) -> Option<ThreadUser> {
         let thread = self.entries().task.as_ref()?.thread.clone();
         thread.filter(|_| !clock::is_virtual())
@@ -217,12 +220,13 @@ impl<T: Scheduled> Schedule<T> {
         &self.releases
     }
 
-    /// The owners of attempts on the same runtime.
+    /// Generates the owners for attempts on the same runtime.
     pub(crate) fn owners(&self) -> &OwnerSource {
         &self.owners
     }
 
-    /// The requests that wait for a call in flight. Their items have a place in the schedule too.
+    /// The requests that wait for the call in flight to finish. Their items also stay in the
+    /// schedule.
     pub(crate) fn backlog(&self) -> &Backlog<T::Queued> {
         &self.backlog
     }
@@ -236,8 +240,8 @@ impl<T: Scheduled> Schedule<T> {
         self.entries().items.values().cloned().collect()
     }
 
-    /// Schedules `item` to be handled `after` from `now`, or up to `slack` earlier. It leaves its
-    /// place `old` in the same step, so that a shutdown always finds it.
+    /// Schedules `item` to be handled `after` from `now`, or up to `slack` earlier. The item's
+    /// `old` slot is removed under the same lock, so that a shutdown always finds the item.
     pub(crate) fn insert(
         self: &Arc<Self>,
         item: &Arc<T>,
@@ -272,7 +276,8 @@ impl<T: Scheduled> Schedule<T> {
         if entries.task.is_none() {
             self.start_task(entries);
         } else if entries.next_check.is_some_and(|check| slot.due < check) {
-            // As the task will do, so that its stand-by does not sleep for longer.
+            // Apply the same limit as the task will when it wakes up. The standby reads this value,
+            // and must not sleep longer than the task.
             let soon = now.reading().after(IDLE_INTERVAL);
             entries.next_check = Some(slot.due.min(soon));
             drop(entries);
@@ -280,8 +285,8 @@ impl<T: Scheduled> Schedule<T> {
         }
     }
 
-    /// Takes out the items that are due, and returns when to wake up next. If nothing is due and
-    /// there is no next time, the task with this number has ended.
+    /// Removes the items that are due, and returns them with the time of the next wake-up. If there
+    /// are neither items nor a next wake-up, the calling `task` must exit.
     fn take_due(&self, task: NonZeroU32) -> (DueBatch<T>, Option<Reading>) {
         let moment = Moment::now();
         let now = moment.reading();
@@ -297,7 +302,7 @@ impl<T: Scheduled> Schedule<T> {
         } else if items.is_empty() && entries.next_check.is_none() {
             entries.task = None;
         }
-        // Counted while the entries are locked: a shutdown finds either the items or this call.
+        // Count the call before unlocking, so that a shutdown sees either the items or the call.
         let first = items.values().next();
         let due = DueBatch {
             call: first.map(|item| item.store().owned_call()),
@@ -315,7 +320,8 @@ mod tests {
     #[test]
     fn items_that_are_not_due_yet_only_fill_up_a_burst() {
         const MS: Duration = Duration::from_millis(1);
-        // Items that are due, that may be handled already, and that must not.
+        // The numbers of items that are due, that may be handled early, and that may not, and the
+        // expected size of the batch.
         for (due, early, late, taken) in [
             (0, 0, 0, 0),
             (0, 3, 0, 0),

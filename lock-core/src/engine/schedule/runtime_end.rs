@@ -1,7 +1,8 @@
-//! Tells the items of a schedule when the application's runtime ends.
+//! Notifies the items of a schedule when the application's runtime shuts down.
 //!
-//! The schedule's own task cannot, because it may run on the thread of the library. So a task on
-//! the application's runtime does nothing but wait: the runtime drops it at its end.
+//! The schedule's own task cannot detect that, because it may run on the renewal thread. So an idle
+//! task waits on the application's runtime. The runtime drops that task when it shuts down, and the
+//! task's destructor notifies the items.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,8 +24,8 @@ struct RuntimeWatcher<T: Scheduled> {
     store: Option<Arc<StoreClient>>,
 }
 
-/// Delays the end of a runtime until no call is in flight. The schedule's task may just have taken
-/// an item out, and the watcher does not find that one.
+/// Delays the shutdown of a runtime until no call is in flight. This covers an item that the
+/// schedule's task has just removed, and that the watcher therefore cannot find.
 struct AwaitCalls(Arc<StoreClient>);
 
 impl Job for AwaitCalls {
@@ -36,8 +37,9 @@ impl Job for AwaitCalls {
 }
 
 impl<T: Scheduled> Schedule<T> {
-    /// Makes sure that the present items are told of the end of the application's runtime. If it
-    /// has ended before, this call tells them, so the caller must not have locked an item.
+    /// Makes sure that the current items are notified when the application's runtime shuts down. If
+    /// it has already shut down, this call notifies them itself, so the caller must not hold the
+    /// mutex of any item.
     pub(crate) fn watch_runtime_end(self: &Arc<Self>, store: &Arc<StoreClient>) {
         let mut entries = self.entries();
         let watcher = entries.task.as_ref().and_then(|task| task.watcher.as_ref());
@@ -71,7 +73,8 @@ impl<T: Scheduled> RuntimeWatcher<T> {
 
 impl<T: Scheduled> Drop for RuntimeWatcher<T> {
     fn drop(&mut self) {
-        // Closed first: if an item is too late for this list, its caller starts a new watcher.
+        // Close the channel before listing the items. A caller that inserts an item too late for
+        // the list then sees the closed channel, and starts a new watcher.
         self.idle.close();
         for item in self.schedule.items() {
             catch_panic(|| item.runtime_may_end());

@@ -1,8 +1,8 @@
-//! The task that serves a schedule, on the thread of the library or on the application's runtime.
+//! The task that serves a schedule, on the renewal thread or on the application's runtime.
 //!
-//! One task sleeps until the first item is due, because a timer and a task for each lock would cost
-//! more than the renewals themselves. It ends when the schedule has been empty for a moment, so
-//! that a process without locks has no task or thread of the library.
+//! A single task sleeps until the first item is due, because a timer and a task for each lock would
+//! cost more than the renewals themselves. The task exits when the schedule has been empty for a
+//! moment, so that the library keeps no task or thread in a process without locks.
 
 use std::num::NonZeroU32;
 use std::pin::pin;
@@ -17,7 +17,7 @@ use crate::runtime::clock::{self, Moment};
 use crate::runtime::threads::{RENEWALS, ThreadUser};
 use crate::runtime::timer;
 
-/// The shortest pause between two looks of a [`StandBy`] task.
+/// The minimum interval between two checks of a [`StandBy`] task.
 const MIN_STAND_BY: Duration = Duration::from_millis(10);
 
 impl<T: Scheduled> Schedule<T> {
@@ -33,17 +33,18 @@ impl<T: Scheduled> Schedule<T> {
             self.runtime().spawn(task.run());
             return;
         };
-        // Not started by the stand-by, because the application's runtime may be blocked from now
-        // on.
+        // Spawn the task from here, and not from the standby, because the application may block its
+        // runtime before the standby first runs.
         let task = thread.runtime.spawn(task.run());
-        // The clock of other runtimes cannot be paused.
+        // Only a current-thread runtime can pause its clock, so other runtimes need no standby.
         if self.runtime().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let schedule = Arc::clone(self);
             self.runtime().spawn(StandBy { schedule, task }.run());
         }
     }
 
-    /// Replaces the task, which ends when it wakes up.
+    /// Registers a new task for the schedule. The previous task, if any, exits when it next wakes
+    /// up.
     fn new_task(
         self: &Arc<Self>,
         entries: &mut Entries<T>,
@@ -62,7 +63,8 @@ impl<T: Scheduled> Schedule<T> {
     }
 }
 
-/// The task of a schedule. Another one can start after it is dropped, even before its first poll.
+/// The task of a schedule. Dropping it, even before its first poll, unregisters it, so that the
+/// next insertion starts a new task.
 struct TaskGuard<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
     number: NonZeroU32,
@@ -98,8 +100,9 @@ impl<T: Scheduled> Drop for TaskGuard<T> {
     }
 }
 
-/// Runs on the application's runtime while the thread of the library serves the schedule.
-/// It takes the task over if a test pauses the clock, because the thread has the real one.
+/// A standby task on the application's runtime, which exists while the renewal thread serves the
+/// schedule. If a test pauses tokio's clock, the standby takes over, because the renewal thread
+/// only sees real time.
 struct StandBy<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
     task: JoinHandle<()>,
