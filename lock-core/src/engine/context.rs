@@ -1,8 +1,8 @@
 //! Everything that the clones of one [`Locks`](crate::Locks) share.
 //!
-//! The store client and the wait queues serve all runtimes. Timers and tasks belong to one runtime,
-//! which may end while locks are still held. So each runtime gets a schedule of its own, at its
-//! first call.
+//! The store client and the wait queues are shared by all runtimes. Timers and tasks belong to one
+//! runtime, which may shut down while locks are still held. So each runtime gets its own schedule,
+//! which is created on its first call.
 
 use std::fmt;
 use std::sync::{Arc, RwLock};
@@ -46,7 +46,8 @@ impl<L: Holding + Scheduled> Context<L> {
         })
     }
 
-    /// The schedule of the current runtime. Fails outside a runtime with timers.
+    /// Returns the schedule of the current runtime, and creates it if necessary. Fails outside a
+    /// runtime, and on a runtime without timers.
     pub(crate) fn schedule(&self, key: &LockKey) -> Result<Arc<Schedule<L>>, LockError> {
         let no_runtime = || LockError::NoRuntime { key: key.clone() };
         let runtime = Handle::try_current().map_err(|_| no_runtime())?;
@@ -62,7 +63,7 @@ impl<L: Holding + Scheduled> Context<L> {
         if !has_timers(&runtime) {
             return Err(no_runtime());
         }
-        // A forked child comes here with its first call, because it has a new runtime.
+        // This detects a fork: the child has a new runtime, so its first call finds no schedule.
         if self.process != std::process::id() {
             self.misuse.warn(Misuse::Forked);
         }
@@ -70,7 +71,8 @@ impl<L: Holding + Scheduled> Context<L> {
         if let Some(schedule) = find(&schedules) {
             return Ok(schedule);
         }
-        // Runtimes come and go, mostly in tests. Forget those that nothing uses any more.
+        // Remove the schedules that nothing uses. Otherwise they would accumulate in a program that
+        // creates many runtimes, as tests do.
         schedules.retain(|(_, schedule)| Arc::strong_count(schedule) > 1);
         let any_runtime = self.store.capabilities.any_runtime;
         let may_use_library_thread = any_runtime && !threads::is_here() && !clock::is_virtual();
@@ -79,7 +81,7 @@ impl<L: Holding + Scheduled> Context<L> {
         Ok(schedule)
     }
 
-    /// All leases that are held, and some that have just ended.
+    /// Returns all leases that are held. The list may include some that have just ended.
     pub(crate) fn leases(&self) -> Vec<Arc<L>> {
         let schedules = unpoisoned(self.schedules.read());
         let leases = schedules.iter().flat_map(|(_, schedule)| schedule.items());

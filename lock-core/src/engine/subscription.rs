@@ -1,9 +1,10 @@
 //! The session of a waiter at the store: its place in the store's queue, and its subscription to
 //! wake-ups.
 //!
-//! Both cost requests to set up, and the place is the process's turn in a FIFO order. So they
-//! belong to the wait queue and not to one caller. A place that is dropped is given up in the
-//! background, because it would delay the waiters of other processes.
+//! Setting up either one costs requests, and the place determines when this process is served. So
+//! both belong to the process's wait queue, and outlive a single caller. Dropping a place removes
+//! it from the store in the background, because it would otherwise delay the waiters of other
+//! processes.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use crate::runtime::clock::Moment;
 use crate::runtime::task::AbortOnDrop;
 use crate::types::key::LockKey;
 
-/// What the head of a wait queue has at the store. The next head inherits it, so that there is one
-/// subscription per key.
+/// The queue head's place in the store's queue, and its subscription to wake-ups. The next head
+/// inherits both, so that a process needs only one subscription per key.
 #[derive(Default)]
 pub(crate) struct StoreSession {
     pub(crate) place: Option<PlaceGuard>,
@@ -28,9 +29,10 @@ pub(crate) struct StoreSession {
     pub(crate) subscription: Subscription,
     /// How long the last attempt took.
     pub(crate) round_trip: Duration,
-    /// How long the head has waited for a slot in the window before its latest attempt.
+    /// How long the head waited for a request permit before its latest attempt.
     pub(crate) queued: Duration,
-    /// For the next attempt, if it follows a wake-up.
+    /// How long the store may hold back its response to the next attempt, while it waits for the
+    /// lock to become free. Set only after a wake-up.
     pub(crate) park_for: Option<Duration>,
 }
 
@@ -39,17 +41,19 @@ pub(crate) struct StoreSession {
 pub(crate) enum Subscription {
     #[default]
     NotTried,
-    /// A task waits for a slow confirmation, and the waiter polls meanwhile.
+    /// The store is slow to confirm the subscription. A task waits for the confirmation while the
+    /// waiter polls.
     Pending(AbortOnDrop<Self>),
-    /// The store refused or did not answer, at that moment.
+    /// Subscribing failed or timed out at this time.
     Failed(Moment),
-    /// With the place in the store's queue for which it was made.
+    /// The subscription is active. The second field is the place in the store's queue for which it
+    /// was made.
     Active(Box<dyn Wakeup>, Option<Place>),
 }
 
 impl Subscription {
-    /// Waits for a wake-up, if the waiter `listens`. A late confirmation counts as one, because the
-    /// lock may have been released just before it.
+    /// Waits for a wake-up, if `listens` is set. The confirmation of a pending subscription always
+    /// counts as a wake-up, because the lock may have been released just before it.
     pub(crate) async fn woken(&mut self, listens: bool) {
         match self {
             Self::Active(wakeup, _) if listens => return wakeup.notified().await,
@@ -65,7 +69,7 @@ impl Subscription {
     }
 }
 
-/// A place in the store's queue. Dropping it gives the place up.
+/// A place in the store's queue. Dropping the guard leaves that queue in the background.
 pub(crate) struct PlaceGuard {
     place: Place,
     store: Arc<StoreClient>,
@@ -73,13 +77,18 @@ pub(crate) struct PlaceGuard {
     key: LockKey,
     op_timeout: Duration,
     is_owned: bool,
-    /// Dropped after the request to leave counts as a call, so a shutdown waits for one of the two.
+    /// Makes a shutdown wait for this place. The field is dropped after `drop` has counted the
+    /// request to leave as in flight, so a shutdown always sees one of the two.
     _counted: Call<Arc<InFlight>>,
 }
 
 impl StoreSession {
-    /// How long the store must keep the place after an attempt: the pause of a second, and twice
-    /// the round trip and the wait for a slot, because the next ones may be slower.
+    /// How long the store must keep the place after an attempt, so that the next attempt arrives in
+    /// time.
+    ///
+    /// That is one second for the delay between attempts, plus twice the round trip and the wait
+    /// for a permit, because both may take longer next time. The result is between 3 and 30 s. The
+    /// upper limit exists because a frozen waiter delays the others for this long.
     pub(crate) fn max_silence(&self) -> Duration {
         let travel = self
             .round_trip
@@ -89,7 +98,7 @@ impl StoreSession {
         silence.clamp(USUAL_SILENCE, MAX_SILENCE)
     }
 
-    /// Keeps the place that the store returned with a busy answer.
+    /// Keeps the place that the store returned with a busy response.
     pub(crate) fn update_place(
         &mut self,
         returned: Option<Place>,
@@ -100,7 +109,7 @@ impl StoreSession {
     ) {
         match (self.place.as_mut(), returned) {
             (Some(kept), Some(place)) if kept.place == place => {
-                // It may come from a waiter on another runtime.
+                // The place may have been inherited from a waiter on another runtime.
                 kept.runtime = runtime.clone();
             }
             (_, Some(place)) => {
@@ -118,8 +127,9 @@ impl StoreSession {
         }
     }
 
-    /// The store has removed the place, because it granted the lock. The next attempt gets a new
-    /// one, and the subscription was for the old one.
+    /// Updates the session after a grant, with which the store has removed the place. A
+    /// subscription that may belong to that place is dropped, because the next attempt gets a new
+    /// place.
     pub(crate) fn granted(&mut self) {
         self.forget_place();
         if matches!(

@@ -1,4 +1,4 @@
-//! Decides when a process that takes a lock again and again must check whether a waiter of another
+//! Decides when a process that repeatedly acquires a lock must check whether a waiter of another
 //! process has claimed the next turn. `engine/acquire/claim.rs` explains claims.
 //!
 //! A check costs a request. So the timer of a lock runs only while this process holds the lock or
@@ -13,14 +13,16 @@ use crate::types::key::LockKey;
 /// The shortest and the longest time between two checks.
 const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
-/// The time between two checks, in round trips. A distant process then checks less often.
+/// The time between two checks, in round trips. A process with high latency therefore checks less
+/// often.
 const ROUND_TRIPS: u32 = 32;
 
-/// A process checks for a claim only after it has released the lock this often. Before that, it
-/// cannot have overtaken a waiter of another process, so there is no claim against it.
+/// A process checks for a claim only after it has released the lock this many times. Before that,
+/// it cannot have overtaken a waiter of another process, so there is no claim against it.
 const MIN_RELEASES: u8 = 2;
 
-/// The timer of a lock starts anew if this process has not wanted the lock for this time.
+/// The timer of a lock is reset if this process has neither held nor waited for the lock for this
+/// long.
 const MAX_GAP: Duration = Duration::from_secs(1);
 
 /// The number of stopped timers that one shard keeps.
@@ -30,7 +32,7 @@ const MAX_STOPPED: usize = 8;
 #[derive(Clone, Copy)]
 pub(crate) struct ClaimTimer {
     due: Deadline,
-    /// How often this process has released the lock at the store since the timer started.
+    /// How many times this process has released the lock at the store since the timer started.
     releases: u8,
 }
 
@@ -50,8 +52,10 @@ impl ClaimTimer {
     }
 }
 
-/// The timers of the wait queues that have ended last, oldest first. The queue of a single task
-/// ends with each release, but the task's next acquisition must continue the timer.
+/// The timers of the most recently removed wait queues, oldest first.
+///
+/// If a single task acquires a lock in a loop, each release removes the wait queue. The next
+/// acquisition must resume the timer, or the process would never check for claims.
 #[derive(Default)]
 pub(crate) struct StoppedTimers(VecDeque<StoppedTimer>);
 
@@ -71,7 +75,7 @@ impl StoppedTimers {
         self.0.push_back(StoppedTimer { key, at, timer });
     }
 
-    /// Continues the timer of `key` with the time that it had left, or starts a new timer.
+    /// Resumes the timer of `key` with the time that it had left, or starts a new timer.
     pub(crate) fn start(&mut self, key: &LockKey, now: Moment) -> ClaimTimer {
         let hash = key.short_hash();
         let index = self.0.iter().rposition(|stopped| stopped.key == hash);

@@ -1,32 +1,34 @@
-//! Fairness to nearby processes: a process whose tasks have had a lock for some time pauses for a
-//! moment, so that another process can get the lock.
+//! Fairness to other processes with low latency: after this process has held a lock for some time,
+//! it pauses briefly so that another process can acquire the lock.
 //!
-//! The next waiter of this process learns of a release at once, while the store must wake other
-//! processes first. Without a pause, their attempts would always come too late. The pause is needed
-//! only if the store wakes waiters but keeps no queue. It is too short for distant processes, which
-//! need a claim (`claim_check.rs`).
+//! The next local waiter learns of a release immediately, while other processes must first get a
+//! wake-up from the store. Without a pause, their attempts would always arrive too late. The pause
+//! applies only if the store sends wake-ups but has no queue. It is too short for a process with
+//! high latency, which needs a claim instead (`claim_check.rs`).
 //!
 //! A *streak* is the time for which this process has had the lock since its last pause. A streak
-//! ends after [`LocalHandoff::within`], or after four times as long if the process has seen no
-//! other holder lately.
+//! ends after [`LocalHandoff::within`], or after four times as long if the process has not seen
+//! another holder recently.
 
 use std::time::Duration;
 
 use crate::policy::LocalHandoff;
 use crate::runtime::clock::Moment;
 
-/// The usual pause. It is long enough for a nearby process to be woken and to send an attempt.
+/// The usual pause. It is long enough for a process with low latency to be woken and to send an
+/// attempt.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The pause after two releases in quick succession. A waiter that the first release woke in vain
-/// sleeps for a millisecond, and its timer may be late by another.
+/// The pause after two releases in quick succession. If the first release woke a remote waiter that
+/// then found the lock busy, that waiter sleeps for a millisecond, and its timer may fire another
+/// millisecond late.
 const LONG_PAUSE: Duration = Duration::from_millis(3);
 
-/// After this process has seen another holder, it assumes for this time that the other process
+/// After this process has seen another holder, it assumes for this long that the other process
 /// wants the lock again.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
-/// A streak lasts this many times longer if no other holder was seen lately.
+/// A streak lasts this many times longer if no other holder was seen recently.
 const ALONE_FACTOR: u32 = 4;
 
 /// How long this process has had a lock without a pause.
@@ -36,7 +38,7 @@ pub(crate) struct HoldStreak {
     released: Moment,
     /// When another process was last seen to have the lock.
     others_seen: Option<Moment>,
-    /// The start and the length of the pause of the next head.
+    /// The start and the length of the pause that the next queue head must observe.
     pause: Option<(Moment, Duration)>,
 }
 
@@ -93,7 +95,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// The pause after a release that comes `later`.
+    /// Sleeps for `later`, records a release, and returns the resulting pause.
     async fn pause(streak: &mut HoldStreak, handoff: LocalHandoff, later: Duration) -> Duration {
         tokio::time::sleep(later).await;
         streak.released(handoff, Moment::now());

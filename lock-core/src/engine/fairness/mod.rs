@@ -1,8 +1,8 @@
-//! Fairness between processes on a store without a queue: when this process lets others go first.
+//! Fairness between processes on a store without a queue: when this process yields to others.
 //!
-//! | File | Gives way to |
+//! | File | Yields to |
 //! |---|---|
-//! | `hold_streak.rs` | nearby waiters, by a pause of some milliseconds |
+//! | `hold_streak.rs` | low-latency waiters, by pausing for a few milliseconds |
 //! | `claim_check.rs` | a waiter that has claimed the next turn |
 //!
 //! These rules do no I/O. `acquire/claim.rs` sends the requests for claims.

@@ -1,20 +1,22 @@
 //! Counts the calls to the store that a shutdown must wait for.
 //!
-//! The count and the flag for the shutdown are one atomic value. So an attempt either sees the
-//! shutdown, or is seen by it. `mod.rs` has the rule that callers must follow.
+//! The count and the shutdown flag share one atomic value. So either an attempt sees the flag and
+//! does not start, or the shutdown sees the attempt and waits for it. `mod.rs` describes the
+//! invariant that callers must maintain.
 
 use std::sync::atomic::Ordering::SeqCst;
 
 use super::{AtomicUsize, Notify};
 use crate::telemetry::catch_panic;
 
-/// The bit of the state that says that a shutdown has begun.
+/// The state bit that is set when a shutdown begins.
 const CLOSED: usize = 1;
 
-/// The bit of the state that says that a task has waited for the last call to end.
+/// The state bit that is set once any task has waited in [`InFlight::idle`]. Until then, the last
+/// call to end can skip the notification.
 const AWAITED: usize = 2;
 
-/// The bits of the state above the two flags count the calls, in steps of this size.
+/// The amount that one call adds to the state. The bits above the two flags hold the count.
 const CALL: usize = 4;
 
 /// The calls in flight, and whether a shutdown has begun.
@@ -57,7 +59,7 @@ impl InFlight {
         }
     }
 
-    /// Refuses new attempts, and then runs `release_scheduled`.
+    /// Rejects new attempts, and then runs `release_scheduled`.
     pub(crate) fn close(&self, release_scheduled: impl FnOnce()) {
         self.state.fetch_or(CLOSED, SeqCst);
         catch_panic(|| self.closing.notify_waiters());
@@ -71,7 +73,7 @@ impl InFlight {
     }
 }
 
-/// Work at the store that a shutdown waits for, until this value is dropped.
+/// A guard for an operation on the store. A shutdown waits until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct Call<C: AsRef<InFlight>>(C);
 
@@ -85,12 +87,15 @@ impl<C: AsRef<InFlight>> Call<C> {
     /// Counts a call that may create an entry. Returns `None` if a shutdown has begun.
     pub(crate) fn begin(counter: C) -> Option<Self> {
         let before = counter.as_ref().state.fetch_add(CALL, SeqCst);
-        // Dropping the call takes the count back.
+        // During a shutdown, `filter` drops the call, which undoes the increment.
         Some(Self(counter)).filter(|_| before & CLOSED == 0)
     }
 
-    /// Runs `remove`, which takes a lease out of its schedule. The caller must keep the returned
-    /// call until the lease's entry is released, or has a lease in a schedule again.
+    /// Counts a call, and then runs `remove`, which takes a lease out of its schedule. In this
+    /// order, a concurrent shutdown always sees the lease or the call.
+    ///
+    /// The caller must keep the returned call until the entry is released, or has a lease in a
+    /// schedule again.
     pub(crate) fn unschedule<T>(counter: C, remove: impl FnOnce() -> T) -> (Self, T) {
         let call = Self::new(counter);
         (call, remove())

@@ -1,5 +1,5 @@
-//! Runs `in_flight.rs` under loom, which tries every order of the threads' steps with up to three
-//! preemptions. A flag stands for the schedule, and another one for the store's entry.
+//! Runs `in_flight.rs` under loom, which explores every interleaving of the threads with up to
+//! three preemptions. One flag models the schedule, and another one the store's entry.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl Process {
     }
 }
 
-/// Runs `other` beside a shutdown. A thread that waits for ever fails the test too.
+/// Runs `other` concurrently with a shutdown. A deadlock also fails the test.
 fn check(is_held: bool, other: fn(&Process)) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(3);
