@@ -12,6 +12,7 @@ use super::lock;
 use crate::runtime::clock::Moment;
 use crate::types::error::{BackendError, BackendErrorCause, BackendErrorKind};
 
+/// The delay after the first rejected login. It doubles with each further rejection.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The client notices a corrected setting within this time.

@@ -27,7 +27,12 @@ use crate::policy::{MAX_EXTENDED_TIMEOUT, MAX_OP_TIMEOUT};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::{divide, scale};
 
-/// The time that a login to a healthy server may take.
+/// The time that a login to a healthy server may take. These limits are derived from it:
+///
+/// - A connection becomes suspect if a caller gives up after half of this time without a reply, or
+///   after the last latency if that is longer.
+/// - Errors make a connection suspect at most once in twice this time.
+/// - Concurrent logins start at least this far apart.
 const QUICK_LOGIN: Duration = Duration::from_millis(500);
 
 /// What is known about a connection and its server.
@@ -130,7 +135,8 @@ impl Health {
         counts
     }
 
-    /// A caller has given up. Returns whether the connection must be closed.
+    /// Records that a caller has given up. Returns whether the connection must be closed without a
+    /// successor, which is the case after 10 s without a reply and a failed login.
     pub(super) fn gave_up(&mut self, sent: Moment, now: Moment) -> bool {
         // A server that answers other requests is only busy. A new pool would add to its load.
         let later_reply = self.last_reply.filter(|it| !sent.until(it).is_zero());
@@ -148,7 +154,8 @@ impl Health {
     }
 
     /// When hedged logins start. Each takes about five round trips, and delays the requests of a
-    /// slow server.
+    /// slow server. So the interval is five times the last latency, but between half and all of the
+    /// renewal `timeout`.
     ///
     /// One extra login starts after the store's `hedge_after`, because a single hung login is
     /// common behind a load balancer. But the server may be overloaded instead, and extra logins
@@ -168,7 +175,11 @@ impl Health {
         }
     }
 
-    /// For how long after the start of a login requests wait for it.
+    /// For how long after the start of a login requests wait for it, before they use the suspect
+    /// connection.
+    ///
+    /// That is [`QUICK_LOGIN`] or half of the renewal `timeout`, whichever is less, minus the last
+    /// latency. It is longer if the server's logins are [always slow](Self::slow_login_grace).
     pub(super) fn grace(&self, timeout: Duration, longest_wait: Duration) -> Duration {
         let grace = QUICK_LOGIN.min(divide(timeout, 2));
         let grace = grace.saturating_sub(self.latency);
