@@ -128,7 +128,7 @@ impl Lease {
         self.reschedule(&self.context.store.call(), || self.hand_off(now))
     }
 
-    /// Disables the hand-off, because a database transaction has checked this lock. The next waiter
+    /// Disables the hand-off, because a database transaction may check this lock. The next waiter
     /// must acquire the lock from the store, which can block it until that transaction ends.
     pub(crate) fn forbid_handoff(&self) {
         self.state().is_checked = true;

@@ -60,7 +60,7 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
 }
 
 /// The items of one runtime, ordered by due time. The schedule's task runs while there are items,
-/// and for up to [`IDLE_INTERVAL`] after that.
+/// and briefly after that: see [`IDLE_INTERVAL`].
 pub(crate) struct Schedule<T: Scheduled> {
     /// Spawns jobs on the application's runtime.
     spawner: Arc<Spawner>,
