@@ -110,12 +110,13 @@ pub use backend::{force, observed, plaintext_password as __plaintext_password, t
 pub use types::{fencing, name};
 
 pub use api::any::{AnyLock, AnyLockGuard};
-pub use api::candidate::{Candidate, CandidateObserver};
 pub use api::check_statement::CheckStatement;
-pub use api::election::{Election, Term};
+pub use api::election::Election;
+pub use api::election::candidate::{Candidate, CandidateObserver};
+pub use api::election::leader::{CurrentLeader, Leader, LeaderWatch};
+pub use api::election::term::Term;
 pub use api::global::with_lock;
 pub use api::guard::LockGuard;
-pub use api::leader::{CurrentLeader, Leader, LeaderWatch};
 pub use api::lock::{DistributedLock, Lock};
 pub use api::lock_set::{LockSet, LockSetGuard};
 pub use api::locks::Locks;

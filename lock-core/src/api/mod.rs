@@ -7,14 +7,11 @@ pub(crate) mod any;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod body;
-pub(crate) mod candidate;
 pub(crate) mod check_statement;
 pub(crate) mod concurrent;
 pub(crate) mod election;
 pub(crate) mod global;
 pub(crate) mod guard;
-pub(crate) mod leader;
-mod listing;
 pub(crate) mod lock;
 pub(crate) mod lock_set;
 pub(crate) mod locks;

@@ -1,31 +1,7 @@
-//! The events and metrics of jobs that run once for each period.
-
-use std::time::Duration;
+//! The events of jobs that run once for each period.
 
 use super::catch_panic;
 use crate::types::error::{LockError, LossReason};
-
-/// A call of the job `name` has ended. `ran_for` is set if its body has started, and `succeeded_at`
-/// counts from 1970.
-pub(crate) fn ended(
-    name: &'static str,
-    outcome: &'static str,
-    ran_for: Option<Duration>,
-    succeeded_at: Option<Duration>,
-) {
-    #[cfg(feature = "metrics")]
-    {
-        let labels = [("name", name), ("outcome", outcome)];
-        metrics::counter!("fencelock_job_runs_total", &labels).increment(1);
-        if let Some(time) = ran_for {
-            metrics::histogram!("fencelock_job_duration_seconds", &labels).record(time);
-        }
-        if let Some(time) = succeeded_at {
-            metrics::gauge!("fencelock_job_last_success_timestamp_seconds", "name" => name)
-                .set(time);
-        }
-    }
-}
 
 /// The job of `period` does not start, because that of the period `running` still has the lock.
 pub(crate) fn overdue(period: &str, running: &str) {

@@ -22,6 +22,9 @@
     allow(unused_variables, reason = "some arguments are for one feature only")
 )]
 
+pub(crate) mod elections;
+#[cfg(feature = "calendar")]
+pub(crate) mod job_metrics;
 #[cfg(feature = "calendar")]
 pub(crate) mod jobs;
 pub(crate) mod loss_log;
@@ -302,45 +305,6 @@ pub(crate) fn wakeups_work_again() {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         tracing::info!(target: "fencelock", "wake-ups work again");
-    });
-}
-
-/// Logs the beginning of a term, and its end when it is dropped.
-pub(crate) struct TermLog(u64);
-
-impl TermLog {
-    pub(crate) fn begin(term: u64) -> Self {
-        leadership("this candidate leads", term);
-        Self(term)
-    }
-}
-
-impl Drop for TermLog {
-    fn drop(&mut self) {
-        leadership("this candidate no longer leads", self.0);
-    }
-}
-
-fn leadership(change: &'static str, term: u64) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::info!(target: "fencelock", term, "{change}");
-    });
-}
-
-/// A candidate cannot take its place in the list of candidates.
-pub(crate) fn not_listed(error: &LockError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", reason = reason_of(error), "a candidate is not listed");
-    });
-}
-
-/// A candidate in the background has met an error that a retry cannot fix.
-pub(crate) fn candidacy_failed(error: &LockError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::error!(target: "fencelock", reason = reason_of(error), "a candidate gives up");
     });
 }
 

@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use crate::jobs::calendar::period::wall_clock;
 use crate::runtime::clock::Moment;
-use crate::telemetry::{catch_panic, jobs};
+use crate::telemetry::{catch_panic, job_metrics};
 
 /// Reports one outcome: that of the first [`end`](Self::end), or `cancelled` when it is dropped.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Meter {
                 .duration_since(UNIX_EPOCH)
                 .ok()
                 .filter(|_| outcome == Self::DONE);
-            jobs::ended(
+            job_metrics::ended(
                 name,
                 outcome,
                 self.started.map(|it| it.elapsed()),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::api::election::Election;
+use super::Election;
 use crate::engine::client::{Refusal, needs_slot};
 use crate::policy::ResolvedOptions;
 use crate::runtime::clock::Moment;

@@ -9,11 +9,33 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use crate::api::election::{Election, Term};
+use super::Election;
+use super::listing::Listing;
+use super::term::Term;
 use crate::api::guard::LockGuard;
-use crate::api::listing::Listing;
-use crate::telemetry::{self, TermLog};
+use crate::telemetry::elections::{self, TermLog};
 use crate::types::error::{LockError, LossReason};
+
+impl Election {
+    /// Takes part in the election in a task of the current runtime, and returns its handle. An
+    /// error that a retry cannot fix ends the task: see [`Candidate::stop`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let mut candidate = locks.election("scheduler").spawn();
+    /// if let Some(term) = candidate.next_term().await {
+    ///     term.run(schedule_jobs()).await?;
+    /// }
+    /// candidate.stop().await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use = "dropping the handle ends the candidacy"]
+    pub fn spawn(&self) -> Candidate {
+        Candidate::spawn(self.clone())
+    }
+}
 
 /// A candidate that takes part in an election in the background. Created by [`Election::spawn`].
 ///
@@ -84,7 +106,7 @@ struct Task(Option<AbortHandle>);
 struct Campaign(watch::Sender<State>);
 
 impl Candidate {
-    pub(super) fn spawn(election: Election) -> Self {
+    fn spawn(election: Election) -> Self {
         let state = watch::Sender::new(State {
             listing: Listing::start(&election),
             ..State::default()
@@ -308,7 +330,7 @@ impl Campaign {
     }
 
     fn fail(&self, error: LockError) {
-        telemetry::candidacy_failed(&error);
+        elections::candidacy_failed(&error);
         drop(take_guard(&self.0, Some(Err(error))));
     }
 }

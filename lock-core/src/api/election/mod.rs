@@ -1,0 +1,128 @@
+//! Leader election: at any time, at most one of several candidates leads.
+//!
+//! A module imports only modules further down.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `run`, `candidate` | competing in the caller's task, and in a background task |
+//! | `leader`, `listing` | finding the leader, and the list of candidates |
+//! | this file | an election's options, and winning one term |
+//! | `term` | one term of a leader |
+
+pub(crate) mod candidate;
+pub(crate) mod leader;
+mod listing;
+mod run;
+pub(crate) mod term;
+
+use std::time::Duration;
+
+use self::term::Term;
+use crate::api::guard::LockGuard;
+use crate::api::lock::DistributedLock;
+use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
+use crate::runtime::timer;
+use crate::types::error::{LockError, LossReason};
+
+/// Elects a leader among the processes that use the same name. Created by
+/// [`Locks::election`](crate::Locks::election), and cheap to clone.
+///
+/// The leader holds a lock. Each time that a candidate gets it, a new [`Term`] begins. The fencing
+/// token of the lock is the number of the term.
+///
+/// A leader that dies is replaced when its ttl ends. So is one that hangs, if it has to report its
+/// progress ([`RenewalPolicy::while_progressing`]).
+///
+/// [`run`](Self::run) calls a closure in each term. [`spawn`](Self::spawn) returns a handle that
+/// says whether this process leads. The store must have fencing tokens
+/// ([`LockError::Unsupported`]).
+///
+/// ```
+/// # use lock_core::{Locks, LockError, Term};
+/// # async fn schedule_jobs(term: Term) {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// let election = locks.election("scheduler");
+/// election.run(async |term| schedule_jobs(term).await).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Election {
+    lock: DistributedLock,
+    is_listed: bool,
+}
+
+impl Election {
+    pub(crate) fn new(lock: DistributedLock) -> Self {
+        let options = lock.options().clone().__as_candidate(true);
+        let lock = lock
+            .with_options(options)
+            .with_retry(RetryPolicy::default().wait_forever())
+            .with_guard(GuardPolicy::Release)
+            // Otherwise a grant reserves more than one token, and others do not know which of them
+            // is in use.
+            .with_local_handoff(LocalHandoff::never());
+        Self {
+            lock,
+            is_listed: false,
+        }
+    }
+
+    /// How long a leader that has died blocks the others: 10 ms to 24 h. Default: 30 s.
+    #[must_use]
+    pub fn with_ttl(mut self, ttl: Duration) -> Self {
+        self.lock = self.lock.with_ttl(ttl);
+        self
+    }
+
+    /// Whether, how often and for how long a leader keeps its lock. Default: it is renewed three
+    /// times per ttl, for as long as the leader works.
+    #[must_use]
+    pub fn with_renewal(mut self, renewal: RenewalPolicy) -> Self {
+        self.lock = self.lock.with_renewal(renewal);
+        self
+    }
+
+    /// The name of this candidate in [`Leader::label`](crate::Leader::label). Default: the label of
+    /// the [`Locks`](crate::Locks).
+    #[must_use]
+    pub fn with_label(mut self, label: impl Into<String>) -> Self {
+        self.lock = self.lock.with_label(label);
+        self
+    }
+
+    /// Waits until this candidate is the leader.
+    async fn win(&self) -> Result<(LockGuard, Term), LockError> {
+        self.check()?;
+        let guard = self.lock.acquire().await?;
+        let term = Term::new(&guard).ok_or_else(|| self.unsupported())?;
+        Ok((guard, term))
+    }
+
+    /// Lets the others go first after a term that this candidate has ended, or in which it hung. It
+    /// would learn before them that the lock is free.
+    async fn step_back(&self, reason: LossReason) {
+        use LossReason::{HeldTooLong, NoProgress, Released};
+        if matches!(reason, NoProgress | HeldTooLong | Released) {
+            self.pause().await;
+        }
+    }
+
+    /// Waits for as long as other candidates wait at most before they ask the store again.
+    async fn pause(&self) {
+        timer::sleep(self.lock.options().recheck().max(MIN_DELAY)).await;
+    }
+
+    fn check(&self) -> Result<(), LockError> {
+        if self.lock.has_fencing() {
+            return Ok(());
+        }
+        Err(self.unsupported())
+    }
+
+    fn unsupported(&self) -> LockError {
+        LockError::Unsupported {
+            key: self.lock.key().clone(),
+            what: "elections, because it has no fencing tokens".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! A candidate that competes in the caller's task, and calls a closure in each of its terms.
+
+use std::ops::AsyncFnOnce;
+
+use futures_util::future::join;
+
+use super::Election;
+use super::listing::Listing;
+use super::term::Term;
+use crate::telemetry::elections::TermLog;
+use crate::types::error::{LockError, LossReason};
+
+impl Election {
+    /// Takes part in the election, without a time limit. Calls `lead` each time that this candidate
+    /// becomes the leader. When `lead` returns, the leader resigns, the next candidate leads at
+    /// once, and the call returns the output.
+    ///
+    /// If the leadership is lost, `lead` is dropped at its current await point, before the lease
+    /// ends. The candidate then waits for its next term. So it does if `lead` returns after a loss.
+    ///
+    /// `lead` is an async closure, and is cloned for each term: it can use variables by reference,
+    /// and move values that can be cloned. For work with `&mut` state, use [`spawn`](Self::spawn).
+    ///
+    /// A task that `lead` starts with `tokio::spawn` keeps running after the term ends. Spawn it on
+    /// a `JoinSet` inside `lead`, which aborts its tasks when it is dropped.
+    ///
+    /// **Warning:** A process can be paused between any two instructions, and write after its term
+    /// has ended. Send the [token](Term::token) of the term with each write, and let the resource
+    /// refuse smaller ones.
+    ///
+    /// # Errors
+    ///
+    /// - [`LockError::Unsupported`] if the store has no fencing tokens.
+    /// - [`LockError::Closed`] after a [shutdown](crate::Locks::shutdown).
+    /// - Other errors that a retry cannot fix: see
+    ///   [`try_acquire`](crate::DistributedLock::try_acquire) and [`LockError::is_retryable`]. If
+    ///   the store has accepted this client before, a refusal such as a wrong password is an error
+    ///   only after two minutes.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, `lead` is dropped, and a leader resigns in the background.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// locks.election("scheduler").run(async |term| {
+    ///     println!("leading in term {}", term.token());
+    ///     schedule_jobs().await; // dropped if the leadership is lost
+    /// }).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn run<T, F>(&self, lead: F) -> Result<T, LockError>
+    where
+        F: Clone + AsyncFnOnce(Term) -> T,
+    {
+        let listing = Listing::start(self);
+        loop {
+            let (guard, term) = self.win().await?;
+            let (lead, log) = (lead.clone(), TermLog::begin(term.token().into()));
+            let ended = guard.run_until_lost(lead(term)).await;
+            // After a shutdown there is no next term, so the output counts.
+            let is_final = matches!(guard.lease().check(), Ok(_) | Err(LossReason::ShutDown));
+            match ended {
+                Ok(output) if is_final => {
+                    // If this fails, it is retried in the background.
+                    let _ = Box::pin(join(guard.release(), listing.leave())).await;
+                    return Ok(output);
+                }
+                _ => {
+                    let reason = guard.lost().await;
+                    drop((guard, log));
+                    self.step_back(reason).await;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! One term of a leader.
+
+use std::panic::resume_unwind;
+
+use crate::api::body::run_while_held;
+use crate::api::guard::LockGuard;
+use crate::api::loss_handle::LossHandle;
+use crate::runtime::threads::caught;
+use crate::types::error::{LockError, LossReason};
+use crate::types::fencing::FencingToken;
+use crate::types::key::LockKey;
+
+/// One term of a leader. Clone it for other tasks and threads that work for the leader. They do not
+/// end with the term by themselves: they wait for [`lost`](Self::lost), or check
+/// [`is_held`](Self::is_held).
+///
+/// ```
+/// # use lock_core::{LockError, Locks};
+/// # async fn save(token: lock_core::FencingToken) {}
+/// # async fn doc(locks: Locks) -> Result<(), LockError> {
+/// locks.election("scheduler").run(async |term| {
+///     // The resource rejects the writes of an earlier leader by their token.
+///     save(term.token()).await;
+/// }).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Term {
+    token: FencingToken,
+    loss: LossHandle,
+}
+
+impl Term {
+    pub(super) fn new(guard: &LockGuard) -> Option<Self> {
+        Some(Self {
+            token: guard.fencing_token()?,
+            loss: guard.loss(),
+        })
+    }
+
+    /// The number of the term, which is greater than that of every earlier one. Send it with each
+    /// write, and let the resource refuse smaller ones: see [`Fence`](crate::Fence).
+    #[must_use]
+    pub fn token(&self) -> FencingToken {
+        self.token
+    }
+
+    /// The key of the election's lock.
+    #[must_use]
+    pub fn key(&self) -> &LockKey {
+        self.loss.key()
+    }
+
+    /// The handle of the term's lock, for code that also works with the lock of a guard.
+    #[must_use]
+    pub fn loss(&self) -> LossHandle {
+        self.loss.clone()
+    }
+
+    /// Whether the term goes on. It compares the deadline with the clock, without I/O. Once false,
+    /// it stays false.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.loss.is_held()
+    }
+
+    /// Resolves with the reason when the term ends.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # use lock_core::Term;
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(term: Term) {
+    /// tokio::select! {
+    ///     reason = term.lost() => println!("no longer the leader: {reason}"),
+    ///     () = schedule_jobs() => {}
+    /// }
+    /// # }
+    /// ```
+    pub async fn lost(&self) -> LossReason {
+        self.loss.lost().await
+    }
+
+    /// Runs `future` while the term goes on: see [`LockGuard::run`]. If `future` panics, the term
+    /// ends, so that another candidate does the work.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Lost`] if the term ended before `future` was done. In that case `future` is
+    /// dropped at its current await point.
+    ///
+    /// # Cancel safety
+    ///
+    /// As cancel safe as `future`.
+    ///
+    /// ```
+    /// # use lock_core::{Candidate, Term};
+    /// # async fn schedule_jobs() {}
+    /// # async fn doc(candidate: Candidate, term: Term) {
+    /// match term.run(schedule_jobs()).await {
+    ///     Ok(()) => candidate.resign().await,
+    ///     Err(error) => println!("the term has ended: {error}"),
+    /// }
+    /// # }
+    /// ```
+    pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
+        let output = run_while_held(caught(future), self.lost(), || self.loss.check()).await?;
+        let output = output.unwrap_or_else(|panic| {
+            self.loss.release_in_background();
+            resume_unwind(panic)
+        });
+        self.loss.check().map(|()| output)
+    }
+
+    /// Reports progress: see [`RenewalPolicy::while_progressing`].
+    pub fn checkpoint(&self) {
+        self.loss.checkpoint();
+    }
+}
