@@ -274,7 +274,7 @@ impl Locks {
 
     /// Turns a ticket into a guard, with a new owner and a greater fencing token. The options are
     /// those of this `Locks`, the prefix is that of the ticket. Takes at most two operation
-    /// timeouts.
+    /// timeouts, or four if the ticket's text ends with a line end.
     ///
     /// # Errors
     ///
@@ -295,6 +295,18 @@ impl Locks {
     /// # Ok(()) }
     /// ```
     pub async fn resume(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {
+        let result = self.take_over(ticket).await;
+        match (result, ticket.without_line_end()) {
+            // Only the ticket's own lock has its owner, so trying both keys takes no other lock.
+            (Err(lost), Some(trimmed)) if lost.is_lost() => {
+                let result = Box::pin(self.take_over(&trimmed)).await;
+                result.map_err(|error| if error.is_lost() { lost } else { error })
+            }
+            (result, _) => result,
+        }
+    }
+
+    async fn take_over(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {
         let key = ticket.key();
         if !self.context.store.capabilities.hand_over {
             let what = "handing a lock over".to_owned();

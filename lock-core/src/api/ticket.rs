@@ -60,7 +60,18 @@ impl Ticket {
         &self.owner
     }
 
+    /// The same ticket without the line end that its key ends with, if it has one. The text cannot
+    /// tell whether that line end belongs to the key, or to the file from which it was read.
+    pub(crate) fn without_line_end(&self) -> Option<Self> {
+        let name = strip_line_end(self.key.name())?;
+        let key = LockKey::with_prefix(self.key.prefix(), name).ok()?;
+        Some(Self::new(key, self.owner.clone(), self.remaining))
+    }
+
     /// The ticket as one line of text, which [`FromStr`] parses. Secret.
+    ///
+    /// If the text is parsed with a line end, [`resume`](crate::Locks::resume) still finds the
+    /// lock, but [`key`](Self::key) includes that line end.
     #[must_use]
     pub fn expose(&self) -> String {
         let (owner, key) = (self.owner.expose(), self.key.as_str());
@@ -77,13 +88,20 @@ impl FromStr for Ticket {
     ///
     /// [`LockError::Invalid`] if the text is not a ticket.
     fn from_str(text: &str) -> Result<Self, LockError> {
-        parse(text).ok_or_else(|| {
+        // A line end can make the key too long.
+        let ticket = parse(text).or_else(|| parse(strip_line_end(text)?));
+        ticket.ok_or_else(|| {
             LockError::invalid(
                 "ticket",
                 "the text is not a ticket; pass the unchanged result of Ticket::expose",
             )
         })
     }
+}
+
+fn strip_line_end(text: &str) -> Option<&str> {
+    text.strip_suffix("\r\n")
+        .or_else(|| text.strip_suffix(['\n', '\r']))
 }
 
 fn parse(text: &str) -> Option<Ticket> {

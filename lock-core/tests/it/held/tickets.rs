@@ -17,6 +17,29 @@ async fn ticket(backend: &Scripted) -> Ticket {
     guard.into_ticket().await.unwrap()
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_ticket_that_was_read_with_its_line_end_resumes_its_own_lock() {
+    let longest = "k".repeat(lock_core::MAX_KEY_BYTES);
+    for name in ["k", "k\n", "k\r\n", &longest] {
+        for line_end in ["", "\n", "\r\n"] {
+            let locks = Locks::new(Scripted::honest());
+            let guard = locks.lock(name).acquire().await.unwrap();
+            // These locks have the name with one line end more, or with none.
+            let mut neighbours = Vec::new();
+            for other in [format!("{name}\n"), name.trim_end().to_owned()] {
+                neighbours.extend(locks.lock(other).try_acquire().await);
+            }
+            let text = guard.into_ticket().await.unwrap().expose() + line_end;
+            let ticket: Ticket = text.parse().unwrap();
+            let resumed = locks.resume(&ticket).await.unwrap();
+            assert_eq!(resumed.key().as_str(), name);
+            assert!(locks.resume(&ticket).await.unwrap_err().is_lost());
+            sleep(Duration::from_secs(60)).await;
+            assert!(neighbours.iter().all(LockGuard::is_held));
+        }
+    }
+}
+
 // A ticket works once
 
 #[tokio::test(start_paused = true)]
