@@ -1,21 +1,27 @@
 //! Parses durations such as `"1m30s"`, with the units of the command `fencelock`.
 
+use std::panic::catch_unwind;
 use std::time::Duration;
+
+use humantime::DurationError;
 
 const ADVICE: &str = "use numbers with units, such as \"300s\", \"1m30s\", \"12h\" or \"7days\"";
 
 /// Returns the duration, or advice for the compiler message. A number alone is seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, &'static str> {
-    // A macro cannot warn.
-    if text.contains('M') && humantime::parse_duration(text).is_ok() {
-        return Err("`M` means months, and `m` minutes: write \"10min\" or \"10months\"");
-    }
     let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
     let unit = if is_number { "s" } else { "" };
-    humantime::parse_duration(&format!("{text}{unit}")).map_err(|error| match error {
-        humantime::DurationError::NumberOverflow => "this duration is too long",
-        _ => ADVICE,
-    })
+    // humantime panics if the parts add up to exactly 2^64 s. A macro's panics always unwind.
+    let parsed = catch_unwind(|| humantime::parse_duration(&format!("{text}{unit}")));
+    match parsed {
+        // A macro cannot warn.
+        Ok(Ok(_)) if text.contains('M') => {
+            Err("`M` means months, and `m` minutes: write \"10min\" or \"10months\"")
+        }
+        Ok(Ok(duration)) => Ok(duration),
+        Ok(Err(DurationError::NumberOverflow)) | Err(_) => Err("this duration is too long"),
+        Ok(Err(_)) => Err(ADVICE),
+    }
 }
 
 #[cfg(test)]
@@ -50,6 +56,7 @@ mod tests {
         for (text, advice) in [
             ("18446744073709551616s", "long"),
             ("18446744073709551615h", "long"),
+            ("18446744073709551615s 1000ms", "long"),
             ("10M", "months"),
         ] {
             assert!(parse(text).is_err_and(|it| it.contains(advice)), "{text}");
