@@ -9,6 +9,7 @@ use clap::{Arg, Command};
 use fencelock::Per;
 use humantime::DurationError;
 
+use crate::duration::for_people;
 use crate::log;
 
 const EXAMPLES: &str =
@@ -27,10 +28,25 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
             "warning: in {text}, M means months: write m for minutes, or months to say so"
         ));
     }
+    if let Ok(time) = time
+        && has_space_in_number(text)
+    {
+        log::say(&format_args!(
+            "warning: a space inside a number is ignored, so {text:?} means {}: \
+             give each number a unit, as in 1h30m",
+            for_people(time)
+        ));
+    }
     time.map_err(|error| match error {
         DurationError::NumberOverflow => "this time is too long".to_owned(),
         _ => EXAMPLES.to_owned(),
     })
+}
+
+/// humantime joins the digits around a space, so that `1 30m` is 130 minutes.
+fn has_space_in_number(text: &str) -> bool {
+    let mut numbers = text.split(char::is_alphabetic);
+    numbers.any(|number| number.trim().contains(char::is_whitespace))
 }
 
 /// humantime panics if the parts add up to exactly 2^64 s.

@@ -96,6 +96,24 @@ fn months_and_line_ends_cause_a_warning_and_keep_their_meaning() {
 }
 
 #[test]
+fn a_space_inside_a_number_causes_a_warning_and_keeps_its_meaning() {
+    let stage = Stage::new();
+    for (key, option, time, meaning) in [
+        ("a", "--every", "1 30m", Some("2h 10m")),
+        ("b", "--wait", "1\t30s", Some("2m 10s")),
+        ("c", "--ttl", "1 .5h", Some("1h 30m")),
+        ("d", "--once-per", "1 5m", Some("15m")),
+        ("e", "--every", "1h 30 m", None),
+    ] {
+        let (code, said) = told(stage.tool(["run", "-k", key, option, time, "--", "false"]));
+        let warning = meaning.map(|meaning| format!("means {meaning}:"));
+        assert_eq!(code, 1, "{said}");
+        assert_eq!(said.contains("space"), warning.is_some(), "{time}: {said}");
+        assert!(said.contains(&warning.unwrap_or_default()), "{said}");
+    }
+}
+
+#[test]
 fn bad_input_is_a_usage_error_without_a_secret() {
     let stage = Stage::new();
     let keys: Vec<_> = (0..5000).map(|it| format!("--key={it}")).collect();
