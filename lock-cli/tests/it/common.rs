@@ -243,7 +243,7 @@ pub(crate) fn told(command: Command) -> (i32, String) {
 /// The options of a daily job, in a time zone where it is about noon. So no test sees a midnight.
 pub(crate) fn daily() -> String {
     let hour = i32::try_from(now() / 3_600_000 % 24).unwrap();
-    format!("--once-per day --time-zone Etc/GMT{:+}", hour - 12)
+    format!("--once-per day --time-zone NOON{:+}", hour - 12)
 }
 
 /// Asserts that the `fencelock` inside `tool` does not wait for the lock `key`, which is around it,

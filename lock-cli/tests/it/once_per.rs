@@ -50,7 +50,7 @@ fn a_job_that_still_runs_after_its_period_is_reported_even_to_cron() {
     for stage in Stage::of_each_store() {
         // These time zones are 26 hours apart.
         let job = |zone: &str, script| {
-            let options = format!("--once-per day --time-zone Etc/GMT{zone} --try --busy-code 0");
+            let options = format!("--once-per day --time-zone TEST{zone} --try --busy-code 0");
             stage.run(&options, script)
         };
         let _hangs = Tool::start(job("+12", HANGS));
@@ -257,6 +257,9 @@ fn an_offset_whose_sign_misleads_gets_a_warning() {
         ("GMT-5", true),
         ("UTC", false),
         ("GMT+0", false),
+        ("Etc/GMT+8", true),
+        (":etc/gmt-14", true),
+        ("Etc/GMT-0", false),
     ] {
         let (code, said) = told(stage.run(&format!("--once-per day --time-zone {zone}"), "false"));
         assert_eq!((code, said.contains("west")), (1, warns), "{zone}: {said}");

@@ -65,9 +65,10 @@ fn or_last(source: Source, found: Option<TimeZone>) -> Option<TimeZone> {
     Some(zone)
 }
 
-/// The warning for a name such as `UTC+8`.
+/// The warning for a name such as `UTC+8` or `Etc/GMT+8`.
 pub(super) fn warning(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_uppercase().replace("GMT", "UTC");
+    let name = name.trim_start_matches(':').trim_start_matches("ETC/");
     let offset = name.strip_prefix("UTC")?.strip_prefix(['+', '-'])?;
     let advice = "+ means west of Greenwich and - east, as in POSIX: \
                   write a name such as Asia/Shanghai";
