@@ -71,15 +71,21 @@ pub(crate) async fn candidates(args: &Candidates) -> Result<u8, Failure> {
     local::name_directory(&args.lock.store)?;
     let election = store.locks.election(&args.lock.key);
     let labels = election.candidates().await?;
-    let leader = election.leader().await?.and_then(|it| it.label);
-    let lines = labels
-        .iter()
-        .map(|label| match leader.as_ref() == Some(label) {
-            leads if args.json => format!("{}\n", json!({"label": label, "leads": leads})),
-            true => format!("{}  leader\n", Quoted(label)),
-            false => format!("{}  standby\n", Quoted(label)),
-        });
+    let leader = election.leader().await?.map(|leader| leader.label);
+    let leads = |label: &String| leader.iter().flatten().any(|leader| leader == label);
+    let lines = labels.iter().map(|label| match leads(label) {
+        leads if args.json => format!("{}\n", json!({"label": label, "leads": leads})),
+        true => format!("{}  leader\n", Quoted(label)),
+        false => format!("{}  standby\n", Quoted(label)),
+    });
     print_lines(&lines.collect::<String>())?;
+    match &leader {
+        Some(Some(label)) if !labels.contains(label) => {
+            print_error(&format_args!("the leader {} is not listed", Quoted(label)));
+        }
+        Some(None) => print_error(&"the leader has no label, and is not listed"),
+        _ => {}
+    }
     if labels.is_empty() {
         print_error(&"no candidate is listed: start each one with `fencelock lead --listed`");
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 use lock_testkit::server::{PostgresServer, RedisServer};
 use rustix::process::Signal;
 
-use crate::common::{Stage, TABLE, Tool, assert_refused_inside, code, eventually, printed};
+use crate::common::{Stage, TABLE, Tool, assert_refused_inside, code, eventually, printed, told};
 
 /// Writes the number of its term to the file `terms`.
 const LEADER: &str = "echo $FENCELOCK_TOKEN >> terms; exec sleep 1000";
@@ -49,6 +49,29 @@ pub(crate) fn assert_candidates_are_listed(tool: impl Fn(&str) -> Command) {
     assert_eq!(standby.code(), 143);
     let json = printed(tool("candidates -k e --json"));
     assert_eq!(json, "{\"label\":\"b\",\"leads\":true}\n");
+}
+
+#[test]
+fn candidates_names_a_leader_that_is_not_listed() {
+    let stage = Stage::new();
+    let lead = |options| {
+        let arguments = format!("lead -k k {options} -- sleep 1000");
+        Tool::start(stage.tool(arguments.split(' ')))
+    };
+    let candidates = || stage.tool(["candidates", "-k", "k"]);
+    let old = lead("--label old");
+    eventually("it leads", || stage.is_held());
+    let _new = lead("--label new --listed");
+    eventually("the standby is listed", || {
+        printed(candidates()) == "\"new\"  standby\n"
+    });
+    let (code, said) = told(candidates());
+    assert!(code == 0 && said.contains("the leader \"old\""), "{said}");
+    old.signal(Signal::TERM);
+    eventually("the listed one leads", || {
+        printed(candidates()) == "\"new\"  leader\n"
+    });
+    assert_eq!(told(candidates()), (0, String::new()));
 }
 
 #[test]
