@@ -98,3 +98,23 @@ async fn a_store_that_cannot_list_says_so() {
         Err(LockError::Unsupported { .. })
     ));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_candidate_whose_work_has_panicked_is_listed_only_while_it_competes() {
+    let election = election(crate::store(), "a");
+    let mut candidate = election.spawn();
+    let mut worker = candidate.clone();
+    let work = tokio::runtime::Handle::current().spawn(async move {
+        let term = worker.next_term().await.unwrap();
+        let _: Result<(), _> = term.run(async { panic!("on purpose") }).await;
+    });
+    assert!(work.await.unwrap_err().is_panic());
+    sleep(2 * SECOND).await;
+    assert_eq!(election.candidates().await.unwrap(), [""; 0]);
+
+    candidate.next_term().await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(election.candidates().await.unwrap(), ["a"]);
+    candidate.stop().await.unwrap();
+    assert_eq!(election.candidates().await.unwrap(), [""; 0]);
+}

@@ -43,3 +43,14 @@ pub(crate) fn candidacy_failed(error: &LockError) {
         tracing::error!(target: "fencelock", reason = reason_of(error), "a candidate gives up");
     });
 }
+
+/// A candidate in the background does not compete, because no task is left to do its work.
+pub(crate) fn work_panicked() {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::error!(
+            target: "fencelock",
+            "a candidate stops competing until next_term is called, because its work has panicked"
+        );
+    });
+}

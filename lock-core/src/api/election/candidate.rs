@@ -158,7 +158,8 @@ impl Candidate {
     ///
     /// **Warning:** The candidate goes on leading after its work has returned. Call
     /// [`resign`](Self::resign) then, or no other process does the work. After a panic in
-    /// [`Term::run`], the candidate takes part again only when this method is called again.
+    /// [`Term::run`], the candidate takes part again only when this method is called again. Until
+    /// then it is not [listed](Election::listed), and the log has an error.
     ///
     /// # Cancel safety
     ///
@@ -321,12 +322,28 @@ impl Campaign {
             let lacks_work = has_panicked && self.0.borrow().has_work_loop;
             let pause = pin!(async {
                 election.step_back(reason).await;
-                while lacks_work && self.0.receiver_count() == 0 {
-                    election.pause().await;
+                if lacks_work && !self.is_awaited() {
+                    self.wait_for_work(&election).await;
                 }
             });
             election.lock.store().unless_closed(pause).await;
         }
+    }
+
+    /// Whether a call of [`Candidate::next_term`] is waiting.
+    fn is_awaited(&self) -> bool {
+        self.0.receiver_count() > 0
+    }
+
+    /// Stays out of the election and its list until a task asks for the next term. A leader without
+    /// work would keep the other candidates from leading.
+    async fn wait_for_work(&self, election: &Election) {
+        elections::work_panicked();
+        drop(take_listing(&self.0));
+        while !self.is_awaited() {
+            election.pause().await;
+        }
+        drop(replace_listing(&self.0, Listing::start(election)));
     }
 
     fn fail(&self, error: LockError) {
@@ -357,7 +374,10 @@ fn take_guard(
 }
 
 fn take_listing(state: &watch::Sender<State>) -> Listing {
-    let mut listing = Listing::default();
+    replace_listing(state, Listing::default())
+}
+
+fn replace_listing(state: &watch::Sender<State>, mut listing: Listing) -> Listing {
     state.send_modify(|state| std::mem::swap(&mut state.listing, &mut listing));
     listing
 }
