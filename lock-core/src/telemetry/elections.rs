@@ -1,56 +1,104 @@
-//! The events of elections.
+//! The events of elections, and the gauge `fencelock_election_leader`.
 
 use super::catch_panic;
 #[cfg(feature = "tracing")]
 use super::reason_of;
 use crate::types::error::LockError;
 
-/// Logs the beginning of a term, and its end when it is dropped.
-pub(crate) struct TermLog(u64);
+/// Reports the events of one election under its names.
+#[derive(Clone, Copy)]
+#[cfg_attr(
+    not(all(feature = "tracing", feature = "metrics")),
+    allow(dead_code, reason = "each field is for one feature")
+)]
+pub(crate) struct ElectionLog<'a> {
+    /// A name that may stand in the log.
+    pub(crate) name: Option<&'a str>,
+    pub(crate) metric_label: Option<&'static str>,
+}
 
-impl TermLog {
-    pub(crate) fn begin(term: u64) -> Self {
-        leadership("this candidate leads", term);
-        Self(term)
+/// Reports the end of a term when it is dropped.
+pub(crate) struct TermLog<'a> {
+    election: ElectionLog<'a>,
+    term: u64,
+}
+
+impl<'a> ElectionLog<'a> {
+    /// Creates the gauge, so that an alert has a series even if this process never leads.
+    pub(crate) fn candidacy_started(self) {
+        self.add_to_gauge(0.0);
+    }
+
+    pub(crate) fn begin_term(self, term: u64) -> TermLog<'a> {
+        self.add_to_gauge(1.0);
+        self.leadership("this candidate leads", term);
+        TermLog {
+            election: self,
+            term,
+        }
+    }
+
+    /// A candidate cannot take its place in the list of candidates.
+    pub(crate) fn not_listed(self, error: &LockError) {
+        catch_panic(|| {
+            #[cfg(feature = "tracing")]
+            tracing::warn!(
+                target: "fencelock",
+                election = self.name,
+                reason = reason_of(error),
+                "a candidate is not listed"
+            );
+        });
+    }
+
+    /// A candidate in the background has met an error that a retry cannot fix.
+    pub(crate) fn candidacy_failed(self, error: &LockError) {
+        catch_panic(|| {
+            #[cfg(feature = "tracing")]
+            tracing::error!(
+                target: "fencelock",
+                election = self.name,
+                reason = reason_of(error),
+                "a candidate gives up"
+            );
+        });
+    }
+
+    /// A candidate in the background does not compete, because no task is left to do its work.
+    pub(crate) fn work_panicked(self) {
+        catch_panic(|| {
+            #[cfg(feature = "tracing")]
+            tracing::error!(
+                target: "fencelock",
+                election = self.name,
+                "a candidate stops competing until next_term is called, \
+                 because its work has panicked"
+            );
+        });
+    }
+
+    fn leadership(self, change: &'static str, term: u64) {
+        catch_panic(|| {
+            #[cfg(feature = "tracing")]
+            tracing::info!(target: "fencelock", election = self.name, term, "{change}");
+        });
+    }
+
+    /// Setting the gauge would let a standby overwrite the value of a leader in the same process.
+    fn add_to_gauge(self, terms: f64) {
+        #[cfg(feature = "metrics")]
+        if let Some(name) = self.metric_label {
+            catch_panic(|| {
+                metrics::gauge!("fencelock_election_leader", "name" => name).increment(terms);
+            });
+        }
     }
 }
 
-impl Drop for TermLog {
+impl Drop for TermLog<'_> {
     fn drop(&mut self) {
-        leadership("this candidate no longer leads", self.0);
+        self.election.add_to_gauge(-1.0);
+        self.election
+            .leadership("this candidate no longer leads", self.term);
     }
-}
-
-fn leadership(change: &'static str, term: u64) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::info!(target: "fencelock", term, "{change}");
-    });
-}
-
-/// A candidate cannot take its place in the list of candidates.
-pub(crate) fn not_listed(error: &LockError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", reason = reason_of(error), "a candidate is not listed");
-    });
-}
-
-/// A candidate in the background has met an error that a retry cannot fix.
-pub(crate) fn candidacy_failed(error: &LockError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::error!(target: "fencelock", reason = reason_of(error), "a candidate gives up");
-    });
-}
-
-/// A candidate in the background does not compete, because no task is left to do its work.
-pub(crate) fn work_panicked() {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::error!(
-            target: "fencelock",
-            "a candidate stops competing until next_term is called, because its work has panicked"
-        );
-    });
 }

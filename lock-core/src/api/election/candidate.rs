@@ -13,7 +13,6 @@ use super::Election;
 use super::listing::Listing;
 use super::term::Term;
 use crate::api::guard::LockGuard;
-use crate::telemetry::elections::{self, TermLog};
 use crate::types::error::{LockError, LossReason};
 
 impl Election {
@@ -107,6 +106,7 @@ struct Campaign(watch::Sender<State>);
 
 impl Candidate {
     fn spawn(election: Election) -> Self {
+        election.log().candidacy_started();
         let state = watch::Sender::new(State {
             listing: Listing::start(&election),
             ..State::default()
@@ -116,7 +116,7 @@ impl Candidate {
             Ok(runtime) => Some(runtime.spawn(campaign.run(election)).abort_handle()),
             Err(_) => {
                 let key = election.lock.key().clone();
-                campaign.fail(LockError::NoRuntime { key });
+                campaign.fail(&election, LockError::NoRuntime { key });
                 None
             }
         };
@@ -300,7 +300,7 @@ impl Campaign {
             let (guard, term) = match election.win().await {
                 Ok(won) => won,
                 Err(LockError::Closed { .. }) => return,
-                Err(error) => return self.fail(error),
+                Err(error) => return self.fail(&election, error),
             };
             let mut guard = Some(guard);
             self.0.send_modify(|state| {
@@ -313,7 +313,7 @@ impl Campaign {
                 // The candidacy was stopped meanwhile.
                 return;
             }
-            let log = TermLog::begin(term.token().into());
+            let log = election.log().begin_term(term.token().into());
             let reason = term.lost().await;
             drop(log);
             // `resign` takes the guard first, and a panic in `Term::run` leaves it.
@@ -338,7 +338,7 @@ impl Campaign {
     /// Stays out of the election and its list until a task asks for the next term. A leader without
     /// work would keep the other candidates from leading.
     async fn wait_for_work(&self, election: &Election) {
-        elections::work_panicked();
+        election.log().work_panicked();
         drop(take_listing(&self.0));
         while !self.is_awaited() {
             election.pause().await;
@@ -346,8 +346,8 @@ impl Campaign {
         drop(replace_listing(&self.0, Listing::start(election)));
     }
 
-    fn fail(&self, error: LockError) {
-        elections::candidacy_failed(&error);
+    fn fail(&self, election: &Election, error: LockError) {
+        election.log().candidacy_failed(&error);
         drop(take_guard(&self.0, Some(Err(error))));
     }
 }

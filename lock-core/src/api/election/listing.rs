@@ -20,7 +20,6 @@ use crate::runtime::mutex::lock;
 use crate::runtime::shield::Shield;
 use crate::runtime::task::AbortOnDrop;
 use crate::runtime::timer;
-use crate::telemetry::elections;
 use crate::types::error::LockError;
 use crate::types::label::process_label;
 
@@ -128,7 +127,7 @@ impl Listing {
 async fn stay_listed(election: Election, held: Arc<Mutex<Option<LockGuard>>>) {
     let list = match election.list() {
         Ok(list) => list,
-        Err(error) => return elections::not_listed(&error),
+        Err(error) => return election.log().not_listed(&error),
     };
     let (store, mut has_warned) = (election.lock.store(), false);
     while !store.is_closed() {
@@ -145,7 +144,7 @@ async fn stay_listed(election: Election, held: Arc<Mutex<Option<LockGuard>>>) {
             // A permission or a migration can come while the process runs.
             Err(error) => {
                 if !std::mem::replace(&mut has_warned, true) {
-                    elections::not_listed(&error);
+                    election.log().not_listed(&error);
                 }
                 timer::timeout(election.lock.options().ttl(), pin!(store.closed())).await;
             }

@@ -15,6 +15,7 @@ mod listing;
 mod run;
 pub(crate) mod term;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use self::term::Term;
@@ -22,6 +23,7 @@ use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
 use crate::runtime::timer;
+use crate::telemetry::elections::ElectionLog;
 use crate::types::error::{LockError, LossReason};
 
 /// Elects a leader among the processes that use the same name. Created by
@@ -49,6 +51,8 @@ use crate::types::error::{LockError, LossReason};
 pub struct Election {
     lock: DistributedLock,
     is_listed: bool,
+    name: Option<Arc<str>>,
+    metric_label: Option<&'static str>,
 }
 
 impl Election {
@@ -64,6 +68,8 @@ impl Election {
         Self {
             lock,
             is_listed: false,
+            name: None,
+            metric_label: None,
         }
     }
 
@@ -88,6 +94,42 @@ impl Election {
     pub fn with_label(mut self, label: impl Into<String>) -> Self {
         self.lock = self.lock.with_label(label);
         self
+    }
+
+    /// Names this election in the log. Default: its key if
+    /// [`with_key_in_logs`](crate::Locks::with_key_in_logs) allows that, or else its
+    /// [metric label](Self::with_metric_label).
+    #[must_use]
+    pub fn with_name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into().into());
+        self
+    }
+
+    /// Reports the gauge `fencelock_election_leader`, with this value of the label `name`. It is 0
+    /// from the start of the candidacy, even if the store is down, and 1 while this process leads.
+    /// If several elections share a label, the gauge counts those in which this process leads.
+    ///
+    /// The label is static, so that the number of series is bounded. Needs the feature `metrics`.
+    ///
+    /// ```
+    /// # async fn doc(locks: lock_core::Locks) {
+    /// let candidate = locks.election("scheduler").with_metric_label("scheduler").spawn();
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_metric_label(mut self, name: &'static str) -> Self {
+        self.metric_label = Some(name);
+        self
+    }
+
+    /// The name of a lock can be personal data, and a metric label is not.
+    fn log(&self) -> ElectionLog<'_> {
+        let key = Some(self.lock.key().as_str());
+        let key = key.filter(|_| self.lock.options().names_key());
+        ElectionLog {
+            name: self.name.as_deref().or(key).or(self.metric_label),
+            metric_label: self.metric_label,
+        }
     }
 
     /// Waits until this candidate is the leader.

@@ -7,7 +7,6 @@ use futures_util::future::join;
 use super::Election;
 use super::listing::Listing;
 use super::term::Term;
-use crate::telemetry::elections::TermLog;
 use crate::types::error::{LockError, LossReason};
 
 impl Election {
@@ -55,10 +54,12 @@ impl Election {
     where
         F: Clone + AsyncFnOnce(Term) -> T,
     {
+        self.log().candidacy_started();
         let listing = Listing::start(self);
         loop {
             let (guard, term) = self.win().await?;
-            let (lead, log) = (lead.clone(), TermLog::begin(term.token().into()));
+            let lead = lead.clone();
+            let log = self.log().begin_term(term.token().into());
             let ended = guard.run_until_lost(lead(term)).await;
             // After a shutdown there is no next term, so the output counts.
             let is_final = matches!(guard.lease().check(), Ok(_) | Err(LossReason::ShutDown));
