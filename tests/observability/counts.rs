@@ -144,3 +144,20 @@ async fn the_exporter_of_the_guide_sees_the_metrics() {
         "{page}"
     );
 }
+
+/// Prometheus sees no increase in a counter that first appears with the value 1.
+#[tokio::test(start_paused = true)]
+async fn the_counters_for_alerts_start_at_zero() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let locks = Locks::new(Scripted::honest());
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let _metrics = metrics::set_default_local_recorder(&recorder);
+    let _guard = locks.lock("k").acquire().await.unwrap();
+    for series in [
+        "fencelock_losses_total{reason=\"absent\"}",
+        "fencelock_losses_total{reason=\"unconfirmed\"}",
+        "fencelock_slow_requests_total",
+    ] {
+        assert_eq!(crate::scrape(&recorder, series), Some(0.0), "{series}");
+    }
+}

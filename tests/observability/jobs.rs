@@ -3,7 +3,7 @@
 use fencelock::{
     BackendError, LockBackend, LockError, Locks, MemoryBackend, OncePer, Per, Period, locked,
 };
-use metrics_util::debugging::DebuggingRecorder;
+use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use tokio::time::sleep;
 
 use crate::{Log, ONE_AT_A_TIME, TTL};
@@ -81,7 +81,9 @@ async fn the_errors_of_a_repeated_job_reach_the_log_and_the_metrics() {
     ] {
         assert!(text.contains(event) && !text.contains("secret"), "{text}");
     }
-    let series = format!("{:?}", recorder.snapshotter().snapshot().into_vec());
+    let mut series = recorder.snapshotter().snapshot().into_vec();
+    series.retain(|(.., value)| *value != DebugValue::Counter(0));
+    let series = format!("{series:?}");
     let runs = series
         .split("CompositeKey")
         .filter(|it| it.contains("fencelock_job_runs_total"));

@@ -12,6 +12,8 @@
 )]
 
 mod counts;
+mod due_times;
+mod elections;
 mod jobs;
 mod logs;
 mod observers;
@@ -24,6 +26,7 @@ use std::time::Duration;
 
 use fencelock::{BackendError, LockError, Locks, LossReason, RetryPolicy};
 use lock_testkit::{Effect, Op, Scripted};
+use metrics_exporter_prometheus::PrometheusRecorder;
 use tokio::time::sleep;
 
 const MS: Duration = Duration::from_millis(1);
@@ -105,4 +108,12 @@ fn in_paused_time(test: impl Future<Output = ()>) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().start_paused(true).build().unwrap();
     runtime.block_on(test);
+}
+
+/// The value that Prometheus would scrape for `series`, which is a name with its labels.
+fn scrape(recorder: &PrometheusRecorder, series: &str) -> Option<f64> {
+    let page = recorder.handle().render();
+    let mut samples = page.lines().filter_map(|line| line.rsplit_once(' '));
+    let (_, value) = samples.find(|(name, _)| *name == series)?;
+    Some(value.parse().unwrap())
 }

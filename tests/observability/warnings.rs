@@ -86,7 +86,8 @@ fn a_shutdown_is_no_loss() {
         });
     });
     assert_eq!(log.text(), "");
-    let metrics = recorder.snapshotter().snapshot().into_vec();
+    let mut metrics = recorder.snapshotter().snapshot().into_vec();
+    metrics.retain(|(.., value)| *value != DebugValue::Counter(0));
     let names: Vec<_> = metrics.iter().map(|(key, ..)| key.key().name()).collect();
     assert!(names.contains(&"fencelock_releases_total"), "{names:?}");
     assert!(!names.contains(&"fencelock_losses_total"), "{names:?}");

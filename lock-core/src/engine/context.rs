@@ -63,6 +63,9 @@ impl<L: Holding + Scheduled> Context<L> {
         if !has_timers(&runtime) {
             return Err(no_runtime());
         }
+        // Not in `new`, because the application may install its recorder after that.
+        #[cfg(feature = "metrics")]
+        crate::telemetry::counters::register();
         // This detects a fork: the child has a new runtime, so its first call finds no schedule.
         if self.process != std::process::id() {
             self.misuse.warn(Misuse::Forked);

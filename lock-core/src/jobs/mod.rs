@@ -32,6 +32,7 @@ mod run {
     pub(super) mod success;
 }
 mod timer {
+    mod due_time;
     mod repeat;
     mod repeater;
     pub(super) mod spawn;

@@ -23,3 +23,18 @@ pub(crate) fn ended(
         }
     }
 }
+
+/// Creates the counters of failed runs, so that an alert sees the first failure as an increase.
+pub(crate) fn register(name: &'static str) {
+    #[cfg(feature = "metrics")]
+    for outcome in ["failed", "lost", "unrecorded"] {
+        let labels = [("name", name), ("outcome", outcome)];
+        metrics::counter!("fencelock_job_runs_total", &labels).increment(0);
+    }
+}
+
+/// The repeated job `name` is due at `time`, which counts from 1970.
+pub(crate) fn due_at(name: &'static str, time: Duration) {
+    #[cfg(feature = "metrics")]
+    metrics::gauge!("fencelock_job_due_timestamp_seconds", "name" => name).set(time);
+}

@@ -22,6 +22,8 @@
     allow(unused_variables, reason = "some arguments are for one feature only")
 )]
 
+#[cfg(feature = "metrics")]
+pub(crate) mod counters;
 pub(crate) mod elections;
 #[cfg(feature = "calendar")]
 pub(crate) mod job_metrics;

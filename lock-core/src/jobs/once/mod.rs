@@ -130,6 +130,12 @@ impl OncePer {
 
     /// Reports each call in the metrics `fencelock_job_*`, with this value of the label `name`. It
     /// is static, so that the number of series is bounded. Needs the feature `metrics`.
+    ///
+    /// A [repeated](Self::spawn) job also reports `fencelock_job_due_timestamp_seconds`. It begins
+    /// as the start time in the present period, and advances when a period is done on any machine.
+    /// So it is in the past while the job is overdue. That includes a new job that is deployed
+    /// after its [latest start](Self::with_latest_start). With [`any_result`](Self::any_result), a
+    /// period is done even if its run has failed.
     pub fn with_metric_label(mut self, name: &'static str) -> Self {
         self.metric_label = Some(name);
         self

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, maybe_done, select};
 
+use super::due_time::DueTime;
 use super::unsettled::{Drained, Unsettled};
 use crate::api::locks::SHUTDOWN_LIMIT;
 use crate::engine::shutdown::Call;
@@ -80,6 +81,7 @@ enum NoRun {
 impl Repeater {
     /// Checks everything that can be checked without I/O. Returns `None` after a shutdown.
     pub(super) fn new(job: &OncePer, is_spawned: bool) -> Result<Option<Self>, LockError> {
+        DueTime::register(job);
         if let When::In(_) = job.when {
             let advice = "once_in names a single period; use once_per and with_time_zone";
             return Err(LockError::invalid("repeat", advice));
@@ -214,6 +216,7 @@ impl Repeater {
     }
 
     fn set_done(&mut self) {
+        self.unsettled.due.advance(&self.job, &self.progress.period);
         (self.was_served, self.progress.is_open) = (true, false);
         self.progress.pause(Duration::MAX);
     }

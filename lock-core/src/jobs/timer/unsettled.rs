@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use super::due_time::DueTime;
 use crate::engine::shutdown::{Call, InFlight};
 use crate::jobs::calendar::period::Period;
 use crate::jobs::notes::writer::NoteWriter;
@@ -25,6 +26,7 @@ pub(super) struct Unsettled {
     successes: Vec<(Period, Drained)>,
     /// The window has closed. Another machine may have run the job, or may still run it.
     unknown: Vec<Period>,
+    pub(super) due: DueTime,
 }
 
 impl Unsettled {
@@ -59,7 +61,7 @@ impl Unsettled {
                 .find_note(USED_UP, period, true, Duration::MAX)
                 .await
             {
-                Ok(Found::Noted) => {}
+                Ok(Found::Noted) => self.due.advance(job, period),
                 Ok(_) => jobs::given_up(job.name_in_logs(), &period.to_string()),
                 Err(_) => return,
             }

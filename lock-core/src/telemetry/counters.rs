@@ -1,0 +1,16 @@
+//! Creates the counters of rare events before the first event. Prometheus sees no increase in a
+//! counter that first appears with the value 1, so an alert would miss that event.
+
+use super::{catch_panic, reason_name};
+use crate::types::error::LossReason::{Absent, HeldTooLong, NoProgress, Taken, Unconfirmed};
+
+/// Leaves the values of counters that exist as they are.
+pub(crate) fn register() {
+    catch_panic(|| {
+        for reason in [Absent, Taken, Unconfirmed, HeldTooLong, NoProgress] {
+            metrics::counter!("fencelock_losses_total", "reason" => reason_name(reason))
+                .increment(0);
+        }
+        metrics::counter!("fencelock_slow_requests_total").increment(0);
+    });
+}
