@@ -1,7 +1,8 @@
 //! The first of two releases that replace a service's own lock: it takes both locks.
 //!
 //! Copy this file, and the module for your kind of lock. The second release replaces
-//! [`with_both`] by `lock.with`, and [`job_with_both`] by `job.with` or `job.spawn`.
+//! [`with_both`] by `lock.with`, [`job_with_both`] by `job.with` or `job.spawn`, and
+//! [`lead_with_both`] by `election.run`.
 
 pub mod advisory;
 pub mod lease_row;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use fencelock::tokio_postgres::Client;
-use fencelock::{DistributedLock, OncePer};
+use fencelock::{DistributedLock, Election, OncePer, Term};
 use tokio::time::{sleep, timeout};
 
 /// The result of all functions here.
@@ -82,6 +83,39 @@ pub async fn job_with_both(
     release(old).await;
     recorded?;
     result?
+}
+
+/// Runs `work` whenever this process leads under both locks, and cancels it if either is lost. It
+/// waits for an old leader without a limit, and returns when `work` does, or after a shutdown.
+///
+/// `old` creates the old lock for each term. Only the winner of the election waits for that lock,
+/// so `election.leader()` and the metrics name it as the leader while an old process still leads.
+pub async fn lead_with_both<L: OldLock>(
+    election: &Election,
+    old: impl AsyncFn() -> Result<L>,
+    mut work: impl AsyncFnMut(Term) -> Result<()>,
+) -> Result<()> {
+    let mut candidate = election.spawn();
+    while let Some(term) = candidate.next_term().await {
+        // The outer result is that of the locks, and the inner one that of the work.
+        let lead = async {
+            let old = timeout(WAIT, old()).await??;
+            let work = async { Ok(work(term.clone()).await) };
+            let result = term.run(with_old(&old, work)).await;
+            release(old).await;
+            result?
+        };
+        match lead.await {
+            Ok(result) => {
+                candidate.stop().await?;
+                return result;
+            }
+            Err(error) => eprintln!("this process does not lead: {error}"),
+        }
+        // Another candidate may be able to get the old lock. This one competes again soon.
+        candidate.resign().await;
+    }
+    Ok(candidate.stop().await?)
 }
 
 /// Takes the old lock, and runs `work` for as long as that lock is confirmed.

@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, SystemTime};
 
 use fencelock::tokio_postgres::{self, Client, NoTls};
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use self::example::advisory::AdvisoryLock;
 use self::example::lease_row::LeaseRow;
 use self::example::redis_key::RedisKey;
-use self::example::{OldLock, Result, job_with_both, with_both};
+use self::example::{OldLock, Result, job_with_both, lead_with_both, with_both};
 
 #[allow(unreachable_pub, reason = "it is a library")]
 #[path = "../../examples/two_locks/mod.rs"]
@@ -31,7 +32,7 @@ fn database() -> PostgresServer {
     server.sql(
         "CREATE TABLE counter (value int); INSERT INTO counter VALUES (0);
         CREATE TABLE steps (process int); CREATE TABLE stopped (process int);
-        CREATE TABLE job_runs (job text, period text);
+        CREATE TABLE started (process int); CREATE TABLE job_runs (job text, period text);
         CREATE TABLE leases (name text PRIMARY KEY, owner text, expires timestamptz)",
     );
     server
@@ -91,8 +92,32 @@ async fn serve_as_replica() {
         }
     };
     let stopped = format!("SELECT 1 FROM stopped WHERE process = {id}");
-    while client.query(&stopped, &[]).await.unwrap().is_empty() {
+    let is_running = async || client.query(&stopped, &[]).await.unwrap().is_empty();
+    let election = locks.election("leader").with_ttl(ttl * SECOND);
+    let lead = async |_| {
+        while is_running().await {
+            count().await?;
+        }
+        Result::<()>::Ok(())
+    };
+    let started = format!("INSERT INTO started VALUES ({id})");
+    client.batch_execute(&started).await.unwrap();
+    while is_running().await {
         match release {
+            "old-leader" => {
+                let lock = client.batch_execute("SELECT pg_advisory_lock(7)").await;
+                lock.unwrap();
+                while is_running().await {
+                    count().await.unwrap();
+                }
+            }
+            "both-leader" => {
+                let old = async || Ok(advisory(url).await);
+                Box::pin(lead_with_both(&election, old, lead))
+                    .await
+                    .unwrap();
+            }
+            "new-leader" => election.run(lead).await.unwrap().unwrap(),
             "old" => {
                 client
                     .batch_execute("SELECT pg_advisory_lock(7)")
@@ -145,6 +170,86 @@ async fn a_counter_stays_right_through_both_releases() {
         assert!(last.wait().await.unwrap().success());
     }
     assert_no_update_is_lost(&server);
+}
+
+#[tokio::test]
+async fn one_process_leads_through_both_releases_and_their_rollbacks() {
+    Box::pin(serve_as_replica()).await;
+    let server = database();
+    let mut leader = start(&server, "old-leader");
+    eventually("it leads", || steps(&server, &leader) > 0);
+    for release in ["both-leader", "new-leader", "both-leader", "old-leader"] {
+        let next = start(&server, release);
+        let started = format!(
+            "SELECT 1 FROM started WHERE process = {}",
+            next.id().unwrap()
+        );
+        eventually("the next one competes", || {
+            server.sql(&started).trim() == "1"
+        });
+        let before = steps(&server, &leader);
+        eventually("the leader goes on", || {
+            steps(&server, &leader) > before + 10
+        });
+        assert_eq!(steps(&server, &next), 0, "{release}");
+        server.sql(&format!(
+            "INSERT INTO stopped VALUES ({})",
+            leader.id().unwrap()
+        ));
+        assert!(leader.wait().await.unwrap().success());
+        leader = next;
+        eventually("the next one leads", || steps(&server, &leader) > 0);
+    }
+    assert_no_update_is_lost(&server);
+}
+
+/// An old lock that this process gets and keeps while the flag is set.
+struct Flag<'a>(&'a AtomicBool);
+
+#[async_trait::async_trait]
+impl OldLock for Flag<'_> {
+    async fn acquire(&self) -> Result<bool> {
+        Ok(self.0.load(SeqCst))
+    }
+
+    async fn renew(&self) -> Result<bool> {
+        self.acquire().await
+    }
+
+    async fn release(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_waits_for_the_old_lock_without_a_limit_and_works_only_under_both() {
+    let (store, is_ours, steps) = (crate::store(), AtomicBool::new(false), AtomicU32::new(0));
+    let locks = Locks::new(store.clone());
+    let election = locks.election("k");
+    let work = async |_| loop {
+        steps.fetch_add(1, SeqCst);
+        sleep(SECOND).await;
+    };
+    let old = async || Ok(Flag(&is_ours));
+    let mut lead = Box::pin(lead_with_both(&election, old, work));
+    for (has_old, has_new) in [
+        (false, true),
+        (true, true),
+        (false, true),
+        (true, false),
+        (true, true),
+    ] {
+        is_ours.store(has_old, SeqCst);
+        if !has_new {
+            store.steal("k", "rival", 330 * SECOND).unwrap();
+        }
+        timeout(60 * SECOND, &mut lead).await.unwrap_err();
+        steps.store(0, SeqCst);
+        timeout(240 * SECOND, &mut lead).await.unwrap_err();
+        assert_eq!(steps.load(SeqCst) > 0, has_old && has_new);
+    }
+    locks.shutdown().await;
+    lead.await.unwrap();
 }
 
 #[tokio::test]
