@@ -48,8 +48,8 @@ connections() { selecting of_simulated scripts/test --gate --test it --test gate
 
 of_simulated() { matching "$simulated"; }
 
-# variants PACKAGES: their targets `full`, which have the conformance suite on other deployments.
-variants() { selecting sample_of_variants scripts/test --gate --only="$1" --test full; }
+# variants PACKAGES [OPTION..]: their targets `full`, with the conformance suite on other deployments.
+variants() { selecting sample_of_variants scripts/test --gate --only="$1" --test full "${@:2}"; }
 
 # Each deployment gets the cases of the protocol. The seed chooses one deployment for the whole
 # suite, and the Redis client for each.
@@ -127,7 +127,13 @@ of_client() {
 # The suite on quorums, the lock libraries of others, and the messages of the compiler.
 other_packages() {
     scripts/interop
-    variants fencelock,lock-macros
+    variants fencelock,lock-macros --without=alerts::
+}
+
+# The alert rules, on the series that the example `service` exports.
+alerts() {
+    install_promtool
+    scripts/test --gate --only=fencelock --test full alerts::
 }
 
 # The README's first program and the counter, on the newest Redis.

@@ -1,13 +1,15 @@
 //! A web shop with a lock for each order, a leader's loop, a daily job and a graceful stop:
 //! `cargo run --features files --example service`. `LOCK_URL` names the store, and `ADDRESS` the
-//! address to listen on.
+//! address to listen on. The route `/metrics` has the series for `service/alerts.yaml`.
 #![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
 use std::{env, error::Error, time::Duration};
 
 use axum::extract::{Path, State};
-use axum::{Router, http::StatusCode, routing::post};
+use axum::routing::{get, post};
+use axum::{Router, http::StatusCode};
 use fencelock::{FencingToken, FileBackend, JobHandle, LockError, Locks, Per, Term};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::{net::TcpListener, signal, sync::watch};
 
 /// Becomes `true` when the service should stop.
@@ -15,7 +17,22 @@ type Stop = watch::Receiver<bool>;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    run(connect().await?).await
+    let metrics = record_metrics()?;
+    run(connect().await?, metrics).await
+}
+
+/// Records the metrics of this process. Call it before the first lock is taken.
+pub fn record_metrics() -> Result<PrometheusHandle, Box<dyn Error>> {
+    let metrics = PrometheusBuilder::new().install_recorder()?;
+    let upkeep = metrics.clone();
+    // Without this, the histograms would grow for as long as nobody scrapes them.
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            upkeep.run_upkeep();
+        }
+    });
+    Ok(metrics)
 }
 
 /// Connects to the store of `LOCK_URL`. Without that variable, the locks are in files.
@@ -32,17 +49,20 @@ pub async fn connect() -> Result<Locks, Box<dyn Error>> {
 }
 
 /// Runs the three parts until a signal arrives, and then stops gracefully.
-pub async fn run(locks: Locks) -> Result<(), Box<dyn Error>> {
+pub async fn run(locks: Locks, metrics: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     let (sender, stop) = watch::channel(false);
     tokio::spawn(async move {
         stop_signal().await;
         sender.send(true)
     });
-    let daily = locks.lock("report").once_per(Per::Day).with_name("report");
+    let daily = locks
+        .lock("report")
+        .once_per(Per::Day)
+        .with_metric_label("report");
     let job = daily.spawn(async |guard| send_report(guard.period().name()).await);
     // Each part returns after the signal. An error in one of them ends the other two.
     let result = tokio::try_join!(
-        serve(&locks, stop.clone()),
+        serve(&locks, metrics, stop.clone()),
         lead(&locks, stop.clone()),
         supervise(&job, stop.clone()),
     );
@@ -54,12 +74,13 @@ pub async fn run(locks: Locks) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn serve(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
+async fn serve(locks: &Locks, metrics: PrometheusHandle, stop: Stop) -> Result<(), Box<dyn Error>> {
     let address = env::var("ADDRESS").unwrap_or("127.0.0.1:3000".to_owned());
     let listener = TcpListener::bind(address).await?;
     println!("listening on {}", listener.local_addr()?);
     let app = Router::new()
         .route("/orders/{order}/payment", post(pay))
+        .route("/metrics", get(async move || metrics.render()))
         .with_state(locks.clone());
     let server = axum::serve(listener, app).with_graceful_shutdown(stopped(stop.clone()));
     // axum waits for open requests without a limit, even for a client that has stalled.
@@ -91,7 +112,7 @@ async fn pay(State(locks): State<Locks>, Path(order): Path<u64>) -> StatusCode {
 
 /// A leader's loop.
 async fn lead(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
-    let election = locks.election("outbox");
+    let election = locks.election("outbox").with_metric_label("outbox");
     tokio::select! {
         result = election.run(async |term| send_outbox(term).await) => result?,
         () = stopped(stop) => {} // drops the other future, so a leader resigns

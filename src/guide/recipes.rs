@@ -249,7 +249,7 @@
 //!
 //! # A whole service
 //!
-//! [One whole service](crate::guide::service) explains this program and the four files after it.
+//! [One whole service](crate::guide::service) explains this program and the five files after it.
 //!
 #![cfg_attr(feature = "files", doc = "```no_run")]
 #![cfg_attr(not(feature = "files"), doc = "```text")]
@@ -278,6 +278,12 @@
 //!
 #![doc = "```text"]
 #![doc = include_str!("../../examples/service/crontab")]
+#![doc = "```"]
+//!
+//! ## Alert rules
+//!
+#![doc = "```yaml"]
+#![doc = include_str!("../../examples/service/alerts.yaml")]
 #![doc = "```"]
 
 // For the links above.

@@ -1,5 +1,5 @@
-//! The conformance suite on quorums, and the lock libraries of others.
-#![cfg(all(feature = "fred-cluster", feature = "redis-cluster", unix))]
+//! The conformance suite on quorums, the lock libraries of others, and the alert rules.
+#![cfg(unix)]
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -8,6 +8,11 @@
     reason = "a test"
 )]
 
+#[cfg(feature = "files")]
+mod alerts;
+#[cfg(feature = "files")]
+mod child;
+#[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
 #[allow(
     dead_code,
     unused_imports,
@@ -15,6 +20,7 @@
     reason = "it is a part of `support`"
 )]
 mod client;
+#[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
 #[allow(
     dead_code,
     unused_imports,
@@ -24,6 +30,7 @@ mod client;
 #[path = "../../lock-redis-core/tests/suite/support/mod.rs"]
 mod support;
 
+#[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
 mod deployments {
     mod interop;
     mod quorum;

@@ -19,6 +19,8 @@ mod bank;
 mod blocking;
 mod candidate;
 mod captures;
+#[cfg(all(feature = "files", unix))]
+mod child;
 #[cfg(all(feature = "redis", unix))]
 #[allow(dead_code, unreachable_pub, reason = "it is a part of `support`")]
 mod client;

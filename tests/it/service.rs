@@ -19,11 +19,10 @@ use tempfile::{NamedTempFile, TempDir};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
+use crate::child::has_run_in_a_child;
+
 /// Tells a child process its ttl in seconds.
 const TTL: &str = "FENCELOCK_SERVICE_TTL";
-
-/// Is set in the process that a test has started to run itself.
-const CHILD: &str = "FENCELOCK_SERVICE_CHILD";
 
 /// Longer than any wait of a test. A lock with this ttl is free only after a release.
 const LONG_TTL: u64 = 600;
@@ -42,9 +41,10 @@ async fn a_replica() {
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
         std::process::exit(1);
     });
+    let metrics = example::record_metrics().unwrap();
     let locks = example::connect().await.unwrap();
     let ttl = Duration::from_secs(ttl.parse().unwrap());
-    example::run(locks.with_ttl(ttl)).await.unwrap();
+    example::run(locks.with_ttl(ttl), metrics).await.unwrap();
 }
 
 #[test]
@@ -57,6 +57,10 @@ fn one_replica_leads_until_ctrl_c_and_the_report_is_sent_once() {
     let steps = leader.tokens().len();
     eventually_blocking("the leader goes on", || leader.tokens().len() > steps + 1);
     assert!(standby.tokens().is_empty());
+    for (replica, leads) in [(&leader, 1), (&standby, 0)] {
+        let line = format!("fencelock_election_leader{{name=\"outbox\"}} {leads}\n");
+        eventually_blocking("it reports its role", || replica.metrics().contains(&line));
+    }
 
     leader.stop("INT");
     eventually_blocking("the standby leads", || !standby.tokens().is_empty());
@@ -136,7 +140,10 @@ async fn the_service_outlasts_an_outage_and_exits_if_the_store_keeps_refusing_it
         return;
     }
     let (store, hour) = (crate::store(), Duration::from_secs(3600));
-    let mut service = Box::pin(example::run(Locks::new(store.clone())));
+    let mut service = Box::pin(example::run(
+        Locks::new(store.clone()),
+        example::record_metrics().unwrap(),
+    ));
     assert!(timeout(hour, &mut service).await.is_err());
     store.partition();
     assert!(timeout(hour, &mut service).await.is_err());
@@ -153,7 +160,10 @@ async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_25_s() {
         return;
     }
     let (store, mut term) = (crate::store(), signal(SignalKind::terminate()).unwrap());
-    let service = Box::pin(example::run(Locks::new(store.clone())));
+    let service = Box::pin(example::run(
+        Locks::new(store.clone()),
+        example::record_metrics().unwrap(),
+    ));
     let (result, signalled) = tokio::join!(service, async {
         // The report takes 100 ms.
         sleep(Duration::from_millis(50)).await;
@@ -167,21 +177,6 @@ async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_25_s() {
     });
     result.unwrap();
     assert_eq!(signalled.elapsed().as_secs(), 25);
-}
-
-/// Runs the calling test in a process of its own, with a free port as its `ADDRESS`. Returns
-/// `false` in that process.
-fn has_run_in_a_child() -> bool {
-    if std::env::var_os(CHILD).is_some() {
-        return false;
-    }
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", std::thread::current().name().unwrap()])
-        .envs([(CHILD, "1"), ("ADDRESS", "127.0.0.1:0")])
-        .output();
-    let output = String::from_utf8(output.unwrap().stdout).unwrap();
-    assert!(output.contains("test result: ok. 1 passed"), "{output}");
-    true
 }
 
 fn send_signal(signal: &str, process: u32) {
@@ -270,6 +265,12 @@ impl Replica {
 
     fn reports(&self) -> Vec<String> {
         self.lines_after("sending the report for ")
+    }
+
+    fn metrics(&self) -> String {
+        let mut client = TcpStream::connect(self.address().unwrap()).unwrap();
+        client.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        std::io::read_to_string(client).unwrap()
     }
 
     fn request_payment(&self, order: u64) -> TcpStream {

@@ -1,0 +1,58 @@
+# Alert rules for Prometheus. Add this file to `rule_files`, and scrape `/metrics` on each replica,
+# at least every 15 s. In your own service, change the names in FencelockMetricsMissing.
+groups:
+  - name: fencelock
+    rules:
+      # After a crash, nobody leads for about one ttl. `for` must be longer than that.
+      - alert: FencelockNoLeader
+        expr: sum by (job, name) (fencelock_election_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No replica of {{ $labels.job }} leads the election {{ $labels.name }}"
+
+      # The limit must be longer than a run with its retries, and shorter than the job's period:
+      # a new process counts from the start time in the present period. `for` gives it the time
+      # to read from the store that this period is done.
+      - alert: FencelockJobOverdue
+        expr: time() - max by (job, name) (fencelock_job_due_timestamp_seconds) > 3600
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The job {{ $labels.name }} is overdue by {{ $value | humanizeDuration }}"
+
+      # The two rules above need a running replica. A service that exits because it cannot connect
+      # to its store exports nothing.
+      - alert: FencelockMetricsMissing
+        expr: >-
+          absent(fencelock_election_leader{name="outbox"})
+          or absent(fencelock_job_due_timestamp_seconds{name="report"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No running replica reports {{ $labels.name }}"
+
+      # A job with `any_result` is not retried, and does not become overdue after a failed run.
+      - alert: FencelockJobFailed
+        expr: increase(fencelock_job_runs_total{outcome=~"failed|lost|unrecorded"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A run of the job {{ $labels.name }} has failed on {{ $labels.instance }}"
+
+      - alert: FencelockLockLost
+        expr: increase(fencelock_losses_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has lost a lock ({{ $labels.reason }})"
+
+      - alert: FencelockStoreSlow
+        expr: increase(fencelock_slow_requests_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The store is slow for {{ $labels.instance }}, so locks may soon be lost"
+
+      - alert: FencelockQuorumMemberFailing
+        expr: increase(fencelock_quorum_failures_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The store {{ $labels.member }} of a quorum is failing. Locks may still work"
