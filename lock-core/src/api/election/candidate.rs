@@ -135,6 +135,9 @@ impl Candidate {
 
     /// Whether the candidacy is over, so that this candidate never leads again. Use it in a
     /// liveness check. [`stop`](Self::stop) returns the error, if there was one.
+    ///
+    /// A candidate gives up if the store rejects it, as for a wrong password: immediately if the
+    /// store has never accepted this client, and otherwise after two minutes.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.state.borrow().end.is_some()

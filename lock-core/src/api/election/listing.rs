@@ -25,7 +25,7 @@ use crate::types::label::process_label;
 
 impl Election {
     /// Puts this candidate into the list of [`candidates`](Self::candidates) for as long as it
-    /// takes part. That costs one more lock, which a standby renews too. Without a
+    /// takes part. That costs one more lock, a shared one, which a standby renews too. Without a
     /// [label](Self::with_label), the candidate gets the [process label](process_label).
     ///
     /// The candidate enters the list in the background, and again after a loss. If the store
@@ -42,8 +42,11 @@ impl Election {
     /// Returns the labels of the live candidates that are [`listed`](Self::listed), the leader
     /// included. They are sorted, and each occurs once. Takes at most one operation timeout.
     ///
-    /// **Warning:** The answer can be stale. A candidate that has died stays until its ttl ends,
-    /// and one that cannot reach the store is missing.
+    /// Any process with the same prefix can ask. The list also has the candidates of the command
+    /// `fencelock lead --listed`. It omits all other candidates, even if one of them leads.
+    ///
+    /// **Warning:** The answer can be stale. A candidate that stops leaves immediately, but one
+    /// that has died stays until its ttl ends. One that cannot reach the store is missing.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -56,8 +59,8 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// [`LockError::Unsupported`] if the store has no shared locks, or cannot list all holders.
-    /// Otherwise as for [`DistributedLock::status`].
+    /// [`LockError::Unsupported`] if the store has no shared locks, or cannot list all holders. A
+    /// quorum is such a store. Otherwise as for [`DistributedLock::status`].
     ///
     /// # Cancel safety
     ///

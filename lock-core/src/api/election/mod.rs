@@ -74,6 +74,9 @@ impl Election {
     }
 
     /// How long a leader that has died blocks the others: 10 ms to 24 h. Default: 30 s.
+    ///
+    /// A leader that restarts after a crash waits for its own old lock too, because it cannot know
+    /// that the old process is dead. 15 s suits most stores, but MongoDB needs at least 30 s.
     #[must_use]
     pub fn with_ttl(mut self, ttl: Duration) -> Self {
         self.lock = self.lock.with_ttl(ttl);
