@@ -17,8 +17,9 @@ use std::time::Duration;
 /// let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
 /// let error = BackendError::transient("cannot connect to 127.0.0.1:6379").with_source(refused);
 /// assert_eq!(error.kind(), BackendErrorKind::Transient);
+/// assert_eq!(format!("{error:?}"), "cannot connect to 127.0.0.1:6379 (Transient)");
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct BackendError {
     kind: BackendErrorKind,
     cause: Option<BackendErrorCause>,
@@ -239,6 +240,22 @@ impl BackendError {
     #[must_use]
     pub const fn may_have_been_applied(&self) -> bool {
         matches!(self.kind, BackendErrorKind::Unknown)
+    }
+}
+
+/// Shows the message and the kind, because `main` prints the error that it returns in this form.
+/// The alternate form `{:#?}` also has the cause and the source.
+impl fmt::Debug for BackendError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !f.alternate() {
+            return write!(f, "{} ({:?})", self.message, self.kind);
+        }
+        f.debug_struct("BackendError")
+            .field("kind", &self.kind)
+            .field("cause", &self.cause)
+            .field("message", &self.message)
+            .field("source", &self.source())
+            .finish()
     }
 }
 
