@@ -94,13 +94,19 @@ async fn the_errors_of_a_repeated_job_reach_the_log_and_the_metrics() {
     );
 }
 
+/// Like [`whole_log_of`], and checks that the log does not contain the key `secret`.
+pub(crate) async fn log_of(test: impl AsyncFnOnce()) -> String {
+    let text = whole_log_of(test).await;
+    assert!(!text.contains("secret"), "{text}");
+    text
+}
+
 /// The log of `test`, which starts at the beginning of an hour.
-async fn log_of(test: impl AsyncFnOnce()) -> String {
+pub(crate) async fn whole_log_of(test: impl AsyncFnOnce()) -> String {
     let (_alone, log) = (ONE_AT_A_TIME.lock().await, Log::default());
     let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
     sleep(Period::now(Per::Hour).unwrap().remaining()).await;
     Box::pin(test()).await;
-    assert!(!log.text().contains("secret"), "{}", log.text());
     log.text()
 }
 

@@ -11,6 +11,7 @@
     reason = "a test"
 )]
 
+mod causes;
 mod counts;
 mod due_times;
 mod elections;

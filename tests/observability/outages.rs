@@ -22,7 +22,7 @@ async fn an_outage_is_two_lines_for_all_candidates_and_observers() {
         let (log, store) = (Log::default(), MemoryBackend::new());
         let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
         let locks = Locks::new(store.clone());
-        store.fail_until_healed(BackendError::transient("can't reach \"secret\""));
+        store.fail_until_healed(BackendError::transient("can't reach it"));
         let elections = (0..candidates).map(|number| locks.election(("k", number)).spawn());
         let _candidates: Vec<_> = elections.collect();
         let observe = async {
@@ -37,7 +37,7 @@ async fn an_outage_is_two_lines_for_all_candidates_and_observers() {
             sleep(TTL).await;
         };
         tokio::join!(observe, outage);
-        let fails = "the store fails; trying again reason=\"can't reach\"";
+        let fails = "the store fails; trying again reason=\"can't reach it\"";
         assert_eq!(warnings(&log), [fails, "the store works again"]);
         assert_eq!(log.text().matches("candidate leads").count(), candidates);
     }

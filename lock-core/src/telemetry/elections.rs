@@ -1,19 +1,17 @@
 //! The events of elections, and the gauge `fencelock_election_leader`.
 
 use super::catch_panic;
-#[cfg(feature = "tracing")]
-use super::reason_of;
+use super::cause::Keys;
+use super::report::{Report, Severity};
 use crate::types::error::LockError;
 
 /// Reports the events of one election under its names.
 #[derive(Clone, Copy)]
-#[cfg_attr(
-    not(all(feature = "tracing", feature = "metrics")),
-    allow(dead_code, reason = "each field is for one feature")
-)]
 pub(crate) struct ElectionLog<'a> {
     /// A name that may stand in the log.
     pub(crate) name: Option<&'a str>,
+    pub(crate) keys: Keys<'a>,
+    #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
     pub(crate) metric_label: Option<&'static str>,
 }
 
@@ -40,41 +38,30 @@ impl<'a> ElectionLog<'a> {
 
     /// A candidate cannot take its place in the list of candidates.
     pub(crate) fn not_listed(self, error: &LockError) {
-        catch_panic(|| {
-            #[cfg(feature = "tracing")]
-            tracing::warn!(
-                target: "fencelock",
-                election = self.name,
-                reason = reason_of(error),
-                "a candidate is not listed"
-            );
-        });
+        self.report(Severity::Warning, "a candidate is not listed", Some(error));
     }
 
     /// A candidate in the background has met an error that a retry cannot fix.
     pub(crate) fn candidacy_failed(self, error: &LockError) {
-        catch_panic(|| {
-            #[cfg(feature = "tracing")]
-            tracing::error!(
-                target: "fencelock",
-                election = self.name,
-                reason = reason_of(error),
-                "a candidate gives up"
-            );
-        });
+        self.report(Severity::Error, "a candidate gives up", Some(error));
     }
 
     /// A candidate in the background does not compete, because no task is left to do its work.
     pub(crate) fn work_panicked(self) {
-        catch_panic(|| {
-            #[cfg(feature = "tracing")]
-            tracing::error!(
-                target: "fencelock",
-                election = self.name,
-                "a candidate stops competing until next_term is called, \
-                 because its work has panicked"
-            );
-        });
+        let message =
+            "a candidate stops competing until next_term is called, because its work has panicked";
+        self.report(Severity::Error, message, None);
+    }
+
+    fn report(self, severity: Severity, message: &str, error: Option<&LockError>) {
+        let report = Report {
+            severity,
+            message,
+            election: self.name,
+            reason: error.map(|error| self.keys.cause(error)),
+            ..Report::default()
+        };
+        report.send();
     }
 
     fn leadership(self, change: &'static str, term: u64) {

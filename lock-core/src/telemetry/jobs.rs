@@ -1,6 +1,8 @@
 //! The events of jobs that run once for each period.
 
 use super::catch_panic;
+use super::cause::Keys;
+use super::report::{Report, Severity};
 use crate::types::error::{LockError, LossReason};
 
 /// The job of `period` does not start, because that of the period `running` still has the lock.
@@ -24,27 +26,85 @@ pub(crate) fn ended_without_lock(reason: LossReason) {
     });
 }
 
-/// The body of a job that repeats itself has failed. No caller gets this error. `job` is a name
-/// that may stand in the log.
-pub(crate) fn failed(job: Option<&str>, period: &str, error: &str) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", job, period, error, "a job has failed");
-    });
+/// Reports the failures of a job that repeats itself. No caller receives these errors.
+#[derive(Clone, Copy)]
+pub(crate) struct JobLog<'a> {
+    /// A name of the job that the log may show.
+    pub(crate) name: Option<&'a str>,
+    pub(crate) keys: Keys<'a>,
 }
 
-/// A job that repeats itself has not got its lock. No caller gets this error.
-pub(crate) fn not_started(job: Option<&str>, period: &str, error: &LockError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(
-            target: "fencelock",
-            job,
-            period,
-            reason = reason_of(error),
-            "a job could not start"
-        );
-    });
+impl<'a> JobLog<'a> {
+    /// A run has failed. `reason` is the kind of failure, and `error` may be the text of the body.
+    pub(crate) fn failed(self, period: &str, reason: &str, error: &str) {
+        let report = Report {
+            period: Some(period),
+            reason: Some(reason.to_owned()),
+            body_error: Some(error),
+            ..self.report(Severity::MissedWork, "a job has failed", None)
+        };
+        report.send();
+    }
+
+    /// The job has not acquired its lock, and will retry.
+    pub(crate) fn not_started(self, period: &str, error: &LockError) {
+        let report = Report {
+            period: Some(period),
+            ..self.report(severity_of(error), "a job could not start", Some(error))
+        };
+        report.send();
+    }
+
+    /// The job's first read has failed, before its first start was due.
+    pub(crate) fn cannot_read(self, error: &LockError) {
+        let message = "a job cannot read its store, and may not start when it is due";
+        self.report(severity_of(error), message, Some(error)).send();
+    }
+
+    /// The latest start of `period` has passed, and this process knows of no success. `error` is
+    /// why its last attempt to start has failed.
+    pub(crate) fn given_up(self, period: &str, error: Option<&LockError>) {
+        let report = Report {
+            period: Some(period),
+            ..self.report(Severity::MissedWork, "a job gives up a period", error)
+        };
+        report.send();
+    }
+
+    /// No replica has started the job in the `count` periods before `period`.
+    pub(crate) fn missed(self, period: &str, count: usize, last_run: &str) {
+        let report = Report {
+            period: Some(period),
+            reason: Some(format!("no start in {count} period(s) after {last_run}")),
+            ..self.report(Severity::MissedWork, "a job has missed periods", None)
+        };
+        report.send();
+    }
+
+    /// A job in the background has ended with an error. Its handle may have been dropped.
+    pub(crate) fn cannot_run(self, error: &LockError) {
+        let report = self.report(Severity::Error, "a job cannot run", Some(error));
+        report.send();
+    }
+
+    fn report(self, severity: Severity, message: &'a str, error: Option<&LockError>) -> Report<'a> {
+        Report {
+            severity,
+            message,
+            job: self.name,
+            reason: error.map(|error| self.keys.cause(error)),
+            ..Report::default()
+        }
+    }
+}
+
+/// A failure that no retry can fix needs an operator.
+fn severity_of(error: &LockError) -> Severity {
+    if error.is_retryable() || error.is_lost() {
+        Severity::Warning
+    } else {
+        Severity::Error
+    }
 }
 
 /// A record of a job's history is missing. The job itself is not affected.
@@ -59,36 +119,10 @@ pub(crate) fn history_not_written(error: &LockError) {
     });
 }
 
-/// The latest start of `period` has passed, and this process knows of no success.
-pub(crate) fn given_up(job: Option<&str>, period: &str) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", job, period, "a job gives up a period");
-    });
-}
-
-/// A job in the background has ended with an error. Its handle may have been dropped.
-pub(crate) fn cannot_run(job: Option<&str>, error: &LockError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::error!(target: "fencelock", job, reason = reason_of(error), "a job cannot run");
-    });
-}
-
 /// The name of a time zone does not mean what it seems to.
 pub(crate) fn misleading_zone(zone: &str, advice: &str) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         tracing::warn!(target: "fencelock", zone, "in this time zone, {advice}");
     });
-}
-
-/// The cause of an error, without the key. The advice for a job's own options never has it.
-#[cfg(feature = "tracing")]
-fn reason_of(error: &LockError) -> String {
-    let options = ["once_per", "repeat", "offset", "latest start", "time zone"];
-    match error {
-        LockError::Invalid { what, .. } if options.contains(&what.as_str()) => error.to_string(),
-        _ => super::reason_of(error),
-    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::lock;
 use crate::telemetry;
-use crate::types::error::LossReason;
+use crate::types::error::{BackendError, LossReason};
 use crate::types::key::LockKey;
 
 /// An outage is over when no lock was lost for this time.
@@ -26,6 +26,8 @@ pub(crate) struct LossLog {
     losses: Mutex<Vec<Losses>>,
     /// When an entry was last left to expire because its release failed.
     left_to_expire: Mutex<Option<Moment>>,
+    /// The error of the last call that renewed locks. `None` if that call succeeded.
+    renewal_error: Mutex<Option<BackendError>>,
 }
 
 /// Locks that were lost for the same reason.
@@ -34,6 +36,8 @@ struct Losses {
     count: u64,
     /// How long the first one was held.
     held: Duration,
+    /// Why the store did not confirm the renewals of the first one, if that is known.
+    cause: Option<BackendError>,
     last: Moment,
 }
 
@@ -68,12 +72,17 @@ impl LossLog {
         }
     }
 
-    /// The entry of `key` is left to expire, because no release has got an answer.
-    pub(crate) fn left_to_expire(&self, key: &LockKey) {
+    /// A call has renewed locks, or has failed with `error`.
+    pub(crate) fn renewed(&self, error: Option<&BackendError>) {
+        *lock(&self.renewal_error) = error.cloned();
+    }
+
+    /// The entry of `key` is left to expire, because each release has failed, the last with `cause`.
+    pub(crate) fn left_to_expire(&self, key: &LockKey, cause: Option<&BackendError>) {
         let now = Moment::now();
         let last = lock(&self.left_to_expire).replace(now);
         let is_first = last.is_none_or(|last| last.until(&now) >= QUIET);
-        telemetry::left_to_expire(key, is_first);
+        telemetry::left_to_expire(key, is_first, cause);
     }
 
     /// Reports the losses of outages that are over. Called after renewals and acquisitions.
@@ -93,7 +102,8 @@ impl LossLog {
         };
         // Without the mutex, because a subscriber may use locks itself.
         for losses in over {
-            telemetry::lost(losses.count, losses.reason, losses.held);
+            let cause = losses.cause.as_ref();
+            telemetry::lost(losses.count, losses.reason, losses.held, cause);
         }
     }
 
@@ -104,7 +114,9 @@ impl LossLog {
             (known.count, known.last) = (known.count.saturating_add(1), now);
             return;
         }
+        let renewal_error = lock(&self.renewal_error).clone();
         losses.push(Losses {
+            cause: renewal_error.filter(|_| reason == LossReason::Unconfirmed),
             reason,
             count: 1,
             held,

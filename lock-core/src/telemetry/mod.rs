@@ -3,7 +3,8 @@
 //!
 //! Spans and events have the target `fencelock`. They contain the key only at level debug, because
 //! keys may be personal data, unless `LockOptions::with_key_in_logs` allows more. Metrics have no
-//! key, so that the number of their labels is limited.
+//! key, so that the number of their labels is limited. Background work reports its failures through
+//! `report.rs`, with the text of `cause.rs`.
 //!
 //! | Metric | Type | Labels |
 //! |---|---|---|
@@ -22,6 +23,7 @@
     allow(unused_variables, reason = "some arguments are for one feature only")
 )]
 
+pub(crate) mod cause;
 #[cfg(feature = "metrics")]
 pub(crate) mod counters;
 pub(crate) mod elections;
@@ -32,10 +34,13 @@ pub(crate) mod jobs;
 pub(crate) mod loss_log;
 pub(crate) mod misuse;
 pub(crate) mod outage_log;
+pub(crate) mod report;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use self::cause::Keys;
+use self::report::{Report, Severity};
 use crate::runtime::clock::Moment;
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::key::LockKey;
@@ -160,14 +165,18 @@ pub(crate) fn lost_lock(key: &LockKey, names_key: bool, held: Duration, reason: 
     });
 }
 
-/// An outage is over in which `count` locks were lost. The first one was held for `held`.
-pub(crate) fn lost(count: u64, reason: LossReason, held: Duration) {
+/// An outage is over in which `count` locks were lost. The first one was held for `held`, and
+/// `cause` is the error of the last renewal before that loss.
+pub(crate) fn lost(count: u64, reason: LossReason, held: Duration, cause: Option<&BackendError>) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
-        if count == 1 {
-            tracing::warn!(target: "fencelock", %reason, ?held, "a lock was lost");
-        } else {
-            tracing::warn!(target: "fencelock", count, %reason, ?held, "locks were lost");
+        {
+            let cause = cause.map(|error| Keys::AllHidden.store_cause(error));
+            if count == 1 {
+                tracing::warn!(target: "fencelock", %reason, ?held, cause, "a lock was lost");
+            } else {
+                tracing::warn!(target: "fencelock", count, %reason, ?held, cause, "locks were lost");
+            }
         }
     });
 }
@@ -182,20 +191,20 @@ pub(crate) fn handed_off(key: &LockKey) {
     });
 }
 
-/// No release has got an answer, so the entry is left to expire. `is_first`: the first such case in
-/// this outage.
-pub(crate) fn left_to_expire(key: &LockKey, is_first: bool) {
+/// No release has succeeded, so the entry is left to expire. `is_first`: the first such case in
+/// this outage. `cause` is the error of the last release.
+pub(crate) fn left_to_expire(key: &LockKey, is_first: bool, cause: Option<&BackendError>) {
+    if is_first {
+        let report = Report {
+            message: "too many releases fail; some locks stay busy until their ttl ends",
+            reason: cause.map(|error| Keys::Hidden(key).store_cause(error)),
+            ..Report::default()
+        };
+        report.send();
+    }
     catch_panic(|| {
         #[cfg(feature = "tracing")]
-        {
-            if is_first {
-                tracing::warn!(
-                    target: "fencelock",
-                    "too many releases fail; some locks stay busy until their ttl ends"
-                );
-            }
-            tracing::debug!(target: "fencelock", %key, "busy until its ttl ends");
-        }
+        tracing::debug!(target: "fencelock", %key, "busy until its ttl ends");
         #[cfg(feature = "metrics")]
         metrics::counter!("fencelock_releases_total", "outcome" => "left_to_expire").increment(1);
     });
@@ -208,6 +217,7 @@ pub(crate) fn not_kept(error: &LockError) {
         tracing::warn!(
             target: "fencelock",
             outcome = outcome_of(error),
+            reason = error.key().map_or(Keys::AllHidden, Keys::Hidden).cause(error),
             "a lock was not kept for its period, so its work may run again too early"
         );
     });
@@ -243,7 +253,7 @@ pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
         #[cfg(feature = "tracing")]
         {
             if warns {
-                let reason = without_keys(error);
+                let reason = Keys::AllHidden.store_cause(error);
                 tracing::warn!(target: "fencelock", member, reason, "a store of the quorum fails");
             }
             tracing::debug!(target: "fencelock", member, %error, "a store of the quorum failed");
@@ -266,16 +276,8 @@ pub(crate) fn slow_request(latency: Duration, is_first: bool) {
     });
 }
 
-/// The store has begun to fail, and a caller goes on trying.
-pub(crate) fn store_fails(error: &LockError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", reason = reason_of(error), "the store fails; trying again");
-    });
-}
-
-/// The store answers again, after [`store_fails`]. At the same level, so that nobody sees only the
-/// beginning of an outage.
+/// The store responds again. This has the level of the warning about the outage, so that nobody
+/// sees only the beginning of an outage.
 pub(crate) fn store_works_again() {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
@@ -295,11 +297,14 @@ pub(crate) fn renewals_end() {
 }
 
 /// A waiter cannot subscribe, and polls.
-pub(crate) fn wakeups_fail(error: &BackendError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::info!(target: "fencelock", reason = without_keys(error), "wake-ups fail; polling");
-    });
+pub(crate) fn wakeups_fail(error: &BackendError, keys: Keys<'_>) {
+    let report = Report {
+        severity: Severity::Info,
+        message: "wake-ups fail; polling",
+        reason: Some(keys.store_cause(error)),
+        ..Report::default()
+    };
+    report.send();
 }
 
 /// A waiter has subscribed, after [`wakeups_fail`].
@@ -308,32 +313,6 @@ pub(crate) fn wakeups_work_again() {
         #[cfg(feature = "tracing")]
         tracing::info!(target: "fencelock", "wake-ups work again");
     });
-}
-
-/// The cause of an error, without the key.
-#[cfg(feature = "tracing")]
-fn reason_of(error: &LockError) -> String {
-    match error {
-        LockError::Backend { source, .. } | LockError::Unknown { source, .. } => {
-            without_keys(source)
-        }
-        LockError::Late { .. } => "it grants locks too late for their ttl".to_owned(),
-        _ => outcome_of(error).to_owned(),
-    }
-}
-
-/// The text of an error up to its first quote, because stores put keys in quotes.
-#[cfg(feature = "tracing")]
-fn without_keys(error: &BackendError) -> String {
-    let text = error.to_string();
-    let is_in_word = |at| {
-        text.get(..at)
-            .is_some_and(|it| it.ends_with(char::is_alphanumeric))
-    };
-    let mut quotes = text.match_indices(['"', '\'']);
-    let end = quotes.find(|(at, quote)| *quote == "\"" || !is_in_word(*at));
-    let start = end.and_then(|(at, _)| text.get(..at));
-    start.unwrap_or(&text).trim_end().to_owned()
 }
 
 pub(crate) fn outcome_of(error: &LockError) -> &'static str {

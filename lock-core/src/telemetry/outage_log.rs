@@ -1,14 +1,30 @@
-//! Reports that a store fails while callers go on trying, and that it works again: once for all of
-//! these callers.
+//! Reports that a store fails while callers keep retrying, that the cause has changed, and that the
+//! store works again. Each is reported once for all of these callers.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Mutex;
 
+use super::cause::Keys;
+use super::report::{REPEAT_INTERVAL, Report};
+use crate::runtime::clock::Moment;
+use crate::runtime::mutex::lock;
 use crate::telemetry;
-use crate::types::error::LockError;
+use crate::types::error::{BackendErrorCause, LockError};
 
-/// The number of retry loops of one [`Locks`](crate::Locks) whose last request has failed.
+/// The current outage of the store of one [`Locks`](crate::Locks), if there is one.
 #[derive(Default)]
-pub(crate) struct OutageLog(AtomicUsize);
+pub(crate) struct OutageLog(Mutex<Option<Outage>>);
+
+struct Outage {
+    /// The number of retry loops whose last request has failed.
+    loops: usize,
+    /// The kinds of errors that the log has shown during this outage.
+    kinds: Vec<Kind>,
+    /// The [`summary_of`] the last error in the log, and when it was logged.
+    last: (String, Moment),
+}
+
+/// Whether an error is retryable, and its known cause.
+type Kind = (bool, Option<BackendErrorCause>);
 
 /// The part of one retry loop in an [`OutageLog`].
 pub(crate) struct Retrying<'a> {
@@ -25,17 +41,62 @@ impl OutageLog {
     }
 }
 
-impl Retrying<'_> {
-    /// A request has failed, and will be repeated.
-    pub(crate) fn failed(&mut self, error: &LockError) {
-        if !std::mem::replace(&mut self.is_failing, true)
-            && self.log.0.fetch_add(1, Ordering::Relaxed) == 0
-        {
-            telemetry::store_fails(error);
+impl Outage {
+    fn new(error: &LockError) -> Self {
+        Self {
+            loops: 0,
+            kinds: vec![kind_of(error)],
+            last: (summary_of(error), Moment::now()),
         }
     }
 
-    /// The store has answered a request.
+    /// Returns whether `error` must be logged. A new kind of error is logged immediately. Any other
+    /// change waits for the [`REPEAT_INTERVAL`], so that alternating errors do not flood the log.
+    fn record(&mut self, error: &LockError) -> bool {
+        let kind = kind_of(error);
+        let is_new_kind = !self.kinds.contains(&kind);
+        if !is_new_kind && self.last.1.elapsed() < REPEAT_INTERVAL {
+            return false;
+        }
+        let summary = summary_of(error);
+        if is_new_kind {
+            self.kinds.push(kind);
+        } else if summary == self.last.0 {
+            return false;
+        }
+        self.last = (summary, Moment::now());
+        true
+    }
+}
+
+impl Retrying<'_> {
+    /// A request has failed, and will be retried.
+    pub(crate) fn failed(&mut self, error: &LockError, keys: Keys<'_>) {
+        let mut state = lock(&self.log.0);
+        let outage = state.get_or_insert_with(|| Outage::new(error));
+        let message = if outage.loops == 0 {
+            Some("the store fails; trying again")
+        } else {
+            outage
+                .record(error)
+                .then_some("the store has another error")
+        };
+        if !std::mem::replace(&mut self.is_failing, true) {
+            outage.loops = outage.loops.saturating_add(1);
+        }
+        // A subscriber may use locks itself.
+        drop(state);
+        if let Some(message) = message {
+            let report = Report {
+                message,
+                reason: Some(keys.cause(error)),
+                ..Report::default()
+            };
+            report.send();
+        }
+    }
+
+    /// The store has responded to a request.
     pub(crate) fn answered(&mut self) {
         if self.leave() {
             telemetry::store_works_again();
@@ -44,7 +105,14 @@ impl Retrying<'_> {
 
     /// Returns whether this was the last loop that failed.
     fn leave(&mut self) -> bool {
-        std::mem::take(&mut self.is_failing) && self.log.0.fetch_sub(1, Ordering::Relaxed) == 1
+        if !std::mem::take(&mut self.is_failing) {
+            return false;
+        }
+        let is_over = |outage: &mut Outage| {
+            outage.loops = outage.loops.saturating_sub(1);
+            outage.loops == 0
+        };
+        lock(&self.log.0).take_if(is_over).is_some()
     }
 }
 
@@ -52,4 +120,19 @@ impl Drop for Retrying<'_> {
     fn drop(&mut self) {
         self.leave();
     }
+}
+
+fn kind_of(error: &LockError) -> Kind {
+    let cause = match error {
+        LockError::Backend { source, .. } | LockError::Unknown { source, .. } => {
+            source.known_cause()
+        }
+        _ => None,
+    };
+    (error.is_retryable(), cause)
+}
+
+/// The text of `error` without its keys and numbers, which differ between errors of one cause.
+fn summary_of(error: &LockError) -> String {
+    Keys::AllHidden.cause(error).replace(char::is_numeric, "")
 }

@@ -5,6 +5,7 @@ mod history;
 mod notes;
 mod periods;
 mod repeat;
+mod reports;
 mod shutdown;
 mod spawned;
 mod windows;

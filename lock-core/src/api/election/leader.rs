@@ -172,7 +172,7 @@ impl LeaderWatch {
                     let Some(backoff) = refusal.pause_after(&error, self.last.is_some()) else {
                         return Err(error);
                     };
-                    outage.failed(&error);
+                    outage.failed(&error, lock.keys_in_logs());
                     timer::sleep(backoff).await;
                 }
             }

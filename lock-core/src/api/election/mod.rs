@@ -131,6 +131,7 @@ impl Election {
         let key = key.filter(|_| self.lock.options().names_key());
         ElectionLog {
             name: self.name.as_deref().or(key).or(self.metric_label),
+            keys: self.lock.keys_in_logs(),
             metric_label: self.metric_label,
         }
     }

@@ -21,6 +21,7 @@ use crate::policy::{
     option_setters,
 };
 use crate::runtime::shield::Shield;
+use crate::telemetry::cause::Keys;
 use crate::types::error::LockError;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
@@ -315,6 +316,11 @@ impl DistributedLock {
 
     pub(crate) fn options(&self) -> &LockOptions {
         &self.options
+    }
+
+    /// How the log treats this lock's key in the text of an error.
+    pub(crate) fn keys_in_logs(&self) -> Keys<'_> {
+        Keys::of(&self.key, self.options.names_key())
     }
 
     /// Whether grants have fencing tokens.

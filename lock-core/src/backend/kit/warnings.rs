@@ -24,7 +24,7 @@ pub fn warn(message: &str) {
         }
     }
     #[cfg(feature = "tracing")]
-    if !tracing::dispatcher::get_default(|it| it.is::<tracing::subscriber::NoSubscriber>()) {
+    if crate::telemetry::report::has_subscriber() {
         return tracing::warn!(target: "fencelock", "{message}");
     }
     let _ = writeln!(io::stderr(), "fencelock: warning: {message}");

@@ -23,6 +23,7 @@ use crate::engine::lease::{Context, Entered, NewLease, QueueHead, Schedule};
 use crate::engine::queue::{AttemptFailure, HandoffRequirements};
 use crate::policy::{GuardPolicy, LockOptions, ResolvedOptions, RetryCounter};
 use crate::runtime::clock::Moment;
+use crate::telemetry::cause::Keys;
 use crate::telemetry::loss_log::LossLog;
 use crate::telemetry::{self, WaitingCaller};
 use crate::types::error::{LockError, LossReason};
@@ -93,6 +94,11 @@ impl<'a> Acquirer<'a> {
             at_most,
             counter: None,
         })
+    }
+
+    /// How the log treats the key in the text of an error.
+    fn keys_in_logs(&self) -> Keys<'a> {
+        Keys::of(self.key, self.resolved.names_key())
     }
 
     /// Reports each delay of the retry policy to `counter`.

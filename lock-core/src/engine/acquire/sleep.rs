@@ -24,6 +24,7 @@ use crate::runtime::duration::divide;
 use crate::runtime::task::AbortOnDrop;
 use crate::runtime::timer;
 use crate::telemetry;
+use crate::telemetry::cause::Keys;
 use crate::types::error::LockError;
 
 /// The delay before a failed subscription is retried. Each retry can hold up the waiter's attempts.
@@ -110,6 +111,7 @@ impl<'a> Sleeper<'a> {
         let store = Arc::clone(&self.acquirer.context.store);
         let key = self.acquirer.key.clone();
         let end_of_wait = self.end_of_wait;
+        let names_key = self.acquirer.resolved.names_key();
         let mut call = Box::pin(async move {
             match store.subscribe(&key, place.as_ref(), budget).await {
                 Some(Outcome::Answered(wakeup)) => {
@@ -121,7 +123,7 @@ impl<'a> Sleeper<'a> {
                 Some(Outcome::NotApplied(error) | Outcome::Unknown(error))
                     if !has_failed && !end_of_wait.left(&Moment::now()).is_zero() =>
                 {
-                    telemetry::wakeups_fail(&error);
+                    telemetry::wakeups_fail(&error, Keys::of(&key, names_key));
                 }
                 _ => {}
             }

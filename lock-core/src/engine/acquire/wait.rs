@@ -287,7 +287,9 @@ impl<'a> RetryLoop<'a> {
         // Only long waits log errors. A short wait soon returns the error to its caller.
         let is_long = self.acquirer.wait_kind() != WaitKind::Short;
         match failure {
-            AttemptFailure::Error(error) if is_long => self.outage.failed(error),
+            AttemptFailure::Error(error) if is_long => {
+                self.outage.failed(error, self.acquirer.keys_in_logs())
+            }
             AttemptFailure::Error(_) => {}
             AttemptFailure::Busy { .. } => self.outage.answered(),
         }

@@ -30,6 +30,14 @@ impl<T> Outcome<T> {
         }
     }
 
+    /// The error, if the request has failed.
+    pub(crate) const fn error(&self) -> Option<&BackendError> {
+        match self {
+            Self::Answered(_) => None,
+            Self::NotApplied(error) | Self::Unknown(error) => Some(error),
+        }
+    }
+
     /// Returns the response, or converts the failure into a [`LockError`] for `key`.
     pub(crate) fn into_result(self, key: &LockKey) -> Result<T, LockError> {
         match self {

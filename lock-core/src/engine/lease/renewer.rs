@@ -172,6 +172,8 @@ impl Renewer {
         } else {
             self.store.renew(requests.collect(), budget).await
         };
+        let error = outcomes.iter().find_map(Outcome::error);
+        self.store.losses.renewed(error);
         let now = Moment::now();
         let may_switch = !via_application && threads::is_here();
         let took = sent_at.until(&now);

@@ -26,6 +26,7 @@ use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
 use crate::telemetry;
+use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 use crate::types::released::Released;
@@ -70,6 +71,8 @@ struct BackgroundRelease<T> {
     /// Makes a shutdown wait for this task. It is `None` once the task only watches for an entry
     /// that might still appear.
     call: Option<InFlightCall>,
+    /// Why the last release has failed, for the log.
+    error: Option<BackendError>,
 }
 
 /// The result of one release request.
@@ -175,6 +178,7 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             until_response: Some((first_done, self.keep.take())),
             took,
             call: Some(self.store.owned_call()),
+            error: None,
         };
         self.releases.spawner().spawn(release);
     }
@@ -213,7 +217,9 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             pause = self.next_pause(pause);
         }
         if !last.is_answered() {
-            self.store.losses.left_to_expire(&self.key);
+            self.store
+                .losses
+                .left_to_expire(&self.key, self.error.as_ref());
         }
     }
 }
@@ -245,7 +251,7 @@ impl<T> BackgroundRelease<T> {
                 break;
             }
             if is_missing && !store.abandoned.contains(&self.owner) {
-                return store.losses.left_to_expire(&self.key);
+                return store.losses.left_to_expire(&self.key, self.error.as_ref());
             }
         }
         // Second phase, only if the attempt or the store was slow: the write may still be stalled,
@@ -339,6 +345,7 @@ impl<T> BackgroundRelease<T> {
         let release = pin!(self.store.release(&self.key, &self.owner, budget));
         let outcome = permit.run(timeout, release).await;
         self.took = start.elapsed();
+        self.error = outcome.error().cloned();
         let release_outcome = match outcome {
             Outcome::Answered(Ownership::Held) => ReleaseOutcome::Gone,
             Outcome::Answered(_) => ReleaseOutcome::NotFound,

@@ -16,6 +16,7 @@ use crate::jobs::calendar::period::Period;
 use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
+use crate::telemetry::cause::Keys;
 use crate::types::error::{BackendError, LockError};
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
@@ -114,7 +115,7 @@ impl NoteWriter {
         let (mut refusal, mut outage) = (Refusal::default(), store.outages.retrying());
         while let Err(error) = self.steps().await {
             if start.elapsed() >= self.timeouts.extended {
-                outage.failed(&error);
+                outage.failed(&error, Keys::Hidden(&self.job));
             }
             self.last_error = Some(error.clone());
             refusal

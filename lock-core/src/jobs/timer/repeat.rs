@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::repeater::Repeater;
 use crate::jobs::once::OncePer;
 use crate::jobs::run::guard::PeriodGuard;
+use crate::telemetry::jobs::JobLog;
 use crate::types::error::LockError;
 
 impl OncePer {
@@ -115,11 +116,14 @@ impl OncePer {
         Ok(())
     }
 
-    /// The name of a lock can be personal data, and a metric label is not.
-    pub(super) fn name_in_logs(&self) -> Option<&str> {
+    /// The log of this job. The name of a lock can be personal data, and a metric label is not.
+    pub(crate) fn log(&self) -> JobLog<'_> {
         let key = Some(self.lock.key().as_str());
         let key = key.filter(|_| self.lock.options().names_key());
-        self.name.as_deref().or(key).or(self.metric_label)
+        JobLog {
+            name: self.name.as_deref().or(key).or(self.metric_label),
+            keys: self.lock.keys_in_logs(),
+        }
     }
 }
 

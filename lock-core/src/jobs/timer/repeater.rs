@@ -29,7 +29,7 @@ use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
 use crate::runtime::threads::caught;
 use crate::runtime::timer;
-use crate::telemetry::{self, jobs};
+use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
 
 /// The longest sleep between two readings of the wall clock. It is also the longest first pause
@@ -56,6 +56,8 @@ struct Progress {
     not_before: Deadline,
     /// Whether the period is neither known to be done, nor left to [`Unsettled`].
     is_open: bool,
+    /// Why the last attempt to start has failed.
+    last_error: Option<LockError>,
 }
 
 /// One run of the body.
@@ -125,7 +127,7 @@ impl Repeater {
                     && previous.end > self.progress.period.bounds.end
                 {
                     let period = window.period.clone().with_bounds(previous);
-                    self.unsettled.add_unknown(&self.job, period);
+                    self.unsettled.add_unknown(&self.job, period, None);
                 }
                 self.progress = Progress::new(window.period.clone());
             }
@@ -145,14 +147,20 @@ impl Repeater {
                 }
             }
             match Box::pin(self.take(&window, stop.as_mut())).await {
-                Ok(run) => return Ok(Some(run)),
+                Ok(run) => {
+                    self.progress.last_error = None;
+                    return Ok(Some(run));
+                }
                 Err(NoRun::Stopped | NoRun::Failed(LockError::Closed { .. })) => break,
                 Err(NoRun::Failed(error)) => {
                     let is_final = !error.is_retryable() && !error.is_lost();
                     if is_final && !self.was_served && !self.job.lock.store().has_accepted() {
                         return Err(error);
                     }
-                    jobs::not_started(self.job.name_in_logs(), &window.period.to_string(), &error);
+                    self.job
+                        .log()
+                        .not_started(&window.period.to_string(), &error);
+                    self.progress.last_error = Some(error);
                     self.progress.pause(self.progress.first_pause());
                 }
                 Err(NoRun::Outdated) => {}
@@ -185,13 +193,15 @@ impl Repeater {
             }
             timer::sleep(SHUTDOWN_LIMIT).await;
         });
-        let text = match result {
+        let (cause, text) = match result {
             Err((cause, text)) => {
                 Box::pin(run.guard.failed_with(cause)).await;
-                text
+                (cause, text)
             }
             Ok(()) => match select(Box::pin(run.guard.done()), out_of_time).await {
-                Either::Left((Err(LockError::Lost { .. }), _)) => LOST.to_owned(),
+                Either::Left((Err(LockError::Lost { .. }), _)) => {
+                    (JobFailure::Lost, LOST.to_owned())
+                }
                 Either::Left((Err(error), _)) => {
                     telemetry::not_kept(&error);
                     self.unsettled.add_success(&self.job, period, run.drained);
@@ -200,7 +210,13 @@ impl Repeater {
                 _ => return self.set_done(),
             },
         };
-        jobs::failed(self.job.name_in_logs(), &period.to_string(), &text);
+        // Only the text of the body's own error can contain secrets.
+        let reason = match cause {
+            JobFailure::Lost | JobFailure::Panic => &text,
+            JobFailure::Cancelled => "it was cancelled",
+            _ => "its body returned an error",
+        };
+        self.job.log().failed(&period.to_string(), reason, &text);
         self.progress.pause_after_failure(self.job.max_retries);
     }
 
@@ -223,8 +239,9 @@ impl Repeater {
 
     fn leave_period(&mut self) {
         if replace(&mut self.progress.is_open, false) {
-            self.unsettled
-                .add_unknown(&self.job, self.progress.period.clone());
+            let period = self.progress.period.clone();
+            let error = self.progress.last_error.take();
+            self.unsettled.add_unknown(&self.job, period, error);
         }
     }
 
@@ -338,6 +355,7 @@ impl Progress {
             failures: 0,
             not_before: Moment::now().after(Duration::ZERO),
             is_open: true,
+            last_error: None,
         }
     }
 

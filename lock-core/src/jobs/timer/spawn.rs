@@ -13,7 +13,6 @@ use crate::api::spawn::SendBody;
 use crate::engine::shutdown::InFlight;
 use crate::jobs::once::OncePer;
 use crate::jobs::run::guard::PeriodGuard;
-use crate::telemetry::jobs;
 use crate::types::error::LockError;
 
 /// The handle of a job in the background. Created by [`OncePer::spawn`], and cheap to clone. As in
@@ -186,7 +185,7 @@ impl Task {
         let Self(job, state) = self;
         let _ = state.result.set(match error {
             Some(error) => {
-                jobs::cannot_run(job.name_in_logs(), &error);
+                job.log().cannot_run(&error);
                 Err(error)
             }
             None if state.stop.is_closed() => Ok(JobEnd::Stopped),

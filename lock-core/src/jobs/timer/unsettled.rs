@@ -15,7 +15,7 @@ use crate::jobs::once::OncePer;
 use crate::jobs::run::meter::Meter;
 use crate::jobs::run::success::Success;
 use crate::runtime::clock::Moment;
-use crate::telemetry::jobs;
+use crate::types::error::LockError;
 
 /// Makes `drain` wait for the run of a spawned job, and then for its note.
 pub(super) type Drained = Option<Call<Arc<InFlight>>>;
@@ -24,8 +24,9 @@ pub(super) type Drained = Option<Call<Arc<InFlight>>>;
 pub(super) struct Unsettled {
     /// The body has succeeded in this process, and the store has not taken the note.
     successes: Vec<(Period, Drained)>,
-    /// The window has closed. Another machine may have run the job, or may still run it.
-    unknown: Vec<Period>,
+    /// The window has closed. Another machine may have run the job, or may still run it. The
+    /// error is why this process's last attempt to start it has failed.
+    unknown: Vec<(Period, Option<LockError>)>,
     pub(super) due: DueTime,
 }
 
@@ -40,8 +41,8 @@ impl Unsettled {
         self.forget_old(job);
     }
 
-    pub(super) fn add_unknown(&mut self, job: &OncePer, period: Period) {
-        self.unknown.push(period);
+    pub(super) fn add_unknown(&mut self, job: &OncePer, period: Period, error: Option<LockError>) {
+        self.unknown.push((period, error));
         self.forget_old(job);
     }
 
@@ -50,7 +51,7 @@ impl Unsettled {
     pub(super) async fn settle(&mut self, job: &OncePer, wait: Duration) {
         self.forget_old(job);
         self.record_successes(job, wait).await;
-        while let Some(period) = self.unknown.last() {
+        while let Some((period, error)) = self.unknown.last() {
             // In this order, because a run writes its success before it stops running.
             let running = job.lock.running_job(Duration::MAX).await;
             if running.is_some_and(|it| it.is_of(period)) {
@@ -62,7 +63,7 @@ impl Unsettled {
                 .await
             {
                 Ok(Found::Noted) => self.due.advance(job, period),
-                Ok(_) => jobs::given_up(job.name_in_logs(), &period.to_string()),
+                Ok(_) => job.log().given_up(&period.to_string(), error.as_ref()),
                 Err(_) => return,
             }
             self.unknown.pop();
@@ -85,8 +86,8 @@ impl Unsettled {
             .extract_if(.., |it| is_old(&mut it.0))
             .count();
         job.lock.store().unrecorded_jobs.fetch_sub(count, SeqCst);
-        for period in self.unknown.extract_if(.., is_old) {
-            jobs::given_up(job.name_in_logs(), &period.to_string());
+        for (period, error) in self.unknown.extract_if(.., |it| is_old(&mut it.0)) {
+            job.log().given_up(&period.to_string(), error.as_ref());
         }
     }
 }

@@ -1,0 +1,153 @@
+//! The one path on which background work reports a failure that no caller receives.
+//!
+//! A report is a tracing event. A program without a subscriber would lose it, so a report that
+//! needs an operator goes to standard error there.
+
+use std::io::{self, Write as _};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use super::catch_panic;
+use crate::runtime::clock::{self, Moment};
+use crate::runtime::mutex::lock;
+use crate::types::quoted::Quoted;
+
+/// The minimum time before a failure that continues is reported again.
+pub(super) const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The maximum number of lines on standard error within [`REPEAT_INTERVAL`].
+const MAX_LINES: usize = 100;
+
+/// The recent lines on standard error, and when they were printed.
+static PRINTED: Mutex<Vec<(String, Moment)>> = Mutex::new(Vec::new());
+
+/// How serious a failure is.
+///
+/// Never use one of the printed levels on the renewal thread: a write to standard error can block.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Severity {
+    /// The work continues in another way.
+    Info,
+    /// The work is retried, or its failure is harmless.
+    #[default]
+    Warning,
+    /// A job has not done its work. This is a warning that is also printed.
+    #[cfg(feature = "calendar")]
+    MissedWork,
+    /// The work has ended, or cannot succeed until an operator acts. This is also printed.
+    Error,
+}
+
+/// One failure of background work. The log omits the fields that are `None`.
+#[derive(Default)]
+pub(super) struct Report<'a> {
+    pub(super) severity: Severity,
+    pub(super) message: &'a str,
+    pub(super) job: Option<&'a str>,
+    pub(super) election: Option<&'a str>,
+    pub(super) period: Option<&'a str>,
+    /// The cause, from [`Keys`](super::cause::Keys) if it is an error.
+    pub(super) reason: Option<String>,
+    /// The error of a job's body. It may contain secrets, so only a subscriber receives it.
+    #[cfg_attr(not(feature = "tracing"), expect(dead_code))]
+    pub(super) body_error: Option<&'a str>,
+}
+
+impl Report<'_> {
+    pub(super) fn send(&self) {
+        catch_panic(|| {
+            // Without a subscriber too, because tracing can forward events to the crate `log`.
+            #[cfg(feature = "tracing")]
+            self.log();
+            if !has_subscriber()
+                && let Some(line) = self.line()
+            {
+                print_limited(line);
+            }
+        });
+    }
+
+    #[cfg(feature = "tracing")]
+    fn log(&self) {
+        macro_rules! event {
+            ($level:ident) => {
+                tracing::$level!(
+                    target: "fencelock",
+                    job = self.job,
+                    election = self.election,
+                    period = self.period,
+                    reason = self.reason.as_deref(),
+                    error = self.body_error,
+                    "{}",
+                    self.message
+                )
+            };
+        }
+        match self.severity {
+            Severity::Info => event!(info),
+            Severity::Error => event!(error),
+            _ => event!(warn),
+        }
+    }
+
+    /// The line for standard error, if this report needs one.
+    fn line(&self) -> Option<String> {
+        let level = match self.severity {
+            Severity::Info | Severity::Warning => return None,
+            #[cfg(feature = "calendar")]
+            Severity::MissedWork => "warning",
+            Severity::Error => "error",
+        };
+        let job = self.job.map(|name| format!("job {}", Quoted(name)));
+        let election = self
+            .election
+            .map(|name| format!("election {}", Quoted(name)));
+        let name = job.or(election);
+        let subjects: Vec<_> = name.as_deref().into_iter().chain(self.period).collect();
+        let mut line = format!("{level}: {}", self.message);
+        if !subjects.is_empty() {
+            line = format!("{line} ({})", subjects.join(", "));
+        }
+        if let Some(reason) = &self.reason {
+            // The text of a server must not forge further lines.
+            line = format!("{line}: {}", reason.replace(char::is_control, " "));
+        }
+        Some(line)
+    }
+}
+
+/// Whether a tracing subscriber receives the events of this thread.
+pub(crate) fn has_subscriber() -> bool {
+    #[cfg(feature = "tracing")]
+    return !tracing::dispatcher::get_default(|dispatcher| {
+        dispatcher.is::<tracing::subscriber::NoSubscriber>()
+    });
+    #[cfg(not(feature = "tracing"))]
+    false
+}
+
+/// Prints `line`, unless it was printed recently or there were too many other lines.
+fn print_limited(line: String) {
+    let mut printed = lock(&PRINTED);
+    printed.retain(|(_, time)| time.elapsed() < REPEAT_INTERVAL);
+    if printed.len() > MAX_LINES || printed.iter().any(|(known, _)| *known == line) {
+        return;
+    }
+    let text = if printed.len() == MAX_LINES {
+        "fencelock: warning: too many failures; install a tracing subscriber to see all of them\n"
+            .to_owned()
+    } else {
+        format!("fencelock: {line}\n")
+    };
+    printed.push((line, Moment::now()));
+    drop(printed);
+    if cfg!(feature = "test-util") && clock::is_virtual() {
+        #[allow(
+            clippy::print_stderr,
+            reason = "a test harness captures only this macro"
+        )]
+        return eprint!("{text}");
+    }
+    // `eprint!` would panic if standard error is closed.
+    let _ = io::stderr().write_all(text.as_bytes());
+}
