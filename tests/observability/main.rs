@@ -19,6 +19,7 @@ mod jobs;
 mod logs;
 mod observers;
 mod outages;
+mod starts;
 mod warnings;
 
 use std::io::Write;

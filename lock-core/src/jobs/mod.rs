@@ -33,6 +33,9 @@ mod run {
 }
 mod timer {
     mod due_time;
+    mod early_read;
+    mod gap;
+    mod progress;
     mod repeat;
     mod repeater;
     pub(super) mod spawn;

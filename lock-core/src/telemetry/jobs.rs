@@ -71,11 +71,13 @@ impl<'a> JobLog<'a> {
         report.send();
     }
 
-    /// No replica has started the job in the `count` periods before `period`.
+    /// No replica has finished a run in the `count` periods before `period`.
     pub(crate) fn missed(self, period: &str, count: usize, last_run: &str) {
         let report = Report {
             period: Some(period),
-            reason: Some(format!("no start in {count} period(s) after {last_run}")),
+            reason: Some(format!(
+                "no finished run in {count} period(s) after {last_run}"
+            )),
             ..self.report(Severity::MissedWork, "a job has missed periods", None)
         };
         report.send();

@@ -1,6 +1,7 @@
 //! Jobs that run once for each period of the calendar, in virtual time.
 
 mod calendar;
+mod first_start;
 mod history;
 mod notes;
 mod periods;

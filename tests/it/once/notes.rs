@@ -115,8 +115,9 @@ async fn a_repeated_job_reads_all_six_notes_only_under_its_lock() {
     into_next(Per::Day, SECOND).await;
     let store = Scripted::honest();
     starts(job(&Locks::new(store.clone()), Per::Day), MINUTE, false).await;
+    // Two of the reads are for the gap in the history, which only the first run looks for.
     assert_eq!(
         (store.calls_of(Op::Inspect).len(), store.calls().len()),
-        (13, 23)
+        (15, 25)
     );
 }

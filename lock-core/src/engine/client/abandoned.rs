@@ -36,6 +36,19 @@ impl AbandonedAttempts {
         self.attempts().iter().any(|(_, known, _)| known == owner)
     }
 
+    /// The owners of the attempts for `key`.
+    #[cfg(feature = "calendar")]
+    pub(crate) fn owners_of(&self, key: &LockKey) -> Vec<Owner> {
+        let attempts = self.attempts();
+        let of_key = attempts.iter().filter(|(known, ..)| known == key);
+        of_key.map(|(_, owner, _)| owner.clone()).collect()
+    }
+
+    #[cfg(feature = "calendar")]
+    pub(crate) fn remove(&self, owner: &Owner) {
+        self.attempts().retain(|(_, known, _)| known != owner);
+    }
+
     /// Removes and returns the owner of the abandoned attempt that holds `key`, if there is one.
     pub(crate) fn take_holder(&self, key: &LockKey, holder: &Holder) -> Option<Owner> {
         let wanted = holder.id?;

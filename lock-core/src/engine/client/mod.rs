@@ -84,6 +84,10 @@ pub(crate) struct StoreClient {
     /// The number of successful job runs whose note in the store is missing, or would expire too
     /// early.
     pub(crate) unrecorded_jobs: AtomicUsize,
+    /// The notes of jobs that did not start. The store may still have them, but they use up no
+    /// period.
+    #[cfg(feature = "calendar")]
+    pub(crate) taken_back_notes: AbandonedAttempts,
     has_accepted: AtomicBool,
     in_flight: InFlight,
 }
@@ -104,6 +108,8 @@ impl StoreClient {
             spawned: Arc::default(),
             places: Arc::default(),
             unrecorded_jobs: AtomicUsize::new(0),
+            #[cfg(feature = "calendar")]
+            taken_back_notes: AbandonedAttempts::default(),
             has_accepted: AtomicBool::new(false),
             in_flight: InFlight::default(),
         }

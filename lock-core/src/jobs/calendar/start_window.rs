@@ -12,7 +12,7 @@ use jiff::{Timestamp, ToSpan as _};
 use super::bounds::{Bounds, between};
 use super::per::Per;
 use super::period::{Period, invalid};
-use crate::runtime::clock::Deadline;
+use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
 use crate::types::error::LockError;
 
@@ -29,6 +29,13 @@ pub(crate) struct StartWindow {
     pub(crate) period: Period,
     pub(crate) opens: Deadline,
     pub(crate) closes: Deadline,
+}
+
+impl StartWindow {
+    pub(crate) fn is_open(&self) -> bool {
+        let now = Moment::now();
+        self.opens.left(&now).is_zero() && !self.closes.left(&now).is_zero()
+    }
 }
 
 impl StartTimes {

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use futures_util::future::try_join;
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
-use super::record::{Record, Records, owner_with};
+use super::record::{FAILURE, Record, Records, SUCCESS, owner_with};
 use crate::api::lock::DistributedLock;
 use crate::engine::client::Budget;
 use crate::jobs::notes::{JobRun, JobState};
@@ -164,6 +164,15 @@ impl DistributedLock {
             }
         }
         Ok(JobHistory::new(&records, &runs, holder.as_ref()))
+    }
+
+    /// The last run that has recorded a success or a failure. `None` also if the store fails.
+    pub(crate) async fn last_result(&self) -> Option<JobEvent> {
+        let stored = self.read_notes(&[SUCCESS, FAILURE]).await.ok()?;
+        let records = stored.iter().flatten().filter_map(Record::parse);
+        records
+            .map(|record| record.event)
+            .max_by_key(JobEvent::began)
     }
 
     /// Deletes the [history](Self::job_history) of a retired job, so that monitors no longer see

@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
+use crate::engine::client::Budget;
 use crate::jobs::calendar::period::Period;
 use crate::policy::ResolvedOptions;
 use crate::runtime::duration::divide;
@@ -261,11 +262,22 @@ impl DistributedLock {
         waits: bool,
         time_to_spare: Duration,
     ) -> Result<Found, LockError> {
-        let answers = self.read_each(keys, waits, time_to_spare).await;
-        let mut runs = answers.iter().flat_map(shown_by).filter_map(JobRun::parse);
-        if runs.any(|run| run.is_of(period)) {
-            return Ok(Found::Noted);
-        }
+        let is_noted = |answer: &Answer| {
+            let mut runs = shown_by(answer).iter().filter_map(JobRun::parse);
+            runs.any(|run| run.is_of(period))
+        };
+        let answers = loop {
+            let answers = self.read_each(keys, waits, time_to_spare).await;
+            match answers
+                .iter()
+                .zip(keys)
+                .find(|(answer, _)| is_noted(answer))
+            {
+                None => break answers,
+                Some((_, key)) if Box::pin(self.release_taken_back(key)).await? => {}
+                Some(_) => return Ok(Found::Noted),
+            }
+        };
         let notes: Vec<_> = answers.into_iter().collect::<Result<_, _>>()?;
         let reserved = if period.is_past {
             keys.len().saturating_sub(FOR_PAST_PERIODS)
@@ -282,6 +294,23 @@ impl DistributedLock {
         // The oldest note ends just when the next period begins. The writer waits for that.
         let room = room.filter(|(left, _)| *left < Some(divide(self.options().ttl(), 4)));
         Ok(room.map_or(Found::NoRoom, |(_, key)| Found::Room(key)))
+    }
+
+    /// Releases the notes under `key` that this process has taken back, and returns whether there
+    /// were any. The caller must then read again, because it may have seen one of them.
+    ///
+    /// No run may use such a note: its cleanup would remove it, and let another replica run again.
+    async fn release_taken_back(&self, key: &str) -> Result<bool, LockError> {
+        let (note, store) = (self.note(key)?, self.store());
+        let timeouts = ResolvedOptions::new(self.options())?.timeouts();
+        let owners = store.taken_back_notes.owners_of(note.key());
+        for owner in &owners {
+            let budget = Budget::of(store.adaptive_timeout(timeouts));
+            let outcome = store.release(note.key(), owner, budget).await;
+            outcome.into_result(self.key())?;
+            store.taken_back_notes.remove(owner);
+        }
+        Ok(!owners.is_empty())
     }
 
     /// Whether one of `keys` shows that `period` is done. A failure of the store gives `false`.

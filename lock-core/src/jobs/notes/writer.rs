@@ -98,6 +98,9 @@ impl NoteWriter {
         let (context, key) = (&self.note.context, &self.note.key);
         self.is_granted = false;
         if let (Some(owner), Ok(schedule)) = (self.owner.take(), context.schedule(key)) {
+            if self.state == JobState::Started {
+                context.store.taken_back_notes.add(key, &owner);
+            }
             let end = Moment::now().after(self.period.time_to_remember().min(MAX_TTL));
             drop(CleanupGuard::for_attempt(
                 &context.store,

@@ -3,6 +3,7 @@
 mod take;
 
 use std::ops::AsyncFnOnce;
+use std::time::Duration;
 
 use super::calendar::per::Per;
 use super::calendar::period::Period;
@@ -55,6 +56,7 @@ pub struct OncePer {
     pub(super) time_zone: Option<String>,
     pub(super) name: Option<String>,
     pub(super) start_times: StartTimes,
+    pub(super) jitter: Duration,
     pub(super) max_retries: u32,
 }
 
@@ -110,6 +112,7 @@ impl OncePer {
             time_zone: None,
             name: None,
             start_times: StartTimes::default(),
+            jitter: Duration::ZERO,
             max_retries: u32::MAX,
         }
     }

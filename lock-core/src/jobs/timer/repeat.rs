@@ -47,6 +47,25 @@ impl OncePer {
         self
     }
 
+    /// Delays the first start of a [repeated](Self::spawn) job in each period by a random time of
+    /// at most `max`. Default: no delay.
+    ///
+    /// Without jitter, the replica with the lowest latency to the store runs nearly every job. The
+    /// delay is also limited to half of the time that is left until the
+    /// [latest start](Self::with_latest_start). Retries and single calls have no jitter.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use lock_core::{Locks, Per};
+    /// # fn doc(locks: Locks) {
+    /// let report = locks.lock("report").once_per(Per::Hour).with_jitter(Duration::from_secs(5));
+    /// # }
+    /// ```
+    pub fn with_jitter(mut self, max: Duration) -> Self {
+        self.jitter = max;
+        self
+    }
+
     /// Names a [repeated](Self::spawn) job in the log. Default: its key if
     /// [`with_key_in_logs`](crate::Locks::with_key_in_logs) allows that, or else its
     /// [metric label](Self::with_metric_label).
@@ -90,7 +109,8 @@ impl OncePer {
     /// - [`LockError::Invalid`] and [`LockError::Unsupported`] as for [`acquire`](Self::acquire),
     ///   for an offset or a latest start that does not fit the period, and for a job of
     ///   [`once_in`](crate::DistributedLock::once_in).
-    /// - A permanent error, such as a wrong password, before the store has served this call.
+    /// - A permanent error, such as a wrong password, before the store has served this call. Later,
+    ///   the job logs such an error and keeps retrying.
     ///
     /// # Cancel safety
     ///
@@ -136,7 +156,7 @@ mod tests {
     use super::*;
     use crate::api::mock::NoStore;
     use crate::jobs::calendar::period::CLOCK_BEHIND;
-    use crate::jobs::timer::repeater::LONGEST_SLEEP;
+    use crate::jobs::timer::progress::LONGEST_SLEEP;
     use crate::runtime::timer;
     use crate::{Locks, Per};
 

@@ -14,6 +14,9 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Either, maybe_done, select};
 
 use super::due_time::DueTime;
+use super::early_read::EarlyRead;
+use super::gap::log_gap;
+use super::progress::{LONGEST_SLEEP, Progress};
 use super::unsettled::{Drained, Unsettled};
 use crate::api::locks::SHUTDOWN_LIMIT;
 use crate::engine::shutdown::Call;
@@ -26,15 +29,10 @@ use crate::jobs::run::guard::PeriodGuard;
 use crate::jobs::run::meter::Meter;
 use crate::policy::{MIN_DELAY, RetryPolicy};
 use crate::runtime::clock::{Deadline, Moment};
-use crate::runtime::duration::divide;
 use crate::runtime::threads::caught;
 use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
-
-/// The longest sleep between two readings of the wall clock. It is also the longest first pause
-/// after a failed run, and the longest pause after an error of the store.
-pub(super) const LONGEST_SLEEP: Duration = Duration::from_secs(10);
 
 const LOST: &str = "its lock was lost";
 
@@ -44,20 +42,12 @@ pub(super) struct Repeater {
     /// Whether `drain` waits for the runs.
     is_spawned: bool,
     was_served: bool,
+    early_read: EarlyRead,
+    /// Whether the job has run in this process. Its first run looks for a gap in the history, and
+    /// [`Unsettled`] reports the periods that are missed later.
+    has_run: bool,
     progress: Progress,
     unsettled: Unsettled,
-}
-
-/// What this process has done in one period.
-struct Progress {
-    period: Period,
-    failures: u32,
-    /// The earliest time for the next try.
-    not_before: Deadline,
-    /// Whether the period is neither known to be done, nor left to [`Unsettled`].
-    is_open: bool,
-    /// Why the last attempt to start has failed.
-    last_error: Option<LockError>,
 }
 
 /// One run of the body.
@@ -88,19 +78,25 @@ impl Repeater {
             let advice = "once_in names a single period; use once_per and with_time_zone";
             return Err(LockError::invalid("repeat", advice));
         }
-        let period = match job.check() {
+        let window = match job.check() {
             Err(LockError::Closed { .. }) => return Ok(None),
-            period => job.start_times.window(period?)?.period,
+            period => job.start_times.window(period?)?,
         };
         let mut job = job.clone();
         if job.lock.options().retry().is_counted() {
             job.lock = job.lock.with_retry(RetryPolicy::default());
         }
+        let early_read = EarlyRead::default();
+        if is_spawned && !window.is_open() {
+            early_read.start(&job);
+        }
         Ok(Some(Self {
             job,
             is_spawned,
             was_served: false,
-            progress: Progress::new(period),
+            early_read,
+            has_run: false,
+            progress: Progress::new(window.period),
             unsettled: Unsettled::default(),
         }))
     }
@@ -131,10 +127,7 @@ impl Repeater {
                 }
                 self.progress = Progress::new(window.period.clone());
             }
-            let due = window
-                .opens
-                .left(&now)
-                .max(self.progress.not_before.left(&now));
+            let due = self.progress.time_until_due(&window, self.job.jitter, &now);
             let mut wait = due.min(window.closes.left(&now));
             if window.closes.left(&now).is_zero() {
                 self.leave_period();
@@ -148,13 +141,15 @@ impl Repeater {
             }
             match Box::pin(self.take(&window, stop.as_mut())).await {
                 Ok(run) => {
+                    if !replace(&mut self.has_run, true) {
+                        log_gap(&self.job, &window.period);
+                    }
                     self.progress.last_error = None;
                     return Ok(Some(run));
                 }
                 Err(NoRun::Stopped | NoRun::Failed(LockError::Closed { .. })) => break,
                 Err(NoRun::Failed(error)) => {
-                    let is_final = !error.is_retryable() && !error.is_lost();
-                    if is_final && !self.was_served && !self.job.lock.store().has_accepted() {
+                    if self.is_fatal(&error) {
                         return Err(error);
                     }
                     self.job
@@ -220,15 +215,23 @@ impl Repeater {
         self.progress.pause_after_failure(self.job.max_retries);
     }
 
+    /// Whether `error` shows that the job can never run. A job that the store has served before
+    /// keeps retrying, because nothing would restart it.
+    fn is_fatal(&mut self, error: &LockError) -> bool {
+        let is_permanent = !error.is_retryable() && !error.is_lost();
+        let was_served = self.was_served || self.job.lock.store().has_accepted();
+        let pause = self.progress.first_pause();
+        is_permanent && !was_served && !self.early_read.tolerates(error, pause)
+    }
+
     fn window(&self) -> Result<StartWindow, LockError> {
         self.job.start_times.window(self.job.period()?)
     }
 
     /// When the window of `period` closes. `None` unless the wall clock is in that window now.
     fn open_until(&self, period: &Period) -> Option<Deadline> {
-        let (window, now) = (self.window().ok()?, Moment::now());
-        let is_open = window.opens.left(&now).is_zero() && !window.closes.left(&now).is_zero();
-        (is_open && window.period.name() == period.name()).then_some(window.closes)
+        let window = self.window().ok()?;
+        (window.is_open() && window.period.name() == period.name()).then_some(window.closes)
     }
 
     fn set_done(&mut self) {
@@ -345,37 +348,5 @@ impl Run {
             )),
             _ => Err((JobFailure::Lost, LOST.to_owned())),
         }
-    }
-}
-
-impl Progress {
-    fn new(period: Period) -> Self {
-        Self {
-            period,
-            failures: 0,
-            not_before: Moment::now().after(Duration::ZERO),
-            is_open: true,
-            last_error: None,
-        }
-    }
-
-    fn pause(&mut self, time: Duration) {
-        self.not_before = Moment::now().after(time);
-    }
-
-    fn pause_after_failure(&mut self, max_retries: u32) {
-        let retries = self.failures;
-        self.failures = retries.saturating_add(1);
-        if retries >= max_retries {
-            return self.pause(Duration::MAX);
-        }
-        let pause = self
-            .first_pause()
-            .saturating_mul(2_u32.saturating_pow(retries));
-        self.pause(pause.min(divide(self.period.length(), 10)));
-    }
-
-    fn first_pause(&self) -> Duration {
-        divide(self.period.length(), 100).min(LONGEST_SLEEP)
     }
 }

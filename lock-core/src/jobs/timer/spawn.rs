@@ -85,7 +85,7 @@ impl OncePer {
     /// | the lock is busy | waits until the [latest start](Self::with_latest_start), whatever the lock's wait is, and runs the body if the period is not done then |
     /// | the body returns `Err` or panics, or the lock is lost | releases the lock, and [retries](Self::with_max_retries). The pause begins at a hundredth of the period, at most 10 s, and doubles up to a tenth |
     /// | the store fails | goes on trying. After a success, it repeats only the write of the note |
-    /// | the latest start passes without a success | logs that, and does not catch up |
+    /// | the latest start passes without a success | logs that, and does not catch up. If no replica was running, the next run logs the gap |
     ///
     /// The job follows the wall clock, and notices a suspend or a new time within 10 s.
     ///
@@ -93,7 +93,12 @@ impl OncePer {
     /// pool. Its error can be one of `std`, of anyhow, a box or a string. The log has that error
     /// with its causes, and the job's [name](Self::with_name).
     ///
-    /// A job that can never run ends, and logs why: see [`JobHandle::ended`].
+    /// A job that can never run ends, and logs why: see [`JobHandle::ended`]. If the first start is
+    /// not due yet, the job reads the store once, and logs an error such as a missing table. After
+    /// a successful read, the first start retries a permanent error for two minutes.
+    ///
+    /// Without a tracing subscriber, the job prints its failures to standard error, each at most
+    /// once a minute. That output never has the error of the body, which may contain secrets.
     ///
     /// ```
     /// # use std::sync::Arc;
