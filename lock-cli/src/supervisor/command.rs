@@ -23,7 +23,7 @@ use crate::log;
 use crate::supervisor::enforcer::{self, Message};
 use crate::supervisor::starter;
 use crate::supervisor::terminal::{Terminal, stop_this_process};
-use crate::supervisor::tree::{self, Tree};
+use crate::supervisor::tree::{self, Search, Tree};
 
 /// How often to check whether the job's processes are gone.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -157,7 +157,7 @@ impl Running {
             Signal::CONT => self.resume(),
             _ => {
                 log::step(&format_args!("forwarding signal {}", signal.as_raw()));
-                self.tree.follow_sessions();
+                self.tree.follow_sessions(Search::Full);
                 self.forward(signal);
                 if !matches!(signal, Signal::USR1 | Signal::USR2 | Signal::WINCH) {
                     // A stopped process handles the signal only after it continues.
@@ -222,7 +222,7 @@ impl Running {
         } else if deadline != self.deadline {
             self.update_deadline(deadline).await;
         }
-        self.send_sessions().await;
+        self.send_sessions(Search::Quick).await;
         Ok(())
     }
 
@@ -233,9 +233,9 @@ impl Running {
 
     /// Tells the enforcer the sessions of the job. It looks for them itself only when it ends the
     /// job. So it ends no process that [`has_ended`](Self::has_ended) has not waited for.
-    async fn send_sessions(&mut self) {
+    async fn send_sessions(&mut self, search: Search) {
         if self.until_search().is_zero() {
-            self.tree.follow_sessions();
+            self.tree.follow_sessions(search);
             let age = self.started.elapsed();
             self.next_search = age.saturating_add(age.min(SEARCH_PAUSE.1));
         }
@@ -252,7 +252,7 @@ impl Running {
 
     /// Begins to end all processes of the job.
     pub(crate) async fn end(&mut self) {
-        self.send_sessions().await;
+        self.send_sessions(Search::Full).await;
         self.enforcer.send(Message::End).await;
     }
 

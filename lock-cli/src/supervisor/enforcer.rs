@@ -19,7 +19,7 @@ use crate::log::print_error;
 use crate::options::args::Enforce;
 use crate::supervisor::exit_order::ExitOrder;
 use crate::supervisor::orphan;
-use crate::supervisor::tree::Tree;
+use crate::supervisor::tree::{Search, Tree};
 
 /// The start of the line with the message of [`orphan`].
 pub(crate) const ORPHAN: &str = "orphan ";
@@ -215,7 +215,9 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
         }
         let may_search = || killed.is_some() || watchdog.has_time_to_search(now());
         if may_search() && now() > searched.saturating_add(SEARCH_INTERVAL) {
-            tree.iter_mut().for_each(Tree::remember_members);
+            if let Some(tree) = &mut tree {
+                tree.remember_members(Search::Quick);
+            }
             searched = now();
         }
         if watchdog.ending.is_some() && may_search() && tree.as_mut().is_none_or(Tree::has_ended) {

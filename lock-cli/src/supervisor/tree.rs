@@ -1,4 +1,4 @@
-//! The processes of a job. Only this module finds, signals and reaps them.
+//! The processes of a job. Only this module selects, signals and reaps them.
 //!
 //! On all systems, the command's process group belongs to the job. On Linux, so does each other
 //! descendant that is still in the session, such as a step under timeout(1). Daemons stay free.
@@ -9,6 +9,9 @@
 //! | that is an orphan | its new parent: `fencelock run` is a subreaper |
 //! | after `run` was killed | a variable in its environment, or an earlier search |
 //! | under `su -c` and the like | its session, which [`Tree::follow_sessions`] has found |
+//!
+//! While the job runs, a [`Search::Quick`] keeps the known members up to date. Each decision about
+//! the end of the job uses a [`Search::Full`].
 
 use std::collections::HashSet;
 use std::fs;
@@ -17,9 +20,17 @@ use nix::unistd::{self, getpgid, getsid};
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 
-/// The programs that run a step of another user in a new session, and wait for it. They do that to
-/// protect the terminal, so the step is no daemon.
-const USER_SWITCHERS: [&str; 3] = ["su", "runuser", "sudo"];
+use super::process::Process;
+
+/// Where a search looks for the members of a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Search {
+    /// Among the descendants of `fencelock run`. This can miss a process, so it forgets neither a
+    /// living member nor a session. It becomes a full search if the descendants cannot be read.
+    Quick,
+    /// Among all processes of the machine.
+    Full,
+}
 
 /// The processes of one command.
 pub(crate) struct Tree {
@@ -29,25 +40,14 @@ pub(crate) struct Tree {
     pub(crate) started: Option<u64>,
     /// The process of `fencelock run`. `None` once it is gone.
     pub(crate) reaper: Option<Pid>,
-    /// The sessions that one of the [`USER_SWITCHERS`] has started for the job. A session is
-    /// forgotten after two searches in a row have found it empty: the system can reuse its ID.
+    /// The sessions that `su` or a similar program has started for the job. A session is
+    /// forgotten after two full searches in a row have found it empty: its ID can be reused.
     pub(crate) sessions: HashSet<i32>,
     /// The sessions without a member at the last search. One search can miss the child of a process
     /// that forks and ends meanwhile.
     seemed_empty: HashSet<i32>,
     /// The members at the last search. Their start times tell them from a reused pid.
     known: HashSet<(i32, u64)>,
-}
-
-/// The fields of a `/proc/PID/stat`.
-struct Process {
-    id: i32,
-    parent: i32,
-    group: i32,
-    session: i32,
-    started: u64,
-    switches_user: bool,
-    is_zombie: bool,
 }
 
 /// Makes this process the parent of the job's orphans. In a container without an init, no other
@@ -116,9 +116,9 @@ impl Tree {
         if signal == Signal::KILL {
             // A search takes time, which the last signal before the deadline does not have.
             self.signal_known(signal);
-            self.remember_members();
+            self.remember_members(Search::Full);
         } else {
-            self.follow_sessions();
+            self.follow_sessions(Search::Full);
         }
         self.signal_known(signal);
     }
@@ -165,17 +165,25 @@ impl Tree {
     }
 
     /// Searches now, for a later SIGKILL and for the case that `run` is killed.
-    pub(crate) fn remember_members(&mut self) {
-        self.members();
+    pub(crate) fn remember_members(&mut self, search: Search) {
+        match self.descendants(search) {
+            Some(descendants) => self.add_members(&descendants),
+            None => self.members(),
+        };
     }
 
-    /// Adds the sessions that the [`USER_SWITCHERS`] among the members have started. Call it before
+    /// Adds the sessions that `su` and similar programs of the job have started. Call it before
     /// these get a signal: once they have ended, nothing tells their steps from daemons.
-    pub(crate) fn follow_sessions(&mut self) {
+    pub(crate) fn follow_sessions(&mut self, search: Search) {
+        let descendants = self.descendants(search);
         // A session that was added can have another `su` in it.
         loop {
-            let members = self.members().into_iter();
+            let members = match &descendants {
+                Some(descendants) => self.add_members(descendants),
+                None => self.members(),
+            };
             let switchers: Vec<_> = members
+                .into_iter()
                 .filter(|it| it.switches_user)
                 .map(|it| it.id)
                 .collect();
@@ -183,8 +191,10 @@ impl Tree {
                 return;
             }
             let count = self.sessions.len();
-            let leaders = Process::all_where(|id, session| id == session);
-            let steps = leaders.filter(|it| switchers.contains(&it.parent));
+            let all_leaders = || Process::all_where(|id, session| id == session).collect();
+            let candidates = descendants.clone().unwrap_or_else(all_leaders).into_iter();
+            let steps =
+                candidates.filter(|it| it.id == it.session && switchers.contains(&it.parent));
             self.sessions.extend(steps.map(|it| it.session));
             if self.sessions.len() == count {
                 return;
@@ -196,13 +206,50 @@ impl Tree {
         process.group == self.root.as_raw_nonzero().get()
     }
 
-    fn members(&mut self) -> Vec<Process> {
-        let Some(started) = self.started else {
-            return Vec::new();
+    /// The descendants of `fencelock run` for a quick search, or `None` if a full one is needed.
+    fn descendants(&self, search: Search) -> Option<Vec<Process>> {
+        self.started.filter(|_| search == Search::Quick)?;
+        Process::descendants_of(self.reaper?.as_raw_nonzero().get())
+    }
+
+    /// The quick search: returns the members among `descendants`, and adds them to the known ones.
+    fn add_members(&mut self, descendants: &[Process]) -> Vec<Process> {
+        let is_watched = self.watched_sessions();
+        let candidates = descendants.iter().filter(|it| is_watched(it.session));
+        let members = self.members_among(candidates.copied());
+        let mut known: HashSet<_> = members.iter().map(|it| (it.id, it.started)).collect();
+        let unseen = self.known.difference(&known).copied();
+        let is_alive = |(id, started): &(i32, u64)| {
+            Process::read(*id).is_some_and(|process| process.started == *started)
         };
-        let own = getsid(None).map(unistd::Pid::as_raw);
-        let later = Process::all_where(|_, it| own == Ok(it) || self.sessions.contains(&it))
-            .filter(|it| it.started >= started && !it.is_enforcer());
+        let alive: Vec<_> = unseen.filter(is_alive).collect();
+        known.extend(alive);
+        self.known = known;
+        members
+    }
+
+    /// The full search: returns all members, and forgets the other processes and sessions.
+    fn members(&mut self) -> Vec<Process> {
+        if self.started.is_none() {
+            return Vec::new();
+        }
+        let is_watched = self.watched_sessions();
+        let members = self.members_among(Process::all_where(|_, session| is_watched(session)));
+        self.forget_empty_sessions(&members);
+        self.known = members.iter().map(|it| (it.id, it.started)).collect();
+        members
+    }
+
+    /// Tells whether a session can have members. A process in any other session is a daemon.
+    fn watched_sessions(&self) -> impl Fn(i32) -> bool + use<> {
+        let mut sessions = self.sessions.clone();
+        sessions.extend(getsid(None).map(unistd::Pid::as_raw));
+        move |session| sessions.contains(&session)
+    }
+
+    fn members_among(&self, candidates: impl Iterator<Item = Process>) -> Vec<Process> {
+        let started = self.started.unwrap_or(u64::MAX);
+        let later = candidates.filter(|it| it.started >= started && !it.is_enforcer());
         let (mut members, mut others): (Vec<_>, Vec<_>) = later.partition(|it| self.includes(it));
         let mut parents = 0..;
         while let Some(parent) = parents
@@ -212,8 +259,6 @@ impl Tree {
         {
             members.extend(others.extract_if(.., |it| it.parent == parent));
         }
-        self.forget_empty_sessions(&members);
-        self.known = members.iter().map(|it| (it.id, it.started)).collect();
         members
     }
 
@@ -255,43 +300,6 @@ impl Tree {
     }
 }
 
-impl Process {
-    /// The processes with a wanted ID and session. Each other one costs one quick system call.
-    fn all_where(is_wanted: impl Fn(i32, i32) -> bool) -> impl Iterator<Item = Self> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let session = |id| getsid(Some(unistd::Pid::from_raw(id)));
-        ids.filter(move |id| session(*id).is_ok_and(|it| is_wanted(*id, it.as_raw())))
-            .filter_map(Self::read)
-    }
-
-    fn read(id: i32) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
-        let fields: Vec<_> = fields.split_whitespace().collect();
-        Some(Self {
-            id,
-            parent: fields.get(1)?.parse().ok()?,
-            group: fields.get(2)?.parse().ok()?,
-            session: fields.get(3)?.parse().ok()?,
-            started: fields.get(19)?.parse().ok()?,
-            switches_user: USER_SWITCHERS.contains(&name),
-            // The first thread is a zombie too while other threads still run.
-            is_zombie: *fields.first()? == "Z" && *fields.get(17)? == "1",
-        })
-    }
-
-    /// That of a `fencelock` inside the job must outlive it too, to release its locks.
-    fn is_enforcer(&self) -> bool {
-        self.id == self.group && self.file("cmdline").starts_with(b"fencelock\0enforce\0")
-    }
-
-    fn file(&self, name: &str) -> Vec<u8> {
-        fs::read(format!("/proc/{}/{name}", self.id)).unwrap_or_default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -319,6 +327,38 @@ mod tests {
         });
         let expected = [Signal::TERM, Signal::KILL, Signal::TERM];
         assert_eq!(signals, expected.map(Signal::as_raw));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_quick_search_adds_descendants_and_forgets_only_what_is_gone() {
+        use std::io::{BufRead as _, BufReader};
+        use std::os::unix::process::CommandExt as _;
+        use std::process::{Command, Stdio};
+
+        // The shell stands for `run`. Its grandchild has a group of its own, and prints its pid.
+        let mut run = Command::new("sh");
+        run.args(["-c", "timeout 100 sh -c 'echo $$; exec sleep 100'; :"]);
+        let mut run = run.process_group(0).stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(run.stdout.take().unwrap()).lines();
+        let step = Process::read(lines.next().unwrap().unwrap().parse().unwrap()).unwrap();
+        let root = Process::read(step.parent).unwrap();
+        let outsider = Process::read(process::getpid().as_raw_nonzero().get()).unwrap();
+        let root_id = Pid::from_raw(root.id).unwrap();
+        let mut tree = Tree::new(root_id, Some(root.started), Some(Pid::from_child(&run)));
+        let has_lists = tree.descendants(Search::Quick).is_some();
+        tree.known = HashSet::from([(outsider.id, outsider.started), (step.id, 0)]);
+        tree.sessions.insert(i32::MAX);
+        for _ in 0..3 {
+            tree.follow_sessions(Search::Quick);
+        }
+        tree.signal_group(Signal::KILL);
+        run.wait().unwrap();
+        let mut expected = HashSet::from([root, step].map(|it| (it.id, it.started)));
+        // A kernel without the lists of children gets full searches, which forget both.
+        expected.extend(has_lists.then_some((outsider.id, outsider.started)));
+        assert!(tree.known.is_superset(&expected) && !tree.known.contains(&(step.id, 0)));
+        assert_eq!(tree.sessions.contains(&i32::MAX), has_lists);
     }
 
     #[test]

@@ -1,0 +1,80 @@
+//! Reads processes from `/proc`.
+
+use std::fs;
+
+use nix::unistd::{self, getsid};
+
+/// The programs that run a step of another user in a new session, and wait for it. They do that to
+/// protect the terminal, so the step is no daemon.
+const USER_SWITCHERS: [&str; 3] = ["su", "runuser", "sudo"];
+
+/// The fields of a `/proc/PID/stat`.
+#[derive(Clone, Copy)]
+pub(super) struct Process {
+    pub(super) id: i32,
+    pub(super) parent: i32,
+    pub(super) group: i32,
+    pub(super) session: i32,
+    pub(super) started: u64,
+    /// Whether it is one of the [`USER_SWITCHERS`].
+    pub(super) switches_user: bool,
+    pub(super) is_zombie: bool,
+}
+
+impl Process {
+    /// The processes with a wanted ID and session. Each other one costs one quick system call.
+    pub(super) fn all_where(is_wanted: impl Fn(i32, i32) -> bool) -> impl Iterator<Item = Self> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        let session = |id| getsid(Some(unistd::Pid::from_raw(id)));
+        ids.filter(move |id| session(*id).is_ok_and(|it| is_wanted(*id, it.as_raw())))
+            .filter_map(Self::read)
+    }
+
+    /// The descendants of `ancestor`, from the kernel's list of each thread's children. The cost
+    /// does not depend on the other processes of the machine.
+    ///
+    /// A list can miss a child while another one ends. Returns `None` if a list cannot be read: the
+    /// kernel may lack them, or `/proc` may hide the processes of other users.
+    pub(super) fn descendants_of(ancestor: i32) -> Option<Vec<Self>> {
+        let mut descendants = Vec::new();
+        let mut parents = vec![ancestor];
+        while let Some(parent) = parents.pop() {
+            for thread in fs::read_dir(format!("/proc/{parent}/task")).ok()? {
+                let list = fs::read_to_string(thread.ok()?.path().join("children")).ok()?;
+                for child in list.split_whitespace() {
+                    let child = Self::read(child.parse().ok()?)?;
+                    parents.push(child.id);
+                    descendants.push(child);
+                }
+            }
+        }
+        Some(descendants)
+    }
+
+    pub(super) fn read(id: i32) -> Option<Self> {
+        let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
+        let fields: Vec<_> = fields.split_whitespace().collect();
+        Some(Self {
+            id,
+            parent: fields.get(1)?.parse().ok()?,
+            group: fields.get(2)?.parse().ok()?,
+            session: fields.get(3)?.parse().ok()?,
+            started: fields.get(19)?.parse().ok()?,
+            switches_user: USER_SWITCHERS.contains(&name),
+            // The first thread is a zombie too while other threads still run.
+            is_zombie: *fields.first()? == "Z" && *fields.get(17)? == "1",
+        })
+    }
+
+    /// That of a `fencelock` inside the job must outlive it too, to release its locks.
+    pub(super) fn is_enforcer(&self) -> bool {
+        self.id == self.group && self.file("cmdline").starts_with(b"fencelock\0enforce\0")
+    }
+
+    pub(super) fn file(&self, name: &str) -> Vec<u8> {
+        fs::read(format!("/proc/{}/{name}", self.id)).unwrap_or_default()
+    }
+}
