@@ -66,7 +66,8 @@ pub async fn acquire_all(locks: Result<LockSet, LockError>) -> Result<LockSetGua
     locks.take(true).await
 }
 
-/// Acquires the lock of a function with `once_per`. `None` if its period is done.
+/// Acquires the lock of a function with `once_per`. `None` if the job has already succeeded in this
+/// period.
 #[cfg(feature = "calendar")]
 pub async fn acquire_once(
     job: Result<OncePer, LockError>,
@@ -135,8 +136,8 @@ impl<T, E: From<LockError>> LockedResult for Result<T, E> {
     }
 }
 
-/// Checks the return type. This is the only place that does, so that a wrong type causes a single
-/// error.
+/// Checks the return type. This is the only place that checks it, so that a wrong type causes a
+/// single error.
 #[must_use]
 pub fn returns<R: LockedResult>() -> Returns<R> {
     Returns {

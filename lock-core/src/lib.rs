@@ -9,10 +9,10 @@
 //!
 //! - [`Locks`] creates locks on a backend. Create one, and clone it.
 //! - [`DistributedLock`] has the options of one lock, and acquires it.
-//! - [`LockGuard`] is a held lock. It is renewed in the background, and knows when it is lost.
-//! - [`LockSet`] takes several locks at once, and [`Election`] elects a leader.
+//! - [`LockGuard`] is a held lock. It is renewed in the background, and detects when it is lost.
+//! - [`LockSet`] acquires several locks together, and [`Election`] elects a leader.
 //! - [`LockError`] says what went wrong, and whether a retry may help.
-//! - [`Quorum`] is a backend made of several independent ones.
+//! - [`Quorum`] is a backend that combines several independent backends.
 //!
 //! To support a new store, implement [`backend::LockBackend`], and test it with `lock-testkit`.
 //!
@@ -21,19 +21,19 @@
 //! 1. **Acquire.** Each attempt has a new random owner, which the store saves with the lock. The
 //!    guard's deadline is the time just before the request, plus the ttl, minus an allowance for
 //!    clock drift (1 % + 2 ms).
-//! 2. **Wait.** The waiters of one process form a queue, and only the first one asks the store. For
-//!    a shared lock, the first 32 do, and more while all are granted. The store can keep a queue
-//!    too, in which each waiter that asks has a place. A waiter tries again when the store wakes
-//!    it, when the holder's entry should have ended, and at regular intervals.
+//! 2. **Wait.** The waiters of one process form a queue, and only the first one contacts the store.
+//!    For a shared lock, the first 32 do, and more while all are granted. The store can also keep a
+//!    queue of the waiters that contact it. A waiter retries when the store wakes it, when the
+//!    holder's entry should have expired, and at regular intervals.
 //! 3. **Renew.** One task per backend and runtime renews all leases that are due, in batches. If
-//!    the store works on any runtime, these tasks share a thread of the library, so that locks stay
-//!    held while the application computes. If the store does not confirm a renewal before the
-//!    deadline, the lock is lost.
-//! 4. **Release.** The next waiter of the same process gets the lock directly. Without one, it is
-//!    released at the store.
+//!    the store works on any runtime, these tasks share the library's background thread, so that
+//!    locks stay held while the application computes. If the store does not confirm a renewal
+//!    before the deadline, the lock is lost.
+//! 4. **Release.** The next waiter of the same process gets the lock directly. If there is no such
+//!    waiter, the lock is released at the store.
 //!
-//! Once sent, a request is always finished, even if the caller drops its future. Every request has
-//! a time limit.
+//! Once sent, a request runs to completion, even if the caller drops its future. Every request has
+//! a timeout.
 //!
 //! # Finding your way in the code
 //!
@@ -81,7 +81,7 @@
 //! | `tracing` | spans and events |
 //! | `metrics` | counters, gauges and histograms |
 //!
-//! None is on by default, and each only adds to the API.
+//! No feature is enabled by default, and all features are additive.
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
 // `cargo doc --no-deps` documents the crates of the workspace in any order, and rustdoc links to
 // this one only if it knows where its pages are. An application has no such folder with

@@ -1,4 +1,4 @@
-//! Any one of several locks.
+//! Acquires any one of several locks.
 
 use std::collections::HashSet;
 use std::future::poll_fn;
@@ -21,8 +21,8 @@ use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 use crate::types::released::Released;
 
-/// Takes any one of several locks: it gives each worker a shard, an id or a signing key. Created by
-/// [`Locks::any`](crate::Locks::any).
+/// Acquires any one of several locks, for example to give each worker a shard, an id or a signing
+/// key. Created by [`Locks::any`](crate::Locks::any).
 ///
 /// A caller tries the locks one at a time, in random order. If all are busy, it waits for all of
 /// them, which costs the store as much as one waiter for each. It keeps the first grant, and
@@ -39,12 +39,12 @@ use crate::types::released::Released;
 /// ```
 #[derive(Debug, Clone)]
 pub struct AnyLock {
-    /// Each key once, with the position of its name.
+    /// The locks without duplicates, each with the index of its name in the caller's list.
     locks: Vec<(usize, DistributedLock)>,
     options: LockOptions,
 }
 
-/// The lock that an [`AnyLock`] has taken. It dereferences to the [`LockGuard`].
+/// The guard of the lock that an [`AnyLock`] acquired. It dereferences to the [`LockGuard`].
 ///
 /// ```
 /// # use lock_core::{LockError, Locks};
@@ -134,7 +134,7 @@ impl AnyLock {
             .try_in_turn(retry.wait_limit().unwrap_or(Duration::MAX))
             .await
         {
-            // The wait decides whether a refusal may pass.
+            // If the store rejected the request, the wait below decides whether to retry.
             Err(error) if error.is_retryable() || matches!(error, LockError::Backend { .. }) => {}
             result => return result,
         }
@@ -149,7 +149,7 @@ impl AnyLock {
         result
     }
 
-    /// Begins no further attempt after `limit`.
+    /// Tries the locks one at a time. Starts no further attempt after `limit`.
     async fn try_in_turn(&self, limit: Duration) -> Result<AnyLockGuard, LockError> {
         let (start, mut error) = (Moment::now(), no_names());
         for (index, acquirer) in self.choices(&self.options)? {
@@ -164,7 +164,7 @@ impl AnyLock {
         Err(error)
     }
 
-    /// In random order, so that callers that start together do not collide.
+    /// Returns the locks in random order, so that callers that start together do not collide.
     fn choices<'a>(&'a self, options: &'a LockOptions) -> Result<Vec<Choice<'a>>, LockError> {
         let choices = self
             .locks
@@ -219,13 +219,13 @@ fn no_names() -> LockError {
 }
 
 impl AnyLockGuard {
-    /// The position of the lock's name in the list, from 0. [`LockGuard::key`] is its key.
+    /// Returns the zero-based index of the lock's name in the list. [`LockGuard::key`] is its key.
     #[must_use]
     pub const fn index(&self) -> usize {
         self.index
     }
 
-    /// The guard, for its other methods that consume it.
+    /// Returns the inner guard, so that you can call its other methods that take `self`.
     pub fn into_guard(self) -> LockGuard {
         self.guard
     }

@@ -6,8 +6,8 @@ use std::task::Poll;
 
 use crate::types::error::{LockError, LossReason};
 
-/// Runs `future` while `check` succeeds, which is called before each poll. `lost` must resolve when
-/// `check` begins to fail, and not earlier.
+/// Runs `future` as long as `check` succeeds, and calls `check` before each poll. `lost` must
+/// resolve when `check` begins to fail, and not earlier.
 pub(crate) async fn run_while_held<F: Future>(
     future: F,
     lost: impl Future<Output = LossReason>,
@@ -16,7 +16,7 @@ pub(crate) async fn run_while_held<F: Future>(
     let mut future = pin!(future);
     let mut lost = pin!(lost);
     poll_fn(|context| {
-        // Only to be woken by a loss. The check says whether there is one.
+        // This poll only registers the waker for a loss. `check` decides whether the lock is lost.
         let _ = lost.as_mut().poll(context);
         match check() {
             Ok(()) => future.as_mut().poll(context).map(Ok),

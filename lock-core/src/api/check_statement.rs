@@ -1,11 +1,11 @@
-//! The check of a lock in a transaction of any SQL client.
+//! Checks a lock inside a transaction of any SQL client.
 
 use crate::api::loss_handle::LossHandle;
 use crate::fencing::FencingToken;
 use crate::types::error::{LockError, LossReason};
 
-/// A statement that checks a lock in a transaction of the application, and the verdict on its
-/// answer. It works with any client, such as diesel or sea-orm.
+/// A SQL statement that checks a lock inside a transaction of the application, and a method that
+/// interprets its result. It works with any client, such as diesel or sea-orm.
 ///
 /// `PostgresBackend::check_statement` and `MysqlBackend::check_statement` return one, and say where
 /// in the transaction it belongs.
@@ -38,9 +38,10 @@ pub struct CheckStatement {
 }
 
 impl CheckStatement {
-    /// For stores. `sql` makes the statement for the lock's fencing token.
+    /// Creates a check, for authors of backends. `sql` builds the statement from the lock's fencing
+    /// token.
     ///
-    /// The statement must keep other holders out until its transaction ends. It answers `held`,
+    /// The statement must keep other holders out until its transaction ends. It returns `held`,
     /// `counted` for a semaphore, `taken` if the lock has another holder, or `absent`.
     ///
     /// # Errors
@@ -62,14 +63,14 @@ impl CheckStatement {
         }
     }
 
-    /// One `SELECT` without parameters. It returns one row, and the first column of that is the
-    /// text `verdict`.
+    /// Returns a single `SELECT` without parameters. Its result is one row, whose first column is
+    /// the text column `verdict`.
     #[must_use]
     pub fn sql(&self) -> &str {
         &self.sql
     }
 
-    /// Decides by the first column of the statement's row whether the transaction may commit.
+    /// Decides whether the transaction may commit. Pass the first column of the statement's row.
     ///
     /// # Errors
     ///
@@ -80,7 +81,7 @@ impl CheckStatement {
         let (lock, key) = (&self.lock, self.lock.key());
         match answer {
             "held" => lock.check(),
-            // Another holder could take the place of one that is lost during its transaction.
+            // If the permit is lost during the transaction, another holder could acquire it.
             "counted" => Err(unsupported(lock, "checking a semaphore in a transaction")),
             "taken" => Err(LockError::lost(key, LossReason::Taken)),
             "absent" => Err(LockError::lost(key, LossReason::Absent)),

@@ -2,12 +2,12 @@
 
 use futures_util::future::join_all;
 
-/// The most requests that a set has in flight. A store must answer all of them within one
-/// operation timeout.
+/// The maximum number of requests that a set has in flight. The store must respond to all of them
+/// within one operation timeout.
 pub(super) const BATCH_SIZE: usize = 100;
 
 /// Runs the futures in batches, and returns their outputs in the same order. After a batch with an
-/// error it drops the other futures, so that a silent store costs one timeout.
+/// error it drops the other futures, so that an unresponsive store costs only one timeout.
 pub(super) async fn join_in_batches<T, E, F>(futures: Vec<F>) -> Vec<Result<T, E>>
 where
     F: Future<Output = Result<T, E>>,

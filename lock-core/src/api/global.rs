@@ -57,10 +57,10 @@ impl Locks {
     }
 }
 
-/// Takes the lock called `name` from the global [`Locks`], runs `body` with its guard, and releases
-/// it. See [`Locks::with`].
+/// Acquires the lock called `name` from the global [`Locks`], runs `body` with its guard, and
+/// releases it. See [`Locks::with`].
 ///
-/// To use other options than those of the global instance:
+/// To override the options of the global instance, use
 /// `Locks::global()?.lock(name).with_ttl(..).with(..)`.
 ///
 /// # Errors

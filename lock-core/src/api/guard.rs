@@ -23,9 +23,9 @@ use crate::types::released::Released;
 /// store keeps its data. A background task renews it unless the
 /// [`RenewalPolicy`](crate::RenewalPolicy) says otherwise.
 ///
-/// Before each write that must not come late, check [`is_held`](Self::is_held). If even that is not
-/// safe enough, send the [`fencing_token`](Self::fencing_token) with the write, and let the
-/// resource reject older tokens.
+/// Before each write that must not happen after the lock is lost, check [`is_held`](Self::is_held).
+/// If even that is not safe enough, send the [`fencing_token`](Self::fencing_token) with the write,
+/// and let the resource reject older tokens.
 ///
 /// ```
 /// # use lock_core::{LockError, Locks};
@@ -47,15 +47,15 @@ use crate::types::released::Released;
 ///
 /// # The end of the runtime
 ///
-/// If the store works on [any runtime](crate::backend::Capabilities::any_runtime), a thread of the
-/// library takes over when the runtime of a guard ends:
+/// If the store works on [any runtime](crate::backend::Capabilities::any_runtime), the library's
+/// background thread takes over when the runtime of a guard shuts down:
 ///
-/// - The lock of a guard that is dropped, as when `main` returns, is released there. The end of the
-///   runtime waits for the store's answer, at most 5 s.
-/// - The lock of a guard that lives on is renewed there until the guard is dropped.
+/// - If a guard is dropped, as when `main` returns, that thread releases its lock. The runtime's
+///   shutdown waits up to 5 s for the store's response.
+/// - If a guard outlives the runtime, that thread renews its lock until the guard is dropped.
 ///
-/// On other stores the lock ends with its ttl. So call [`Locks::shutdown`](crate::Locks::shutdown)
-/// at the end of `main`.
+/// On other stores the lock expires with its ttl. So call
+/// [`Locks::shutdown`](crate::Locks::shutdown) at the end of `main`.
 #[must_use = "dropping the guard releases the lock: keep it, as in `let guard = ..`. \
               `let _ = ..` drops it at once"]
 #[clippy::has_significant_drop]
@@ -67,14 +67,15 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    /// The guard of a lease that the caller receives now.
+    /// Creates the guard for a lease that is about to be returned to the caller.
     pub(crate) fn new(lease: NewLease) -> Self {
         let lease = lease.receive();
         let policy = Some(lease.options().guard());
         Self { lease, policy }
     }
 
-    /// Applies the policy to a [`withheld`](Self::withheld) guard, which the caller receives now.
+    /// Applies the policy to a [`withheld`](Self::withheld) guard, which is about to be returned to
+    /// the caller.
     pub(crate) fn received(mut self) -> Self {
         self.policy = Some(self.lease.options().guard());
         self
@@ -119,9 +120,9 @@ impl LockGuard {
         self.lease.fencing().map(|range| range.first())
     }
 
-    /// Whether the lock is still held. It compares the deadline with the clock, without I/O. It is
-    /// right even if no background task has run since the grant, or the system was suspended. Once
-    /// false, it stays false.
+    /// Whether the lock is still held. It compares the deadline with the clock, without I/O. The
+    /// result is correct even if no background task has run since the grant, or the system was
+    /// suspended. Once false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
         !self.remaining().is_zero()
@@ -136,13 +137,13 @@ impl LockGuard {
         self.lease.check_held().map(drop)
     }
 
-    /// How long the lock is held if it is not renewed; zero if it is lost.
+    /// Returns how long the lock remains held without a renewal, or zero if it is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.lease.remaining()
     }
 
-    /// When the lock ends if it is not renewed, on the monotonic clock of this process.
+    /// Returns when the lock expires without a renewal, on the monotonic clock of this process.
     ///
     /// Prefer [`remaining`](Self::remaining), which also counts time that the system was suspended.
     #[must_use]
@@ -194,17 +195,18 @@ impl LockGuard {
     /// - [`LockError::Unsupported`] if the backend cannot do it.
     /// - [`LockError::NoRuntime`] outside a tokio runtime.
     /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed, or if the call timed
-    ///   out behind an automatic renewal. The lock is then held as before, and you can retry.
+    ///   out while it waited for an automatic renewal. The lock is then held as before, and you can
+    ///   retry.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, a request that was sent finishes in the background. The deadline
-    /// is right in either case.
+    /// is correct in either case.
     ///
     /// ```
     /// # use lock_core::{LockError, LockGuard};
     /// # async fn doc(guard: LockGuard) -> Result<(), LockError> {
-    /// // A step without a chance to renew follows.
+    /// // The next step has no opportunity to renew the lock.
     /// guard.extend(std::time::Duration::from_secs(60)).await?;
     /// # Ok(()) }
     /// ```
@@ -213,7 +215,7 @@ impl LockGuard {
     }
 
     /// Sets the remaining time of the entry to `ttl`, 10 ms to 24 h, which may be shorter or longer
-    /// than now. Takes at most one operation timeout.
+    /// than the current remaining time. Takes at most one operation timeout.
     ///
     /// A shorter time applies as soon as the request is sent, even without a response. Automatic
     /// renewal continues, unless that request may still arrive late: because it got no response, or
@@ -239,13 +241,14 @@ impl LockGuard {
         self.lease.renew_for(ttl).await
     }
 
-    /// Releases the lock and waits for the answer. The result is [`Released::Released`] if the lock
-    /// was held until now. Takes at most one operation timeout.
+    /// Releases the lock and waits for the store's response. The result is [`Released::Released`]
+    /// if the lock was held until now. Takes at most one operation timeout.
     ///
     /// If another task of this process waits, it gets the lock directly, within the limits of
-    /// [`LocalHandoff`](crate::LocalHandoff), and the store is not asked. The call then yields
-    /// once, so that the other task runs first. Nor is the store asked yet if the lock
-    /// [lingers](crate::LocalHandoff::with_linger).
+    /// [`LocalHandoff`](crate::LocalHandoff), without a request to the store. The call then yields
+    /// once, so that the other task runs first. If the lock
+    /// [lingers](crate::LocalHandoff::with_linger), the call also returns before any request is
+    /// sent.
     ///
     /// # Errors
     ///
@@ -253,7 +256,7 @@ impl LockGuard {
     ///   retried in the background until the entry has expired.
     /// - [`LockError::NoRuntime`] outside a tokio runtime. The lock is then released in the
     ///   background, as by a drop.
-    /// - [`LockError::Lost`] if a shutdown has released the lock before.
+    /// - [`LockError::Lost`] if a shutdown has already released the lock.
     ///
     /// # Cancel safety
     ///
@@ -277,14 +280,14 @@ impl LockGuard {
         }
     }
 
-    /// Stops renewing, and keeps the lock until its ttl ends, whatever the [`GuardPolicy`] is.
-    /// Nothing gets the lock earlier, not even a waiter of this process.
+    /// Stops renewing, and keeps the lock until its ttl expires, regardless of the [`GuardPolicy`].
+    /// No caller gets the lock earlier, not even a waiter of this process.
     ///
     /// The ttl counts from the last renewal. For work that runs once per period, use
     /// [`keep_for`](Self::keep_for), which counts from the grant.
     ///
-    /// If a renewal without an answer may have made the entry last longer than this guard, the
-    /// entry is shortened in the background, where the backend supports it.
+    /// If a renewal got no response, the entry may last longer than this guard. The entry is then
+    /// shortened in the background, if the backend supports that.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -301,18 +304,18 @@ impl LockGuard {
 
     /// Stops renewing, and keeps the lock until `period` after it was granted, so that work runs
     /// once per period on all machines. The period may be longer than a ttl: a week or a month. If
-    /// it is over, the lock is released.
+    /// the period has already passed, the lock is released.
     ///
     /// While the work runs, the lock is renewed with its own, short ttl. If the process dies,
     /// others can do the work after one ttl.
     ///
-    /// Takes one round trip. If the store fails, the call tries again until the lock would have
-    /// ended.
+    /// Takes one round trip. If the store fails, the call retries until the lock would have
+    /// expired.
     ///
     /// # Errors
     ///
-    /// After [`LockError::Unknown`] and [`LockError::NoRuntime`], the lock may be kept all the
-    /// same. After another error it ends with its ttl, or was lost:
+    /// After [`LockError::Unknown`] and [`LockError::NoRuntime`], the lock may still be kept for
+    /// the period. After any other error, it expires with its ttl or is already lost:
     ///
     /// - [`LockError::Lost`] if the lock is lost.
     /// - [`LockError::Unsupported`] if the backend cannot do it
@@ -321,7 +324,8 @@ impl LockGuard {
     ///   background.
     /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed.
     /// - [`LockError::Unknown`] if an earlier request to shorten the lock may still arrive, or if
-    ///   the period ended before the store answered. Then a loss looks like the end of the period.
+    ///   the period ended before the store responded. In the latter case, a lost lock cannot be
+    ///   told apart from one that expired at the end of the period.
     ///
     /// # Cancel safety
     ///
@@ -369,7 +373,7 @@ impl LockGuard {
     /// # async fn write_report() -> u32 { 7 }
     /// # async fn doc(guard: LockGuard) -> Result<(), LockError> {
     /// let rows = guard.run(write_report()).await?;
-    /// // The work is done even if this fails. A failed release is repeated in the background.
+    /// // The work is done even if this fails. A failed release is retried in the background.
     /// let _ = guard.release().await;
     /// # Ok(()) }
     /// ```
@@ -387,9 +391,9 @@ impl LockGuard {
         run_while_held(future, self.lost(), move || self.check())
     }
 
-    /// Ends the hold after the protected code. If the code has `failed`, releases the lock as the
-    /// policy says. Otherwise also returns an error if the lock was not held until then, and with
-    /// `period` keeps the lock until that time after the grant.
+    /// Gives up the lock after the protected code has run. If the code has `failed`, releases the
+    /// lock as the policy says. Otherwise it also returns an error if the lock was lost, and with a
+    /// `period` it keeps the lock until that long after the grant.
     pub(crate) async fn finish(
         self,
         failed: bool,
@@ -419,8 +423,8 @@ impl LockGuard {
     }
 
     /// Turns the lock into a ticket, with which another process can
-    /// [`resume`](crate::Locks::resume) it. The lock is not renewed any more: it ends with its ttl
-    /// unless it is resumed before. Takes at most one operation timeout, to wait for a renewal in
+    /// [`resume`](crate::Locks::resume) it. The lock is then not renewed: it expires with its ttl
+    /// unless it is resumed first. Takes at most one operation timeout, to wait for a renewal in
     /// flight.
     ///
     /// # Errors
@@ -470,14 +474,14 @@ impl LockGuard {
         ))
     }
 
-    /// For futures that must not borrow the guard.
+    /// Returns the lease, for futures that must not borrow the guard.
     pub(crate) fn lease(&self) -> Arc<Lease> {
         Arc::clone(&self.lease)
     }
 }
 
-/// The result for a caller whose work is done, after its lock was released or kept for `period`.
-/// Only a loss is an error then.
+/// Converts the result of releasing the lock, or of keeping it for `period`, for a caller whose
+/// work is done. Only a lost lock is an error for that caller.
 pub(crate) fn after_work(
     ended: Result<(), LockError>,
     period: Option<Duration>,

@@ -70,8 +70,8 @@ impl Locks {
         }
     }
 
-    /// Puts `prefix` in front of every name. All programs that use a lock must use the same prefix
-    /// for it.
+    /// Prepends `prefix` to every name. All programs that use a lock must use the same prefix for
+    /// it.
     ///
     /// Two prefixes separate their locks only if neither starts with the other. So end a prefix
     /// with a separator that names do not start with.
@@ -156,7 +156,7 @@ impl Locks {
         Election::new(self.lock(name))
     }
 
-    /// Takes the lock called `name`, runs `body` with its guard, and releases it: see
+    /// Acquires the lock called `name`, runs `body` with its guard, and releases it: see
     /// [`DistributedLock::with`]. For an error type without `From<LockError>`, such as
     /// `sqlx::Error`, use [`run`](Self::run).
     ///
@@ -273,7 +273,7 @@ impl Locks {
     }
 
     /// Turns a ticket into a guard, with a new owner and a greater fencing token. The options are
-    /// those of this `Locks`, the prefix is that of the ticket. Takes at most two operation
+    /// those of this `Locks`, and the prefix is that of the ticket. Takes at most two operation
     /// timeouts, or four if the ticket's text ends with a line end.
     ///
     /// # Errors
@@ -322,23 +322,25 @@ impl Locks {
     }
 
     /// Stops using the backend, for this `Locks` and all clones. Call it at the end of `main`, so
-    /// that no lock stays busy until its ttl ends.
+    /// that no lock stays busy until its ttl expires.
     ///
-    /// 1. New calls and current waiters get [`LockError::Closed`]. Waiters ask once to leave the
-    ///    store's queue. That does not change the result, because a place expires within seconds.
+    /// 1. New calls and current waiters get [`LockError::Closed`]. Each waiter sends one request to
+    ///    leave the store's queue. Its outcome does not affect the result, because a place in that
+    ///    queue expires within seconds.
     /// 2. Every guard loses its lock, with the reason
     ///    [`ShutDown`](crate::LossReason::ShutDown), and all locks are released. The log and the
     ///    metrics count them as released, not as lost.
-    /// 3. The call waits for all requests in flight, at most 5 s. It returns whether all were
-    ///    answered. A job with `once_per` that has succeeded is recorded before its lock is
+    /// 3. The call waits up to 5 s for all requests in flight. It returns whether all of them
+    ///    completed. A job with `once_per` that has succeeded is recorded before its lock is
     ///    released. If that fails, or if its body does not reach an await point within 0.5 s, the
-    ///    result is `false`. It is also `false` while the note of an earlier success is still to be
-    ///    written or prolonged.
+    ///    result is `false`. It is also `false` while the note that records an earlier success has
+    ///    yet to be written or extended.
     ///
     /// To let the work of [`LockGuard::spawn`] finish, call [`drain`](Self::drain) first.
     ///
-    /// Before, drop each future of a lock that you no longer poll, as after a `select!` on
-    /// `&mut future`. Its request cannot finish, so the shutdown would wait for it in vain.
+    /// Before the call, drop each lock future that you no longer poll, as after a `select!` on
+    /// `&mut future`. Its request cannot finish, so the shutdown would wait for it until the
+    /// timeout.
     ///
     /// # Cancel safety
     ///
@@ -368,15 +370,16 @@ impl Locks {
         is_done && !self.__has_unrecorded_job()
     }
 
-    /// For the command: whether a job has succeeded, and may run again because of its note.
+    /// For the CLI: whether a job has succeeded but may run again, because the note that records
+    /// the success has not been written or extended.
     #[doc(hidden)]
     #[must_use]
     pub fn __has_unrecorded_job(&self) -> bool {
         self.context.store.unrecorded_jobs.load(Ordering::SeqCst) > 0
     }
 
-    /// Releases the leases that linger. Then waits until no request is in flight, at most for
-    /// `limit`, and returns whether that is so.
+    /// Releases the lingering leases. Then waits up to `limit` until no request is in flight, and
+    /// returns `false` on a timeout.
     #[cfg(feature = "blocking")]
     pub(crate) async fn idle_within(&self, limit: Duration) -> bool {
         self.context.leases().iter().for_each(Lease::end_linger);
@@ -385,8 +388,8 @@ impl Locks {
     }
 }
 
-/// Releases all locks when it is dropped. So a shutdown that has stopped the bodies of jobs goes on
-/// even if its own future is dropped, as it is inside such a body.
+/// Releases all locks when it is dropped. So a shutdown that has stopped the bodies of jobs
+/// continues even if its own future is dropped, which happens if such a body started the shutdown.
 struct CloseOnDrop<'a>(&'a Context);
 
 impl Drop for CloseOnDrop<'_> {

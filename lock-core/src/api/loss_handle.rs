@@ -86,7 +86,7 @@ impl LossHandle {
         self.lease.options().ttl()
     }
 
-    /// Releases the lock, although its guard lives on.
+    /// Releases the lock, although its guard still exists.
     pub(crate) fn release_in_background(&self) {
         self.lease.release_in_background();
     }

@@ -3,9 +3,8 @@
 //!
 //! This module exports both mocks, and `mockall`. Each trait method has an `expect_` method.
 //!
-//! `MockLock` replaces a single lock: see [`guard`](fn@guard).
-//! `MockLockBackend` replaces the store behind [`Locks`], to give exact
-//! answers. Here it rejects the credentials:
+//! `MockLock` replaces a single lock: see [`guard`](fn@guard). `MockLockBackend` replaces the store
+//! behind [`Locks`], to return exact responses. Here it rejects the credentials:
 //!
 //! ```
 //! # extern crate lock_core as fencelock;
@@ -64,8 +63,8 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::name::LockName;
 
-/// A held guard of the lock `key` without a store, which a mocked [`Lock`](crate::Lock) can return.
-/// It never expires, and its release has no effect.
+/// Creates a guard for the lock `key` without a store, which a mocked [`Lock`](crate::Lock) can
+/// return. It never expires, and its release has no effect.
 ///
 /// # Errors
 ///

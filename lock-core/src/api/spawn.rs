@@ -39,8 +39,9 @@ impl LockGuard {
     /// expire, as the [`GuardPolicy`](crate::GuardPolicy) says. Use it for work that must not stop
     /// halfway, such as a payment in a handler that the server drops when its client disconnects.
     ///
-    /// The task starts at once. Only the loss of the lock cancels the body, at its current await
-    /// point. A body that has finished keeps its result, even if the lock was lost at that moment.
+    /// The task starts immediately. Only the loss of the lock cancels the body, at its current
+    /// await point. A body that has finished keeps its result, even if the lock was lost at that
+    /// moment.
     ///
     /// A [shutdown](Locks::shutdown) counts as a loss, so call [`Locks::drain`] before it.
     ///
@@ -57,7 +58,7 @@ impl LockGuard {
     /// # Errors
     ///
     /// - [`LockError::Lost`] if the lock was lost before the body was done.
-    /// - [`LockError::Closed`] if the runtime has ended before the task.
+    /// - [`LockError::Closed`] if the runtime shut down before the task finished.
     ///
     /// # Panics
     ///
@@ -65,7 +66,7 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the body goes on, and its result is dropped.
+    /// If the future is dropped, the body keeps running, and its result is dropped.
     pub fn spawn<T, F>(
         self,
         body: F,
@@ -80,7 +81,7 @@ impl LockGuard {
         let task = runtime.spawn(async move {
             let _counted = counted;
             let output = self.run_until_lost(body.start(&self)).await?;
-            // A failed release is repeated in the background, and does not undo the work.
+            // A failed release is retried in the background, and does not undo the work.
             let _ = self.release_by_policy().await;
             Ok(output)
         });
@@ -95,11 +96,12 @@ impl LockGuard {
 }
 
 impl Locks {
-    /// Waits until all work of [`LockGuard::spawn`] has ended, at most for `limit`, and returns
-    /// whether it has. That is the work under the locks of this `Locks` and of its clones.
+    /// Waits up to `limit` for all work of [`LockGuard::spawn`] to finish, and returns whether it
+    /// did. This covers the work under the locks of this `Locks` and of its clones.
     ///
-    /// It also waits for each running body of `OncePer::spawn` and for its note, but never for an
-    /// idle job. Stop the jobs first, or one of them can begin a run after this call.
+    /// It also waits for each running body of `OncePer::spawn` and for the note that records the
+    /// run, but never for an idle job. Stop the jobs first, or one of them can begin a run after
+    /// this call.
     ///
     /// It does not wait for a closure of `run` or `with`, so await the tasks that call those.
     ///

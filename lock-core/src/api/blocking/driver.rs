@@ -15,7 +15,7 @@ use crate::types::error::{BackendError, LockError};
 
 pub(super) struct Driver {
     runtime: Handle,
-    /// Dropping it ends the thread.
+    /// Dropping this sender stops the thread.
     alive: Option<oneshot::Sender<Infallible>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -38,7 +38,7 @@ impl Driver {
     ///
     /// # Errors
     ///
-    /// [`LockError::Invalid`] on the background thread, which would wait for itself.
+    /// [`LockError::Invalid`] if called on the background thread, which would wait for itself.
     pub(super) fn wait<T, F>(&self, call: F) -> Result<T, LockError>
     where
         T: Send + 'static,

@@ -17,13 +17,13 @@ use crate::types::released::Released;
 /// A held lock: [`crate::LockGuard`] with blocking calls.
 ///
 /// A background thread renews it. Dropping it releases the lock in the background
-/// ([`GuardPolicy`](crate::GuardPolicy)), also during a panic. A drop never blocks, except for the
-/// last part of a [`Locks`](super::Locks).
+/// ([`GuardPolicy`](crate::GuardPolicy)), also during a panic. A drop never blocks, unless the
+/// guard is the last remaining clone, lock or guard of its [`Locks`](super::Locks).
 #[must_use = "dropping the guard releases the lock: keep it, as in `let guard = ..`. \
               `let _ = ..` drops it at once"]
 #[clippy::has_significant_drop]
 pub struct LockGuard {
-    // Dropped before the thread that releases it.
+    // Declared first, so that it is dropped before the thread that releases the lock.
     guard: crate::LockGuard,
     inner: Arc<Inner>,
 }
@@ -64,7 +64,7 @@ impl LockGuard {
         self.guard.check()
     }
 
-    /// How long the lock is held if it is not renewed; zero if it is lost.
+    /// Returns how long the lock remains held without a renewal, or zero if it is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.guard.remaining()
@@ -76,8 +76,8 @@ impl LockGuard {
         self.guard.deadline()
     }
 
-    /// Waits until the lock is lost, at most for `limit`. Returns the reason, or `None` if it is
-    /// still held.
+    /// Waits up to `limit` for the lock to be lost. Returns the reason, or `None` if it is still
+    /// held.
     #[must_use]
     pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
         let loss = self.guard.loss();
@@ -130,7 +130,7 @@ impl LockGuard {
         self.inner.driver.wait(self.guard.release())?
     }
 
-    /// Stops renewing, and keeps the lock until its ttl ends: see
+    /// Stops renewing, and keeps the lock until its ttl expires: see
     /// [`crate::LockGuard::leave_to_expire`].
     pub fn leave_to_expire(self) {
         self.guard.leave_to_expire();

@@ -35,14 +35,14 @@ impl DistributedLock {
         self
     }
 
-    /// Takes the lock as a reader: see [`crate::DistributedLock::shared`].
+    /// Acquires the lock as a reader: see [`crate::DistributedLock::shared`].
     #[must_use]
     pub fn shared(mut self) -> Self {
         self.lock = self.lock.shared();
         self
     }
 
-    /// Takes one permit of a semaphore: see [`crate::DistributedLock::permits`].
+    /// Acquires one permit of a semaphore: see [`crate::DistributedLock::permits`].
     #[must_use]
     pub fn permits(mut self, holders: u32) -> Self {
         self.lock = self.lock.permits(holders);
@@ -61,7 +61,7 @@ impl DistributedLock {
         self.lock.key()
     }
 
-    /// Tries once to take the lock. Takes at most two operation timeouts.
+    /// Tries once to acquire the lock. Takes at most two operation timeouts.
     ///
     /// # Errors
     ///
@@ -86,8 +86,8 @@ impl DistributedLock {
         Ok(LockGuard::new(&self.inner, guard))
     }
 
-    /// Takes the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the wait
-    /// and two operation timeouts.
+    /// Acquires the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the
+    /// wait time plus two operation timeouts.
     ///
     /// # Errors
     ///
@@ -120,9 +120,9 @@ impl DistributedLock {
         self.inner.driver.wait(async move { lock.status().await })?
     }
 
-    /// Takes the lock, runs `body` with its guard on this thread, and then releases the lock or
+    /// Acquires the lock, runs `body` with its guard on this thread, and then releases the lock or
     /// leaves it to expire, as the [`GuardPolicy`] says. A lost lock does not stop a thread, so a
-    /// long body calls [`LockGuard::check`] periodically.
+    /// long-running body should call [`LockGuard::check`] periodically.
     ///
     /// # Errors
     ///
@@ -130,8 +130,8 @@ impl DistributedLock {
     /// - [`LockError::Lost`] if the lock was lost before the body was done, even if the body
     ///   returned `Ok`.
     ///
-    /// A failed release is not an error: it is retried in the background, and the body's result
-    /// counts.
+    /// A failed release is not an error: it is retried in the background, and the call returns the
+    /// body's result.
     ///
     /// ```
     /// # use lock_core::{LockError, blocking::Locks};

@@ -17,14 +17,15 @@
 //! }
 //! ```
 //!
-//! All locks are released when `main` returns. `std::process::exit` drops nothing, so release them
-//! before. If they may [linger](crate::LocalHandoff::with_linger), call [`Locks::shutdown`].
+//! All locks are released when `main` returns. `std::process::exit` drops nothing, so release the
+//! locks before you call it. If they may [linger](crate::LocalHandoff::with_linger), call
+//! [`Locks::shutdown`].
 //!
-//! A call blocks its thread until it is answered, within the same time limits as the async call.
+//! A call blocks its thread until it completes, with the same timeouts as the async call.
 //!
-//! **Warning:** do not call it on a thread that runs async code. It would block all tasks there,
-//! including the store's client if that was connected on the same runtime. Use the async
-//! [`Locks`](crate::Locks), or `spawn_blocking`.
+//! **Warning:** do not use these locks on a thread that runs async code. A call would block all
+//! tasks there, including the store's client if that was connected on the same runtime. Use the
+//! async [`Locks`](crate::Locks), or `spawn_blocking`.
 
 mod driver;
 mod guard;
@@ -44,8 +45,8 @@ pub use lock::DistributedLock;
 
 /// Creates blocking locks on one backend. Cheap to clone; clones share everything.
 ///
-/// When the last clone, lock and guard are dropped, the drop waits for requests in flight, at most
-/// 5 s, and ends the background thread.
+/// When the last clone, lock and guard are dropped, the drop waits up to 5 s for requests in
+/// flight, and stops the background thread.
 #[derive(Debug, Clone)]
 pub struct Locks {
     inner: Arc<Inner>,
@@ -116,7 +117,7 @@ impl Locks {
         DistributedLock::new(&self.inner, self.inner.locks.lock(name))
     }
 
-    /// Takes the lock called `name`, runs `body` with its guard, and releases it: see
+    /// Acquires the lock called `name`, runs `body` with its guard, and releases it: see
     /// [`DistributedLock::with`].
     ///
     /// # Errors
@@ -218,7 +219,7 @@ impl Locks {
     }
 
     /// Stops using the backend, for this `Locks` and all clones, including async ones: see
-    /// [`crate::Locks::shutdown`]. Returns whether all requests in flight were answered within 5 s.
+    /// [`crate::Locks::shutdown`]. Returns whether all requests in flight completed within 5 s.
     pub fn shutdown(&self) -> bool {
         let locks = self.inner.locks.clone();
         let done = self
@@ -235,7 +236,7 @@ impl Drop for Inner {
         let idle = self
             .driver
             .wait(async move { locks.idle_within(SHUTDOWN_LIMIT).await });
-        // After the time limit, remaining entries end with their ttl.
+        // After the timeout, the remaining entries expire with their ttl.
         drop(idle);
     }
 }

@@ -27,7 +27,8 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::name::LockName;
 
-/// A lock, whatever is behind it. Code that takes a `dyn Lock` can be tested with a mock.
+/// A lock, independent of its implementation. Code that takes a `dyn Lock` can be tested with a
+/// mock.
 ///
 /// [`DistributedLock`] implements it for every backend. To support a new store, implement
 /// [`LockBackend`](crate::LockBackend) instead.
@@ -60,9 +61,9 @@ pub struct DistributedLock {
     /// Why the key is invalid. Every use of the lock returns this error.
     key_error: Option<LockError>,
     options: LockOptions,
-    /// How many may hold the lock together with this holder, itself included.
+    /// The maximum number of concurrent holders, including this one.
     pub(crate) at_most: u32,
-    /// How long the lock is kept after work that was done, counted from the grant.
+    /// How long the lock is kept after successful work, counted from the grant.
     pub(crate) period: Option<Duration>,
 }
 
@@ -84,8 +85,8 @@ impl DistributedLock {
         }
     }
 
-    /// Takes a read-write lock as a reader: any number of readers hold it together, but never with
-    /// a writer, which takes it without this.
+    /// Acquires a read-write lock as a reader. Any number of readers can hold it concurrently, but
+    /// never together with a writer. A writer acquires the same lock without calling this method.
     ///
     /// If the store keeps a queue, a waiting writer is served before readers that arrive later. The
     /// writer enters that queue when the earlier waiters of its own process have been served. On a
@@ -111,11 +112,11 @@ impl DistributedLock {
         self.permits(UNLIMITED)
     }
 
-    /// Takes one permit of a semaphore that has `holders` permits.
+    /// Acquires one permit of a semaphore that has `holders` permits.
     ///
     /// The store keeps no configuration. If callers use different numbers, the smallest of all
-    /// present holders and the new one applies. Fencing tokens order only the periods between two
-    /// moments without a holder.
+    /// present holders and the new one applies. Fencing tokens do not order concurrent holders.
+    /// They only order holders if the semaphore was completely free between their grants.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -149,19 +150,19 @@ impl DistributedLock {
         &self.key
     }
 
-    /// Tries once to take the lock. Takes at most two operation timeouts.
+    /// Tries once to acquire the lock. Takes at most two operation timeouts.
     ///
     /// If this process holds the lock or hands it to its next waiter, through the same
-    /// [`Locks`](crate::Locks) or a clone, the answer is "busy" without a round trip. So it is if
-    /// the store has said "busy" to such a waiter within the last 100 ms. If the process has just
-    /// dropped the guard, the attempt first waits for the release. Only the store knows the holders
-    /// and waiters of [`shared`](Self::shared) locks.
+    /// [`Locks`](crate::Locks) or a clone, the result is "busy" without a round trip. The same
+    /// applies if the store has returned "busy" to such a waiter within the last 100 ms. If the
+    /// process has just dropped the guard, the attempt first waits for the release. Only the store
+    /// knows the holders and waiters of [`shared`](Self::shared) locks.
     ///
     /// # Errors
     ///
     /// - [`LockError::Busy`] with the holder, if the lock has one.
     /// - [`LockError::Invalid`] and [`LockError::NoRuntime`], before anything is sent.
-    /// - [`LockError::Late`], if the answer took too long.
+    /// - [`LockError::Late`], if the response took too long.
     /// - [`LockError::Backend`], [`LockError::Unknown`] and [`LockError::Conflict`], if the store
     ///   failed or rejected the request.
     ///
@@ -185,8 +186,8 @@ impl DistributedLock {
         self.acquirer()?.try_acquire().await.map(LockGuard::new)
     }
 
-    /// Takes the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the wait
-    /// and two operation timeouts.
+    /// Acquires the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the
+    /// wait time plus two operation timeouts.
     ///
     /// # Fairness
     ///
@@ -205,10 +206,10 @@ impl DistributedLock {
     /// - [`LockError::TimedOut`] with the holder, if the lock still had one when the time limit or
     ///   the number of retries was reached.
     /// - [`LockError::Backend`] or [`LockError::Unknown`], if the store failed at that time.
-    /// - Errors that a retry cannot fix are returned at once: see
-    ///   [`try_acquire`](Self::try_acquire) and [`LockError::is_retryable`].
-    ///   If the store has accepted this client before, a refusal such as a wrong password is
-    ///   retried within the wait, for at most two minutes.
+    /// - Errors that a retry cannot fix are returned immediately: see
+    ///   [`try_acquire`](Self::try_acquire) and [`LockError::is_retryable`]. If the store has
+    ///   accepted this client before, a rejection such as a wrong password is retried within the
+    ///   wait, for at most two minutes.
     ///
     /// # Cancel safety
     ///
@@ -236,7 +237,7 @@ impl DistributedLock {
     ///
     /// # Errors
     ///
-    /// [`LockError::Backend`] or [`LockError::Unknown`] if the store failed or did not answer,
+    /// [`LockError::Backend`] or [`LockError::Unknown`] if the store failed or did not respond,
     /// [`LockError::Conflict`] if the value at the key is not a lock.
     ///
     /// # Cancel safety
@@ -293,8 +294,8 @@ impl DistributedLock {
         Ok((budget, schedule.runtime().clone()))
     }
 
-    /// The exclusive lock under the helper key `kind`. Of this lock's options it has only the
-    /// times. `purpose` is for the error of a key that is too long.
+    /// Returns the exclusive lock with the helper key `kind`. It inherits only the ttl and the
+    /// timeout from this lock's options. `purpose` appears in the error if the key is too long.
     pub(crate) fn helper(&self, kind: &str, purpose: &str) -> Result<Self, LockError> {
         let too_long = || {
             let advice = format!("it leaves no room for {purpose}; use a shorter prefix and name");
@@ -304,7 +305,7 @@ impl DistributedLock {
         let mut options = LockOptions::default().with_ttl(own.ttl());
         let mut helper = self.clone();
         (helper.key, helper.period) = (self.key.__helper(kind).ok_or_else(too_long)?, None);
-        // A helper can have another ttl, and with it other defaults.
+        // A helper can have a different ttl, and therefore different default timeouts.
         let Timeouts {
             usual, extended, ..
         } = own.timeouts();
@@ -337,7 +338,7 @@ impl DistributedLock {
         self.acquirer_with(&self.options)
     }
 
-    /// With other options than those of the lock.
+    /// Creates an acquirer that uses `options` instead of the lock's own options.
     pub(crate) fn acquirer_with<'a>(
         &'a self,
         options: &'a LockOptions,

@@ -10,7 +10,7 @@ use crate::telemetry::misuse::Misuse;
 use crate::types::error::LockError;
 
 impl DistributedLock {
-    /// Takes the lock, runs `body` with its guard, and then releases the lock or leaves it to
+    /// Acquires the lock, runs `body` with its guard, and then releases the lock or leaves it to
     /// expire, as the [`GuardPolicy`](crate::GuardPolicy) says. If the lock is lost, the body is
     /// dropped at its current await point. The deadline is checked before each poll of the body.
     ///
@@ -28,8 +28,8 @@ impl DistributedLock {
     /// - [`LockError::Lost`] if the lock was lost before the body was done, even if the body
     ///   returned `Ok`.
     ///
-    /// A failed release is not an error: it is retried in the background, and the body's result
-    /// counts.
+    /// A failed release is not an error: it is retried in the background, and the call returns the
+    /// body's result.
     ///
     /// # Cancel safety
     ///
@@ -96,8 +96,9 @@ impl DistributedLock {
     /// Like [`with`](Self::with), for a body that returns any value. The body counts as successful
     /// whatever it returns.
     ///
-    /// **Warning:** With [`keep_for`](Self::keep_for), an `Err` from the body uses up the period.
-    /// It does not in [`with`](Self::with), nor in `once_per(..).run`.
+    /// **Warning:** With [`keep_for`](Self::keep_for), an `Err` from the body still keeps the lock
+    /// for the whole period. That does not happen with [`with`](Self::with), or with
+    /// `once_per(..).run`.
     ///
     /// # Errors
     ///
@@ -161,10 +162,11 @@ impl DistributedLock {
     /// body of `with` returns an error, the lock is released. For a job that runs once for each day
     /// or hour of the calendar, use `once_per` (feature `calendar`).
     ///
-    /// If the store fails after the work, the result of the body counts, and the lock ends with its
-    /// ttl.
+    /// If the store fails after the work, the call returns the body's result, and the lock expires
+    /// with its ttl.
     ///
-    /// **Warning:** two uses do not make work run once per period, and the log warns of them:
+    /// **Warning:** in two cases the work does not run once per period, and the library logs a
+    /// warning:
     ///
     /// - [`acquire`](Self::acquire) and [`try_acquire`](Self::try_acquire) ignore the period,
     ///   because they cannot know whether the work succeeds. Call [`LockGuard::keep_for`] after it.

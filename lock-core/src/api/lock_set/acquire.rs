@@ -1,7 +1,7 @@
-//! Takes the locks of a set.
+//! Acquires the locks of a set.
 //!
-//! The caller asks for several locks together, but waits only for one, and releases all later ones
-//! before. So it waits only while it holds earlier keys, and no circle of waiters can form.
+//! The caller requests several locks concurrently, but waits for only one, and first releases all
+//! later ones. So it holds only earlier keys while it waits, which prevents deadlocks.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::types::error::LockError;
 
 /// Each batch is this many times as large as the one before, up to [`BATCH_SIZE`]. The first one is
 /// a single lock, which decides between callers with the same set. After a busy lock the batches
-/// start small again, because the rest of a batch is taken and released in vain.
+/// start small again, because the rest of a batch is taken and released needlessly.
 const GROWTH: usize = 10;
 
 /// One call that takes a set. Its time limit and its retries are for all locks together.
@@ -37,7 +37,8 @@ pub(super) struct SetAcquirer<'a> {
 struct Taken {
     guards: Vec<LockGuard>,
     watch: LossWatch,
-    /// A caller that waits does not hang, so progress is reported at this interval.
+    /// How often to report progress for the held locks, because waiting for the others is not a
+    /// hang.
     report_interval: Option<Duration>,
     last_report: Moment,
 }
@@ -60,7 +61,8 @@ impl<'a> SetAcquirer<'a> {
         }
     }
 
-    /// Takes all locks. If one does not last until then, a caller that waits starts again.
+    /// Acquires all locks. If one is lost before the rest are granted, a waiting caller starts
+    /// over.
     pub(super) async fn acquire(self) -> Result<LockSetGuard, LockError> {
         self.set.locks.iter().try_for_each(DistributedLock::check)?;
         let mut delays = self.set.options.retry().delays();
@@ -104,7 +106,7 @@ impl<'a> SetAcquirer<'a> {
             let mut answers = answers.into_iter();
             size = match answers.try_for_each(|answer| answer.map(|guard| taken.add(guard))) {
                 Ok(()) => size.saturating_mul(GROWTH).min(BATCH_SIZE),
-                // The wait for this one lock decides how long a refusal may last.
+                // Retry this lock alone. Its wait decides how long a rejection is retried.
                 Err(LockError::Backend { .. }) if !is_last_try => 1,
                 Err(error) if !is_last_try && error.is_retryable() => 1,
                 Err(mut error) => {
@@ -117,7 +119,8 @@ impl<'a> SetAcquirer<'a> {
         }
     }
 
-    /// Takes one lock. Before its last try, it only makes a single attempt.
+    /// Acquires one lock. Makes only a single attempt, unless this is the last try of a waiting
+    /// caller.
     async fn take(
         &self,
         lock: &DistributedLock,

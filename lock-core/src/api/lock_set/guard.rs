@@ -10,7 +10,7 @@ use crate::api::guard::{LockGuard, after_work};
 use crate::types::error::{LockError, LossReason};
 use crate::types::released::Released;
 
-/// Several held locks, which end together: when one of them is lost, all of them count as lost.
+/// The guard of several locks. When one of them is lost, all of them count as lost.
 ///
 /// Dropping the guard releases the locks in the background, as for a [`LockGuard`].
 ///
@@ -41,7 +41,7 @@ impl LockSetGuard {
         Ok(Self { guards })
     }
 
-    /// The guards of the single locks, in the order of their keys. Each has a key and a fencing
+    /// The guards of the individual locks, in the order of their keys. Each has a key and a fencing
     /// token of its own.
     pub fn guards(&self) -> &[LockGuard] {
         &self.guards
@@ -62,7 +62,7 @@ impl LockSetGuard {
         self.guards.iter().try_for_each(LockGuard::check)
     }
 
-    /// How long all locks are held if they are not renewed; zero if one of them is lost.
+    /// Returns how long all locks remain held without a renewal, or zero if one of them is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         let remaining = self.guards.iter().map(LockGuard::remaining);
@@ -128,7 +128,7 @@ impl LockSetGuard {
         Ok(LossWatch::new(&self.guards).run(future).await?)
     }
 
-    /// Releases the locks in batches of 100, and waits for the answers. The result is
+    /// Releases the locks in batches of 100, and waits for the responses. The result is
     /// [`Released::Released`] if all of them were held until now. Takes at most one operation
     /// timeout for each batch. After an error, the other locks are released in the background.
     ///
@@ -188,7 +188,7 @@ impl LockSetGuard {
         async move { kept?.await.into_iter().collect() }
     }
 
-    /// Makes all calls at once, so that they continue if the future is dropped.
+    /// Creates all calls up front, so that they continue if the future is dropped.
     fn keep_each(
         self,
         period: Duration,

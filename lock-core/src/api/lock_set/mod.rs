@@ -1,4 +1,4 @@
-//! Several locks at once: [`LockSet`] takes all of them or none.
+//! Several locks together: [`LockSet`] acquires all of them or none.
 
 mod acquire;
 mod guard;
@@ -15,19 +15,19 @@ use crate::types::error::LockError;
 use acquire::SetAcquirer;
 pub use guard::LockSetGuard;
 
-/// Several locks that are taken together: all of them or none. Created by
+/// Several locks that are acquired together: all of them or none. Created by
 /// [`Locks::all`](crate::Locks::all), and cheap to clone.
 ///
-/// The locks are taken in the order of their keys. A caller that waits for a lock holds all earlier
-/// ones and no later one. Because all callers use the same order, they never wait for each other in
-/// a circle. A name that occurs twice counts once.
+/// The locks are acquired in the order of their keys. A caller that waits for a lock holds all
+/// earlier ones and no later one. Because all callers use the same order, they cannot deadlock. A
+/// name that occurs twice counts once.
 ///
-/// **Warning:** This holds only if a task takes all its locks in one call. Do not take a set while
-/// you hold another lock.
+/// **Warning:** Deadlocks are prevented only if a task acquires all its locks in one call. Do not
+/// acquire a set while you hold another lock.
 ///
-/// Free locks are asked for together: first one, then 10, then 100 at a time. So 1,000 locks take
-/// 12 batches, and the CPU time grows in proportion to the size. Sets are tested with 1,000
-/// locks on Redis, PostgreSQL and a quorum, and with 10,000 in memory.
+/// Free locks are requested in batches: first one, then 10, then 100 at a time. So 1,000 locks take
+/// 12 batches, and the CPU time grows in proportion to the size. Sets are tested with 1,000 locks
+/// on Redis, PostgreSQL and a quorum, and with 10,000 in memory.
 ///
 /// A limit of [`RenewalPolicy::hold_at_most`] counts from the grant of each lock, so it includes
 /// the wait for the others.
@@ -54,13 +54,14 @@ impl LockSet {
         Self { locks, options }
     }
 
-    /// Takes all locks as a reader: see [`DistributedLock::shared`].
+    /// Acquires all locks as a reader: see [`DistributedLock::shared`].
     #[must_use]
     pub fn shared(self) -> Self {
         self.map(DistributedLock::shared)
     }
 
-    /// Takes one permit of each lock, as of a semaphore: see [`DistributedLock::permits`].
+    /// Treats each lock as a semaphore, and acquires one permit of each: see
+    /// [`DistributedLock::permits`].
     #[must_use]
     pub fn permits(self, holders: u32) -> Self {
         self.map(|lock| lock.permits(holders))
@@ -90,9 +91,9 @@ impl LockSet {
         self
     }
 
-    /// Tries once to take each lock. If one of them is busy, the others are released in the
-    /// background. Takes at most two operation timeouts for each batch, and one more for each
-    /// batch whose locks must be renewed at the end.
+    /// Tries once to acquire each lock. If one of them is busy, the others are released in the
+    /// background. Takes at most two operation timeouts for each batch, and one more for each batch
+    /// whose locks must be renewed at the end.
     ///
     /// If two callers try the same set at the same time, one of them gets it. If their sets only
     /// overlap, both may find a lock busy.
@@ -100,7 +101,7 @@ impl LockSet {
     /// # Errors
     ///
     /// Those of [`DistributedLock::try_acquire`], for the first lock that was not taken, and
-    /// [`LockError::Lost`] if a lock ended before all others were taken.
+    /// [`LockError::Lost`] if a lock was lost before all others were taken.
     ///
     /// # Cancel safety
     ///
@@ -121,18 +122,18 @@ impl LockSet {
         self.take(false).await
     }
 
-    /// Takes all locks. The time limit and the retries of the [`RetryPolicy`] are for all of them
-    /// together. After that, the other locks get one attempt each, in batches, as in
+    /// Acquires all locks. The time limit and the retries of the [`RetryPolicy`] apply to the whole
+    /// set. Once they are used up, the remaining locks get one attempt each, in batches, as in
     /// [`try_acquire`](Self::try_acquire).
     ///
-    /// If a lock is lost while the call waits for another one, it starts again after a delay of the
-    /// policy. That counts as a retry.
+    /// If a lock is lost while the call waits for another one, the call starts over after the
+    /// policy's retry delay. That counts as a retry.
     ///
     /// # Errors
     ///
     /// - Those of [`DistributedLock::acquire`], for the first lock that was not taken.
-    /// - [`LockError::Lost`] or [`LockError::Late`] if a lock ended, or was about to end, before
-    ///   all others were taken, and no time or retry was left to start again.
+    /// - [`LockError::Lost`] or [`LockError::Late`] if a lock was lost, or was about to expire,
+    ///   before all others were taken, and no time or retry was left to start again.
     ///
     /// # Cancel safety
     ///
@@ -155,7 +156,7 @@ impl LockSet {
         SetAcquirer::new(self, waits).acquire().await
     }
 
-    /// Takes all locks, runs `body` with their guard, and then releases them: see
+    /// Acquires all locks, runs `body` with their guard, and then releases them: see
     /// [`DistributedLock::with`]. If one of the locks is lost, the body is dropped at its current
     /// await point.
     ///

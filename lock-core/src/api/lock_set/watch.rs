@@ -1,4 +1,4 @@
-//! Notices the loss of one of many locks, without looking at all of them in each poll.
+//! Detects the loss of one of many locks, without checking all of them in each poll.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -16,7 +16,7 @@ use crate::runtime::clock::{Deadline, Moment};
 use crate::types::error::{LockError, LossReason};
 use crate::types::key::LockKey;
 
-/// Resolves to a lease when that may have ended, or its deadline may have moved earlier.
+/// Resolves to a lease when that lease may have ended, or its deadline may have moved earlier.
 type Change = Pin<Box<dyn Future<Output = Arc<Lease>> + Send + Sync>>;
 
 /// A lock that has ended.
@@ -28,7 +28,8 @@ pub(super) struct Loss {
 pub(super) struct LossWatch {
     leases: Vec<Arc<Lease>>,
     changes: FuturesUnordered<Change>,
-    /// No deadline is earlier. It ends the work even if no timer has fired, as after a suspension.
+    /// A lower bound of all deadlines. It stops the work even if no timer has fired, as after a
+    /// system suspend.
     held_until: Deadline,
 }
 
@@ -52,10 +53,11 @@ impl LossWatch {
     /// Waits for the next change of `lease`, and includes its deadline in `held_until`.
     fn watch(&mut self, lease: Arc<Lease>) {
         let change = lease.next_change();
-        // After `next_change`, which reports a deadline that falls from now on.
+        // Read the deadline after `next_change`, which reports any later shortening of it.
         let deadline = Moment::now().after(lease.remaining());
         self.held_until = self.held_until.earlier(deadline);
-        // With a budget, a large set would use up that of the task, and be polled again and again.
+        // Without `unconstrained`, a large set would exhaust the task's cooperative budget, and be
+        // polled again and again.
         self.changes.push(Box::pin(unconstrained(async move {
             change.await;
             lease
@@ -72,7 +74,7 @@ impl LossWatch {
         .await
     }
 
-    /// Fails if a lock has ended. Otherwise a later end wakes the task of `context`.
+    /// Fails if a lock has ended. Otherwise the task of `context` is woken when one ends.
     fn check(&mut self, context: &mut Context<'_>) -> Result<(), Loss> {
         while let Poll::Ready(Some(lease)) = self.changes.poll_next_unpin(context) {
             let remaining = remaining(&lease);
