@@ -20,7 +20,7 @@ pub enum GuardPolicy {
     /// Releases the lock in the background. The default.
     #[default]
     Release,
-    /// Stops renewing, and keeps the lock until its ttl ends, counted from the last renewal. For
+    /// Stops renewing, and keeps the lock until its ttl expires, counted from the last renewal. For
     /// work that runs once per period, use [`keep_for`](crate::LockGuard::keep_for), which counts
     /// from the grant.
     LeaveToExpire,

@@ -9,8 +9,8 @@ use crate::types::fencing::MAX_TOKENS;
 ///
 /// The waiters for a lock in one process form a queue. When the lock is released, the first of them
 /// can get it without a round trip to the store. It gets a fencing token of its own, and the
-/// store's entry stays as it is. With [`with_linger`](Self::with_linger), so can a task that asks
-/// just after the release.
+/// store's entry stays as it is. With [`with_linger`](Self::with_linger), a task that requests the
+/// lock just after the release can get it in the same way.
 ///
 /// A hand-off needs a holder and a waiter with the same ttl and label. PostgreSQL has no hand-offs:
 /// each waiter gets the lock from the server. Higher limits give more throughput, but make other
@@ -18,18 +18,18 @@ use crate::types::fencing::MAX_TOKENS;
 ///
 /// # Fairness
 ///
-/// The limits exist for other processes: when one is reached, the lock is released at the store.
-/// If the store wakes waiters but does not serve them in order, the process also pauses for a
-/// moment, so that others can ask first. It does so when it has had the lock for
-/// [`within`](Self::within), or four times as long if it has seen no other holder within the last
-/// second. A waiter that is too far away for such a pause claims its turn at the store instead.
+/// The limits protect other processes: when one is reached, the lock is released at the store. If
+/// the store wakes waiters but does not serve them in order, the process also pauses for a moment,
+/// so that others can try first. It does so when it has had the lock for [`within`](Self::within),
+/// or four times as long if it has seen no other holder within the last second. A waiter whose
+/// latency is too high to benefit from that pause claims its turn at the store instead.
 ///
 /// # Waiters that do not run
 ///
 /// The next waiter holds the lock as soon as its task runs. If the task does not run, because
 /// nothing polls it or its thread is blocked, the lock goes to another waiter after 250 ms. If the
 /// runtime of the previous holder is not running either, or the task stops while it renews the
-/// lock, the lock is free when its ttl ends.
+/// lock, the lock is free when its ttl expires.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
@@ -47,7 +47,7 @@ pub struct LocalHandoff {
     linger: Duration,
 }
 
-/// Another name of [`LocalHandoff`].
+/// An alias of [`LocalHandoff`].
 #[doc(hidden)]
 pub type PassingOn = LocalHandoff;
 
@@ -59,14 +59,14 @@ impl Default for LocalHandoff {
 }
 
 impl LocalHandoff {
-    /// Every lock is released at the store.
+    /// Disables hand-offs: every lock is released at the store.
     #[must_use]
     pub const fn never() -> Self {
         Self::at_most(0)
     }
 
-    /// At most `times` in a row; zero is [`never`](Self::never). If the store has fencing tokens,
-    /// the limit is 63, because one grant reserves at most 64 tokens.
+    /// Allows at most `times` hand-offs in a row; zero is [`never`](Self::never). If the store has
+    /// fencing tokens, the limit is 63, because one grant reserves at most 64 tokens.
     #[must_use]
     pub const fn at_most(times: u16) -> Self {
         Self {
@@ -76,7 +76,8 @@ impl LocalHandoff {
         }
     }
 
-    /// Only within `time` after the store's grant; zero is [`never`](Self::never). Default: 5 ms.
+    /// Allows hand-offs only within `time` after the store's grant; zero is [`never`](Self::never).
+    /// Default: 5 ms.
     #[must_use]
     pub const fn within(mut self, time: Duration) -> Self {
         self.within = time;
@@ -84,20 +85,20 @@ impl LocalHandoff {
     }
 
     /// Keeps a contended lock for up to `linger` after its release, for a task of this process that
-    /// asks for it again. Default: zero, which turns this off.
+    /// acquires it again. Default: zero, which turns this off.
     ///
     /// Use it if several processes take one lock in a loop, and throughput matters more than the
-    /// latency of a single call. Without it, each turn of such a loop moves the lock to another
-    /// process. With it, a process takes its turns in a row without a request, within the limits of
-    /// [`at_most`](Self::at_most) and [`within`](Self::within). Each guard has a greater fencing
-    /// token. A millisecond is enough for a loop without pauses. With automatic renewal off, each
-    /// turn still sends a renewal, because it needs a whole ttl.
+    /// latency of a single call. Without it, each iteration of such a loop moves the lock to
+    /// another process. With it, a process runs several iterations in a row without a request,
+    /// within the limits of [`at_most`](Self::at_most) and [`within`](Self::within). Each guard has
+    /// a greater fencing token. A millisecond is enough for a loop without pauses. With automatic
+    /// renewal off, each iteration still sends a renewal, because it needs a whole ttl.
     ///
-    /// A lock lingers only if the store has answered its `acquire` with "busy" before the grant. So
-    /// a lock that was free is released at once, and so is a shared lock. No lock lingers on a
-    /// store that grants one fencing token at a time, as PostgreSQL does. Nor does it on one that
-    /// does not work on [any runtime](crate::backend::Capabilities::any_runtime), such as a Redis
-    /// connection that your application has made.
+    /// A lock lingers only if the store returned "busy" to its `acquire` before the grant. So a
+    /// lock that was free is released immediately, and so is a shared lock. No lock lingers on a
+    /// store that grants one fencing token at a time, as PostgreSQL does. The same applies to a
+    /// store that does not work on [any runtime](crate::backend::Capabilities::any_runtime), such
+    /// as a Redis connection that your application has created.
     ///
     /// The next `acquire` with the same ttl and label takes the lingering lock if its own limits
     /// allow a hand-off, and so does a `try_acquire` that has this option. For any other caller of
@@ -110,16 +111,16 @@ impl LocalHandoff {
     /// - If no task comes back, the lock is unused for `linger`, and for up to 2 ms more because
     ///   timers are coarse. Then both the library's thread and the holder's runtime send the
     ///   release, because that runtime may be blocked.
-    /// - `release` returns before the store is free. If you then tell another process that the work
-    ///   is done, its `try_acquire` may find the lock busy.
-    /// - `release` does not ask the store, so it cannot report that the entry was lost.
+    /// - `release` returns before the lock is free in the store. If you then tell another process
+    ///   that the work is done, its `try_acquire` may find the lock busy.
+    /// - `release` does not contact the store, so it cannot report that the entry was lost.
     ///
     /// A [`shutdown`](crate::Locks::shutdown), the end of the runtime, and the drop of the last
     /// blocking `Locks` release a lingering lock.
     ///
     /// **Warning:** `std::process::exit` does none of these, and a runtime or blocking `Locks` in a
-    /// `static` never ends. Call `shutdown` then, or a lock that you have released may stay busy
-    /// until its ttl ends.
+    /// `static` never ends. Call `shutdown` in these cases, or a lock that you have released may
+    /// stay busy until its ttl expires.
     ///
     /// # Valid values
     ///
@@ -169,8 +170,8 @@ impl LocalHandoff {
         self.linger
     }
 
-    /// Refuses a linger that the other limits would cut short. The operation timeout bounds it,
-    /// because a lingering lease is not renewed, and delays its release.
+    /// Rejects a linger time that the other limits would cut short. The operation timeout bounds
+    /// it, because a lingering lease is not renewed, and delays its release.
     pub(crate) fn check(&self, op_timeout: Duration) -> Result<(), LockError> {
         let (linger, longest) = (self.linger, self.within.min(op_timeout));
         let advice = if linger.is_zero() {

@@ -74,15 +74,15 @@ impl LockOptions {
 
     /// When to retry and when to give up. Default: exponential backoff from 10 ms to 1 s, for 30 s.
     ///
-    /// A time limit that was set before stays, unless `retry` has one of its own.
+    /// A time limit that was set earlier is kept, unless `retry` sets its own.
     #[must_use]
     pub const fn with_retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = retry.or_wait_of(self.retry);
         self
     }
 
-    /// How long `acquire` waits at most. The same as [`RetryPolicy::give_up_after`] on the current
-    /// retry policy.
+    /// The maximum time that `acquire` waits. The same as [`RetryPolicy::give_up_after`] on the
+    /// current retry policy.
     #[must_use]
     pub const fn with_wait(mut self, wait: Duration) -> Self {
         self.retry = self.retry.give_up_after(wait);
@@ -111,7 +111,7 @@ impl LockOptions {
         self
     }
 
-    /// Another name of [`with_local_handoff`](Self::with_local_handoff).
+    /// An alias of [`with_local_handoff`](Self::with_local_handoff).
     #[doc(hidden)]
     #[must_use]
     pub const fn with_passing_on(self, handoff: LocalHandoff) -> Self {
@@ -175,8 +175,8 @@ impl LockOptions {
         self
     }
 
-    /// Whether the log names the lock at level `info` if it is lost, and in the warnings of a job
-    /// that repeats itself. Default: `false`, because keys can be personal data, and appear only at
+    /// Whether the key is logged at level `info` when the lock is lost, and in the warnings of a
+    /// recurring job. Default: `false`, because keys can be personal data. They then appear only at
     /// the levels `debug` and `trace`.
     #[must_use]
     pub const fn with_key_in_logs(mut self, allowed: bool) -> Self {
@@ -184,7 +184,7 @@ impl LockOptions {
         self
     }
 
-    /// For elections and `fencelock lead`: the caller may wait behind one holder for ever.
+    /// For elections and `fencelock lead`: the caller may wait behind one holder forever.
     #[doc(hidden)]
     #[must_use]
     pub const fn __as_candidate(mut self, is_candidate: bool) -> Self {
@@ -193,7 +193,7 @@ impl LockOptions {
     }
 
     /// For `fencelock run`, which ends its job this long before the deadline: a failed renewal must
-    /// be repeated before that time. At most half of the ttl counts.
+    /// be retried before that time. At most half of the ttl counts.
     #[doc(hidden)]
     #[must_use]
     pub const fn __with_grace(mut self, grace: Duration) -> Self {
@@ -239,7 +239,7 @@ impl LockOptions {
         self.local_handoff
     }
 
-    /// Another name of [`local_handoff`](Self::local_handoff).
+    /// An alias of [`local_handoff`](Self::local_handoff).
     #[doc(hidden)]
     #[must_use]
     pub const fn passing_on(&self) -> LocalHandoff {
@@ -268,12 +268,12 @@ impl LockOptions {
         self.names_key
     }
 
-    /// As set, without a default.
+    /// The value that the user set, without the default applied.
     pub(super) const fn op_timeout(&self) -> Option<Duration> {
         self.op_timeout
     }
 
-    /// As set, without a default.
+    /// The value that the user set, without the default applied.
     pub(super) const fn min_validity(&self) -> Option<Duration> {
         self.min_validity
     }

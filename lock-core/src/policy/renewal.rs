@@ -43,8 +43,8 @@ const MAX_PER_TTL: u32 = 100;
 /// in 10 s. So hold at most 50 with the default ttl. Except on PostgreSQL, each `extend` and
 /// `renew_for` counts as one more renewal.
 ///
-/// If a store commits one write at a time, a renewal and all writes before it must fit into the
-/// renewal's timeout. One thread renews the locks of all stores, so leave it enough CPU time.
+/// If a store commits one write at a time, a renewal and all writes queued before it must fit into
+/// the renewal's timeout. One thread renews the locks of all stores, so leave it enough CPU time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RenewalPolicy {
     per_ttl: u32,
@@ -60,7 +60,7 @@ impl Default for RenewalPolicy {
 }
 
 impl RenewalPolicy {
-    /// No renewal: the lock ends after its ttl, unless the holder extends it.
+    /// Disables renewal: the lock expires after its ttl, unless the holder extends it.
     #[must_use]
     pub const fn never() -> Self {
         Self {
@@ -70,8 +70,9 @@ impl RenewalPolicy {
         }
     }
 
-    /// `renewals` in each ttl: 2 to 100. Other numbers are an error when the lock is taken. A
-    /// single renewal per ttl would come too late.
+    /// Renews the lock `renewals` times per ttl: 2 to 100. Zero is the same as `never()`. Any other
+    /// number causes an error when the lock is acquired. A single renewal per ttl would come too
+    /// late.
     #[must_use]
     pub const fn per_ttl(renewals: u32) -> Self {
         Self {
@@ -82,7 +83,7 @@ impl RenewalPolicy {
     }
 
     /// Limits the time that a guard is valid, renewed or not. After `limit` the lock counts as
-    /// lost. The entry is released when the guard is dropped, or ends with its ttl.
+    /// lost. The entry is released when the guard is dropped, or expires with its ttl.
     ///
     /// Set a limit wherever a task might hang while it holds a lock.
     #[must_use]

@@ -18,7 +18,7 @@ pub(crate) const MAX_EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Timeouts {
     /// The operation timeout.
     pub(crate) usual: Duration,
-    /// The timeout on a slow store, for an attempt, release or read that is repeated if it fails.
+    /// The timeout on a slow store, for an attempt, release or read that is retried if it fails.
     pub(crate) extended: Duration,
     /// The timeout of a renewal.
     pub(crate) renewal: Duration,
@@ -124,10 +124,10 @@ impl ResolvedOptions {
     }
 
     /// The timeout of a renewal of an entry that lasts `ttl`: 45 % of the time from the renewal's
-    /// due time to the end of the entry. Two such calls fit before the deadline, and a quick third.
+    /// due time to the entry's expiry. Two such calls fit before the deadline, and a quick third.
     ///
-    /// It does not depend on earlier requests. The first slow answer may be that of this renewal,
-    /// and a shorter timeout would throw it away.
+    /// The timeout does not depend on earlier requests. The first slow response may be that of this
+    /// renewal, and a shorter timeout would discard it.
     pub(crate) fn renewal_timeout(&self, ttl: Duration) -> Duration {
         let grace = divide(ttl, 100).saturating_mul(self.grace_percent.into());
         let due = self.renewal_interval(ttl).unwrap_or_default();
@@ -140,11 +140,11 @@ impl ResolvedOptions {
         divide(spare.saturating_mul(9), 20).min(longest)
     }
 
-    /// The class of a renewal's `timeout`: 10 s, 5 s, 2.5 s and so on, whichever is the next above.
+    /// The class of a renewal's `timeout`: the timeout rounded up to 10 s, 5 s, 2.5 s and so on.
     ///
     /// Merged renewals of one class share a call, which gets the longest of their timeouts. That is
-    /// less than twice the shortest, so each of them can still be repeated before its deadline. A
-    /// timeout that the user has set is a class of its own, because it must not rise.
+    /// less than twice the shortest, so each of them can still be retried before its deadline. A
+    /// timeout that the user has set is a class of its own, because it must not be increased.
     pub(crate) fn renewal_class(&self, timeout: Duration) -> Duration {
         if !self.has_default_timeout {
             return timeout;

@@ -13,7 +13,7 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 /// When `acquire` retries and when it gives up.
 ///
 /// If the store wakes waiters, the delays apply only while the store fails, and to policies with
-/// [`max_retries`](Self::max_retries). Otherwise a waiter tries again when it is woken, and
+/// [`max_retries`](Self::max_retries). Otherwise a waiter retries when it is woken, and
 /// periodically in case a wake-up was lost.
 ///
 /// The default time limit is 30 s. [`max_retries`](Self::max_retries),
@@ -76,7 +76,7 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// One attempt.
+    /// Makes one attempt, and never retries.
     #[must_use]
     pub const fn never() -> Self {
         Self::paced(Pace::Never)
@@ -185,7 +185,7 @@ impl RetryPolicy {
     }
 
     /// The delays between attempts. When the iterator ends, `acquire` gives up. With jitter, each
-    /// call returns other delays.
+    /// call returns different delays.
     #[must_use]
     pub fn delays(&self) -> Delays {
         self.delays_with_seed(fastrand::u64(..))

@@ -6,19 +6,20 @@ use std::time::Duration;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::mutex::lock;
 
-/// The retries of waits that follow each other. A retry is used up when its delay has passed.
+/// Counts the retries of consecutive waits. A retry counts as used when its delay has passed.
 #[derive(Default)]
 pub(crate) struct RetryCounter(Mutex<Count>);
 
 #[derive(Default)]
 struct Count {
     used: u32,
-    /// The end of the delay that the current wait has begun last.
+    /// When the latest delay of the current wait ends.
     delay_end: Option<Deadline>,
 }
 
 impl RetryCounter {
-    /// A wait begins a delay, so its previous one has passed.
+    /// Records that the current wait starts a delay, which means that its previous delay has
+    /// passed.
     pub(crate) fn begin_delay(&self, delay: Duration) {
         let mut count = self.count();
         if count

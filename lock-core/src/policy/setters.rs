@@ -13,13 +13,13 @@ macro_rules! option_setters {
         /// When to retry and when to give up. Default: exponential backoff from 10 ms to 1 s, for
         /// 30 s.
         ///
-        /// A time limit that was set before stays, unless `retry` has one of its own.
+        /// A time limit that was set earlier is kept, unless `retry` sets its own.
         #[must_use]
         pub fn with_retry(self, retry: RetryPolicy) -> Self {
             self.map_options(|options| options.with_retry(retry))
         }
 
-        /// How long `acquire` waits at most. The same as [`RetryPolicy::give_up_after`] on the
+        /// The maximum time that `acquire` waits. The same as [`RetryPolicy::give_up_after`] on the
         /// current retry policy.
         #[must_use]
         pub fn with_wait(self, wait: Duration) -> Self {
@@ -45,7 +45,7 @@ macro_rules! option_setters {
             self.map_options(|options| options.with_local_handoff(handoff))
         }
 
-        /// Another name of [`with_local_handoff`](Self::with_local_handoff).
+        /// An alias of [`with_local_handoff`](Self::with_local_handoff).
         #[doc(hidden)]
         #[must_use]
         pub fn with_passing_on(self, handoff: LocalHandoff) -> Self {
@@ -73,7 +73,7 @@ macro_rules! option_setters {
             self.map_options(|options| options.with_min_validity(validity))
         }
 
-        /// Whether the log names the lock if it is lost: see [`LockOptions::with_key_in_logs`].
+        /// Whether the key is logged when the lock is lost: see [`LockOptions::with_key_in_logs`].
         /// Default: `false`.
         #[must_use]
         pub fn with_key_in_logs(self, allowed: bool) -> Self {
