@@ -76,9 +76,9 @@ impl FencingRange {
 
 /// Rejects a fencing token if a greater one was admitted before.
 ///
-/// The check and the write must be one step. Otherwise an old holder that pauses between them
-/// writes after a newer one. Keep one `Fence` beside its resource under one mutex, and call
-/// [`admit`](Self::admit) while it is locked:
+/// The check and the write must be one atomic step. Otherwise an old holder that pauses between
+/// them writes after a newer one. Keep one `Fence` together with its resource under one mutex, and
+/// call [`admit`](Self::admit) while it is locked:
 ///
 /// ```
 /// # extern crate lock_core as fencelock;

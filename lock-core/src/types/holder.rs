@@ -8,33 +8,35 @@ use std::time::Duration;
 use crate::types::fencing::FencingToken;
 use crate::types::quoted::Quoted;
 
-/// What others may know of the holder of a lock. It never contains the owner's secret text.
+/// Public information about the holder of a lock. It never contains the owner's secret text.
 #[derive(Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Holder {
     /// The holder's label, if it has one.
     pub label: Option<String>,
-    /// An upper bound of the time until the lock is free: the store's entry ends then, unless the
-    /// holder renews it. A holder that finishes its work releases the lock earlier, and one that
-    /// dies leaves it locked until then.
+    /// An upper bound of the time until the lock is free: the store's entry expires then, unless
+    /// the holder renews it. A holder that finishes its work releases the lock earlier, and one
+    /// that dies leaves it locked until then.
     ///
-    /// Stores report it for each entry that they granted. `None` for an entry without an end, which
-    /// another program wrote, and for a busy answer without an entry. On a quorum, a waiter may
-    /// have asked only one store, and then has the time of that store's entry.
+    /// Stores report it for each entry that they granted. `None` for an entry without an expiry,
+    /// which another program wrote, and for a "busy" response without an entry. On a quorum, a
+    /// waiter may have queried only one store, and then sees the remaining time of that store's
+    /// entry.
     pub remaining: Option<Duration>,
     /// An upper bound of the holder's fencing token, where the store has one and reports it.
     pub fencing: Option<FencingToken>,
     /// How many others hold the lock too, if it is shared.
     pub others: u32,
-    /// A number for the owner's text, which tells holders with the same label apart. It differs in
+    /// A hash of the owner's text, which distinguishes holders with the same label. It differs in
     /// each process. `None` if the store does not report it: see
     /// [`Owner::id_of`](crate::Owner::id_of).
     pub id: Option<NonZeroU32>,
-    /// One word, because clippy warns of each function that returns an error of 128 bytes.
+    /// Kept to one machine word, because clippy warns about each function that returns an error of
+    /// 128 bytes.
     stranger: Option<Arc<Stranger>>,
 }
 
-/// A holder that has no grant of this library.
+/// A holder that did not get the lock through this library.
 #[derive(PartialEq, Eq)]
 enum Stranger {
     Blocker(String),
@@ -49,7 +51,7 @@ enum Stranger {
 pub(crate) struct DisputedNotes(pub(crate) Vec<Holder>);
 
 impl Holder {
-    /// A holder of which nothing is known yet.
+    /// Creates a holder with no known details.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -104,8 +106,8 @@ impl Holder {
         self
     }
 
-    /// Describes what keeps the lock from its next holder although it has no entry, such as a
-    /// transaction that has checked the lock and is still open.
+    /// Describes what blocks the next holder although the lock has no entry, such as a transaction
+    /// that has checked the lock and is still open.
     #[must_use]
     pub fn blocker(&self) -> Option<&str> {
         match self.stranger.as_deref()? {
@@ -130,7 +132,8 @@ impl Holder {
         self.fencing.filter(|_| self.stranger.is_none())
     }
 
-    /// Whether two stores name the same holder, as far as they tell. An empty answer names none.
+    /// Whether two stores report the same holder, judging by the details that they return. An empty
+    /// response matches no holder.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self.id, other.id) {
             (Some(one), Some(other)) => one == other,

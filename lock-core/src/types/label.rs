@@ -34,7 +34,7 @@ fn host_name() -> String {
     system.nodename().to_string_lossy().into_owned()
 }
 
-/// Empty if the system does not tell.
+/// Returns an empty string if the system does not report a host name.
 #[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
 fn host_name() -> String {
     if cfg!(windows) {

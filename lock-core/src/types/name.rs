@@ -9,7 +9,7 @@ use std::sync::Arc;
 ///
 /// A tuple of one to six values that implement [`Display`] is joined by `:`. In each part `:`, `{`,
 /// `}` and `%` are written as `%3A`, `%7B`, `%7D` and `%25`. So different tuples always give
-/// different names, and no part is taken for a Redis hash tag. This encoding is part of the wire
+/// different names, and no part is mistaken for a Redis hash tag. This encoding is part of the wire
 /// format and never changes.
 ///
 /// ```

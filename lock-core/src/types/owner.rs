@@ -18,10 +18,11 @@ const TOKEN_CHARS: usize = 32;
 /// The random bytes of one owner.
 type RandomBytes = [u8; 16];
 
-/// For how many owners random bytes are read at once.
+/// The number of owners that one read of random bytes supplies.
 const OWNERS_PER_READ: usize = 64;
 
-/// The identity of one attempt to take a lock: 122 random bits, and an optional label for people.
+/// The identity of one attempt to take a lock: 122 random bits, and an optional human-readable
+/// label.
 ///
 /// Each attempt has a fresh owner, so that no guard can release or renew the lock of a later one.
 /// `Debug` does not print the text, because it is enough to release the lock.
@@ -129,8 +130,8 @@ impl Owner {
         }
     }
 
-    /// The label in a value from a store, if the value is an owner of this library and has a label.
-    /// A value that another program wrote has none, because all of it may be secret.
+    /// Returns the label in a value from a store, if the value is an owner of this library and has
+    /// a label. A value that another program wrote has none, because all of it may be secret.
     #[must_use]
     pub fn label_in(value: &str) -> Option<&str> {
         let (token, label) = value.split_at_checked(TOKEN_CHARS)?;
@@ -141,7 +142,7 @@ impl Owner {
         (ours && check_label(label).is_ok()).then_some(label)
     }
 
-    /// A number for a value from a store, for [`Holder::id`](crate::Holder::id). It does not reveal
+    /// Hashes a value from a store, for [`Holder::id`](crate::Holder::id). The hash does not reveal
     /// the value, and differs in each process.
     #[must_use]
     pub fn id_of(value: &str) -> NonZeroU32 {
@@ -150,8 +151,8 @@ impl Owner {
     }
 }
 
-/// Creates the owners of one runtime. It reads random bytes for several at once, because a system
-/// call takes longer than all the rest.
+/// Creates the owners of one runtime. It reads random bytes for several owners in one call, because
+/// a system call takes longer than all the rest.
 ///
 /// It must not be used on another runtime. A forked child needs a runtime of its own, so parent and
 /// child never use the same bytes.

@@ -8,11 +8,11 @@ use crate::types::error::LossReason;
 pub enum Released {
     /// The lock was held until now, and is free or has passed to the next waiter of this process.
     ///
-    /// If the client library may send requests again on its own
+    /// If the client library may resend requests on its own
     /// ([`Capabilities::resends`](crate::Capabilities::resends)), the lock may also have expired
     /// before.
     Released,
-    /// The lock had expired before.
+    /// The lock had already expired.
     Expired,
     /// The lock had expired, and another owner has taken it since.
     TakenOver,

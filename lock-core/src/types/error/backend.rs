@@ -44,11 +44,11 @@ pub enum BackendErrorKind {
     /// Not applied, and may succeed later: connection refused, failover, a store that is loading.
     /// `acquire` retries.
     Transient,
-    /// Not applied, and needs a change first: wrong credentials, missing permission. `acquire`
-    /// retries only if the store has accepted this client before, and for at most two minutes. A
-    /// held lock is renewed again until its deadline.
+    /// Not applied, and cannot succeed until the cause is fixed: wrong credentials, missing
+    /// permission. `acquire` retries only if the store has accepted this client before, and for at
+    /// most two minutes. The renewal of a held lock is retried until its deadline.
     Permanent,
-    /// May have been applied: no answer, or a connection that broke after sending. `acquire`
+    /// May have been applied: no response, or a connection that broke after sending. `acquire`
     /// retries, and releases a grant that may exist.
     Unknown,
     /// Not applied: the value at the key is not a lock. The message describes it.
@@ -99,7 +99,7 @@ impl BackendError {
         Self::new(BackendErrorKind::Unknown, message)
     }
 
-    /// The error of a request that was not answered within `timeout`.
+    /// The error of a request that got no response within `timeout`.
     pub(crate) fn no_answer(request: &str, timeout: Duration) -> Self {
         let timeout = u64::try_from(timeout.as_nanos().div_ceil(1_000_000))
             .map_or(timeout, Duration::from_millis);
@@ -108,7 +108,7 @@ impl BackendError {
         ))
     }
 
-    /// An error of `kind`. `message` is one line for people, without secrets.
+    /// Creates an error of `kind`. `message` is one human-readable line, without secrets.
     #[must_use]
     pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
         Self {
@@ -152,7 +152,7 @@ impl BackendError {
         self
     }
 
-    /// Puts `context`, such as the server's address, and a colon before the message.
+    /// Prepends `context`, such as the server's address, and a colon to the message.
     #[must_use]
     pub fn with_prefix(mut self, context: impl fmt::Display) -> Self {
         self.message = format!("{context}: {}", self.message);
@@ -168,7 +168,7 @@ impl BackendError {
     /// Adds an error that is shared already, such as the cause of several failed requests.
     #[must_use]
     pub fn with_shared_source(mut self, source: Arc<dyn Error + Send + Sync>) -> Self {
-        // The message of an error that wraps another one repeats it, so that one is left out.
+        // Skip a wrapping `BackendError`, because its message repeats that of the client's error.
         let source = match source.downcast_ref().and_then(Self::client_error) {
             Some(inner) => Arc::clone(inner),
             None => source,
@@ -181,8 +181,8 @@ impl BackendError {
         self
     }
 
-    /// This error as the source of one whose text includes the message. It has the same kind and
-    /// source, but does not print the cause a third time.
+    /// Returns the error to use as the source of an outer error whose text already includes this
+    /// message. It has the same kind and source, but avoids printing the cause a third time.
     pub(super) fn as_cause(&self) -> &Self {
         match &self.source {
             Some(Source::Through(cause)) => cause,
@@ -217,7 +217,7 @@ impl BackendError {
             .unwrap_or(&self.message)
     }
 
-    /// What an operator can do, if the backend has set that.
+    /// Returns advice on how an operator can fix the error, if the backend has set any.
     ///
     /// ```
     /// # extern crate lock_core as fencelock;

@@ -14,8 +14,8 @@ pub use self::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
-/// Why a lock was not taken, kept or released. After an error, do not start the work that the lock
-/// protects.
+/// Why a lock was not acquired, kept or released. After an error, do not start the work that the
+/// lock protects.
 ///
 /// No variant contains an owner, a password or a URL. The text includes the cause, and
 /// [`source`](Error::source) leads through a [`BackendError`] to the error of the client library.
@@ -70,10 +70,10 @@ pub enum LockError {
     },
     /// The store failed, and the request had no effect.
     ///
-    /// `acquire` retries on its own if `transient` is true. If it is false, the cause needs a
-    /// change first, such as other credentials. `acquire` then returns at once, unless the store
-    /// has accepted this client before: in that case it retries for up to two minutes. Renewals and
-    /// background releases are always retried.
+    /// `acquire` retries on its own if `transient` is true. If it is false, the cause must be fixed
+    /// first, for example with different credentials. `acquire` then returns immediately, unless
+    /// the store has accepted this client before: in that case it retries for up to two minutes.
+    /// Renewals and background releases are always retried.
     #[non_exhaustive]
     Backend {
         /// The lock.
@@ -83,8 +83,8 @@ pub enum LockError {
         /// Whether the same request may succeed later without a change.
         transient: bool,
     },
-    /// The request may have been applied, because there is no definite answer. If it left an entry
-    /// behind, that entry is released in the background.
+    /// The request may have been applied, because there was no definite response. If it left an
+    /// entry behind, that entry is released in the background.
     #[non_exhaustive]
     Unknown {
         /// The lock.
@@ -261,7 +261,8 @@ impl LockError {
     }
 
     /// Whether the same call may succeed later, without a change to the program, the store or its
-    /// configuration. `acquire` retries only errors for which this is true.
+    /// configuration. `acquire` retries these errors. It also retries a permanent error of the
+    /// store for up to two minutes, if the store has accepted this client before.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {

@@ -91,7 +91,7 @@ impl LockKey {
             hash: hash_of(&full),
         };
         if full.capacity() <= USUAL_BYTES {
-            // Fails while the thread ends, which only costs the buffer.
+            // This fails while the thread exits, in which case the buffer is just dropped.
             let _ = BUFFER.try_with(|buffer| buffer.set(full));
         }
         let advice = if is_whole {
@@ -102,7 +102,7 @@ impl LockKey {
         (key, advice.map(|advice| LockError::invalid("key", advice)))
     }
 
-    /// What to change if the key is invalid.
+    /// Returns advice on how to fix the key, if it is invalid.
     fn advice(&self) -> Option<String> {
         if self.name().is_empty() {
             return Some(
@@ -264,7 +264,7 @@ impl fmt::Debug for LockKey {
 impl PartialEq for LockKey {
     #[inline]
     fn eq(&self, other: &Self) -> bool {
-        // Mostly clones of one key are compared.
+        // Most comparisons are between clones of one key.
         self.hash == other.hash && (Arc::ptr_eq(&self.full, &other.full) || self.full == other.full)
     }
 }
