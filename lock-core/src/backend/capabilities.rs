@@ -1,4 +1,4 @@
-//! What a store can do beyond the minimum.
+//! The optional capabilities of a store.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ pub struct Capabilities {
     /// A release wakes waiters: [`LockBackend::wakeups`](super::LockBackend::wakeups) is `Some`.
     pub wakeups: bool,
     /// The store serves waiters in the order of their first attempt, and
-    /// [`Busy::recheck`](super::Busy::recheck) says how soon to try again. A waiter has its place
-    /// when its second attempt is answered, or earlier. Waiters that neither try again nor leave
-    /// are skipped: together they delay the others by at most a minute.
+    /// [`Busy::recheck`](super::Busy::recheck) says how soon to retry. A waiter has its place at
+    /// the latest when the store responds to its second attempt. Waiters that neither retry nor
+    /// leave are skipped: together they delay the others by at most a minute.
     /// `waiting::waiters_are_served_in_the_order_they_came`,
     /// `waiting::dead_waiters_delay_the_queue_by_at_most_a_minute`
     pub order: bool,
@@ -22,48 +22,52 @@ pub struct Capabilities {
     /// [`LockBackend::renew`](super::LockBackend::renew) accepts any ttl, longer or shorter than
     /// that of the grant.
     pub any_ttl: bool,
-    /// Entries outlive a restart of the store.
+    /// Entries survive a restart of the store.
     pub survives_restart: bool,
-    /// The client library may repeat any request in silence, so an old copy may arrive late.
-    /// Without this, a backend repeats only requests whose late copy cannot end a holder's entry,
-    /// and never reports a request as not applied if a copy may have been.
+    /// The client library may silently resend any request, so an old copy may arrive late. Without
+    /// this capability, a backend resends only requests whose late copy cannot remove or shorten a
+    /// holder's entry, and never reports a request as not applied if a copy may have been applied.
     pub resends: bool,
-    /// All calls work on any tokio runtime, also while other runtimes are blocked. Locks are then
-    /// renewed on a thread of lock-core, and stay held while the application computes. That thread
-    /// also renews and releases the locks of a runtime that has ended.
+    /// All calls work on any tokio runtime, even while other runtimes are blocked. Locks are then
+    /// renewed on lock-core's background thread, and stay held while the application computes. That
+    /// thread also renews and releases the locks of a runtime that has shut down.
     /// `renewal::a_lock_stays_held_while_its_holder_computes`
     pub any_runtime: bool,
-    /// Any number of readers can have a lock together:
+    /// Any number of readers can hold a lock concurrently:
     /// [`AcquireRequest::at_most`](super::AcquireRequest::at_most) can be
     /// [`UNLIMITED`](super::UNLIMITED).
     pub shared: bool,
-    /// [`AcquireRequest::at_most`](super::AcquireRequest::at_most) can be any other number.
+    /// Semaphores are supported: [`AcquireRequest::at_most`](super::AcquireRequest::at_most) can be
+    /// any other number.
     pub counted: bool,
     /// [`LockBackend::role`](super::LockBackend::role) asks the server for its role.
     pub role: bool,
-    /// Requests can go on after their call has ended, and
+    /// Requests can keep running after their call has returned or was dropped, and
     /// [`LockBackend::idle`](super::LockBackend::idle) waits for them.
     pub background: bool,
     /// Each machine has its own store at the same address, as with files. A
-    /// [`Quorum`](crate::Quorum) refuses it, because two machines could each reach a majority.
+    /// [`Quorum`](crate::Quorum) rejects such a store, because two machines could each reach a
+    /// majority.
     pub one_machine: bool,
-    /// The pause that the store prefers between the attempts for a busy lock, because requests cost
-    /// money or are limited. It grows to a sixth of the ttl in long waits. It replaces the delays
-    /// of the default retry policy and the default recheck, and no other values.
+    /// The store's preferred delay between attempts for a busy lock, because requests cost money or
+    /// are rate-limited. It grows to a sixth of the ttl in long waits. It replaces only the delays
+    /// of the default retry policy and the default recheck interval.
     pub pause: Option<Duration>,
     /// One call of [`renew`](super::LockBackend::renew) for thousands of entries is no slower than
     /// concurrent calls for the same entries, as if it were one transaction. lock-core then sends
-    /// one call at a time, and the renewals and extensions that come meanwhile share the next one.
+    /// one call at a time, and the renewals and extensions that arrive in the meantime share the
+    /// next one.
     ///
-    /// Do not declare it if a call is a request for each entry, or goes to several servers: one
+    /// Do not declare it if a call sends a request for each entry, or goes to several servers: one
     /// slow request would delay the renewals of all other locks.
     pub merged_renewals: bool,
-    /// An entry ends only for a client that has watched it for its whole ttl, because the store's
-    /// timestamps are not used. A scheduled job then warns that its old notes seem to last.
+    /// A client considers an entry expired only after it has watched the entry for its whole ttl,
+    /// because the store's timestamps are not used. A scheduled job then warns that its old notes
+    /// appear not to have expired.
     pub watched_expiry: bool,
     /// For a store with [`order`](Self::order): clients without wake-ups poll outside its queue. So
-    /// that they do not starve, a process that keeps taking a lock looks for their claim on the
-    /// next turn once a second, as on a store without a queue.
+    /// that they do not starve, a process that keeps acquiring a lock checks once a second whether
+    /// one of them has claimed the next turn, as on a store without a queue.
     pub unqueued_waiters: bool,
 }
 
@@ -127,35 +131,35 @@ impl Capabilities {
         self
     }
 
-    /// Declares whether entries outlive a restart of the store.
+    /// Declares whether entries survive a restart of the store.
     #[must_use]
     pub const fn with_survives_restart(mut self, survives_restart: bool) -> Self {
         self.survives_restart = survives_restart;
         self
     }
 
-    /// Declares whether the client library may send a request again on its own.
+    /// Declares whether the client library may resend a request on its own.
     #[must_use]
     pub const fn with_resends(mut self, resends: bool) -> Self {
         self.resends = resends;
         self
     }
 
-    /// Declares whether all calls work on any tokio runtime, also while other runtimes are blocked.
+    /// Declares whether all calls work on any tokio runtime, even while other runtimes are blocked.
     #[must_use]
     pub const fn with_any_runtime(mut self, any_runtime: bool) -> Self {
         self.any_runtime = any_runtime;
         self
     }
 
-    /// Declares whether any number of readers can have a lock together.
+    /// Declares whether any number of readers can hold a lock concurrently.
     #[must_use]
     pub const fn with_shared(mut self, shared: bool) -> Self {
         self.shared = shared;
         self
     }
 
-    /// Declares whether a limited number of owners can have a lock together.
+    /// Declares whether a limited number of owners can hold a lock concurrently.
     #[must_use]
     pub const fn with_counted(mut self, counted: bool) -> Self {
         self.counted = counted;
@@ -169,7 +173,7 @@ impl Capabilities {
         self
     }
 
-    /// Declares whether requests can go on after their call has ended.
+    /// Declares whether requests can keep running after their call has returned or was dropped.
     #[must_use]
     pub const fn with_background(mut self, background: bool) -> Self {
         self.background = background;
@@ -183,7 +187,7 @@ impl Capabilities {
         self
     }
 
-    /// Declares the pause that the store prefers between the attempts for a busy lock.
+    /// Declares the store's preferred delay between attempts for a busy lock.
     #[must_use]
     pub const fn with_pause(mut self, pause: Option<Duration>) -> Self {
         self.pause = pause;
@@ -197,7 +201,7 @@ impl Capabilities {
         self
     }
 
-    /// Declares whether an entry ends only for a client that has watched it for its whole ttl.
+    /// Declares whether a client must watch an entry for its whole ttl to consider it expired.
     #[must_use]
     pub const fn with_watched_expiry(mut self, watched_expiry: bool) -> Self {
         self.watched_expiry = watched_expiry;

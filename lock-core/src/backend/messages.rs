@@ -1,4 +1,4 @@
-//! The requests to a store, and its answers.
+//! The requests to a store, and its responses.
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// One attempt to take a lock.
+/// One attempt to acquire a lock.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct AcquireRequest<'a> {
@@ -19,19 +19,19 @@ pub struct AcquireRequest<'a> {
     pub owner: &'a Owner,
     /// How long the entry lasts, counted from no earlier than the call.
     pub ttl: Duration,
-    /// The number of fencing tokens to reserve: a hint up to [`MAX_TOKENS`]. With 0, the caller has
-    /// no use for them, and the grant may have none.
+    /// The number of fencing tokens to reserve: a hint up to [`MAX_TOKENS`]. With 0, the caller
+    /// does not need them, and the grant may have none.
     pub tokens: u16,
     /// The waiter's place in the store's queue, as the store returned it in [`Busy`].
     pub place: Option<&'a Place>,
     /// For moving a lock to another process: the owner that loses the entry to the new one.
     pub from: Option<&'a Owner>,
-    /// How many owners may have the lock at the same time, this one included: 1 for an exclusive
+    /// How many owners may hold the lock at the same time, this one included: 1 for an exclusive
     /// lock, [`UNLIMITED`] for a reader. The smallest limit of all present holders and the new one
     /// applies. More than 1 is sent only to a store with
     /// [`Capabilities::shared`](super::Capabilities::shared) or
-    /// [`Capabilities::counted`](super::Capabilities::counted). With `from`, the limit of that
-    /// owner stays.
+    /// [`Capabilities::counted`](super::Capabilities::counted). With `from`, the previous owner's
+    /// limit is kept.
     pub at_most: u32,
     /// Whether the caller waits if the lock is busy. Only then may it get a place in the store's
     /// queue.
@@ -42,11 +42,11 @@ pub struct AcquireRequest<'a> {
     /// 3 s, or up to 30 s for a high-latency waiter. For that, [`Busy::recheck`] is at most a
     /// second.
     pub max_silence: Duration,
-    /// `Some` if the attempt follows a wake-up. If the waiter is next in line, the store may hold
-    /// its answer back for this long, and apply the attempt when the lock comes free. It may ignore
-    /// this. The time is at most 50 ms, and zero on a slow store.
+    /// `Some` if the attempt follows a wake-up. If the waiter is next in line, the store may delay
+    /// its response for up to this long, and apply the attempt when the lock becomes free. It may
+    /// ignore this. The time is at most 50 ms, and zero on a slow store.
     pub park_for: Option<Duration>,
-    /// How long the caller waits for the answer, if that is known. It drops the call then.
+    /// The caller's timeout, if it is known. The caller drops the call when it expires.
     pub patience: Option<Duration>,
 }
 
@@ -65,15 +65,15 @@ pub enum WaitKind {
 /// The default of [`AcquireRequest::max_silence`].
 pub(crate) const USUAL_SILENCE: Duration = Duration::from_secs(3);
 
-/// The greatest [`AcquireRequest::max_silence`]. A frozen waiter delays the others for so long.
+/// The maximum [`AcquireRequest::max_silence`]. A frozen waiter delays the others for this long.
 pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(30);
 
-/// The limit of readers: any number of owners may have the lock at the same time.
+/// The limit of readers: any number of owners may hold the lock at the same time.
 pub const UNLIMITED: u32 = u32::MAX;
 
 impl<'a> AcquireRequest<'a> {
-    /// A request of a waiter for an exclusive lock for `ttl`, with one fencing token, without
-    /// `place` and `from`.
+    /// Creates a waiter's request for an exclusive lock with this `ttl`, with one fencing token,
+    /// without `place` and `from`.
     #[must_use]
     pub const fn new(key: &'a LockKey, owner: &'a Owner, ttl: Duration) -> Self {
         Self {
@@ -99,7 +99,7 @@ impl<'a> AcquireRequest<'a> {
         self
     }
 
-    /// The caller has no use for fencing tokens.
+    /// Requests no fencing tokens, because the caller does not need them.
     #[must_use]
     pub const fn without_tokens(mut self) -> Self {
         self.tokens = 0;
@@ -120,7 +120,7 @@ impl<'a> AcquireRequest<'a> {
         self
     }
 
-    /// Sets how many owners may have the lock at the same time.
+    /// Sets how many owners may hold the lock at the same time.
     #[must_use]
     pub const fn with_at_most(mut self, at_most: u32) -> Self {
         self.at_most = at_most;
@@ -134,7 +134,7 @@ impl<'a> AcquireRequest<'a> {
         self
     }
 
-    /// Sets how long the caller waits for the answer.
+    /// Sets the caller's timeout.
     #[must_use]
     pub const fn with_patience(mut self, patience: Option<Duration>) -> Self {
         self.patience = patience;
@@ -142,7 +142,7 @@ impl<'a> AcquireRequest<'a> {
     }
 }
 
-/// The answer to an attempt.
+/// The response to an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Attempt {
     /// The owner of the request owns the entry.
@@ -158,8 +158,8 @@ pub struct Grant {
     /// The reserved fencing tokens; `None` if the store has none.
     pub fencing: Option<FencingRange>,
     /// The store declares [`Capabilities::order`](super::Capabilities::order), but may keep no
-    /// queue at present. lock-core then looks after the waiters of other processes itself, until a
-    /// busy answer has a place.
+    /// queue at present. lock-core then prevents the starvation of other processes' waiters itself,
+    /// until a "busy" response includes a place in the queue.
     pub is_unordered: bool,
 }
 
@@ -181,7 +181,7 @@ impl Grant {
     }
 }
 
-/// The details of a busy answer.
+/// The details of a "busy" response.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Busy {
@@ -189,18 +189,18 @@ pub struct Busy {
     pub holder: Holder,
     /// The waiter's place in the store's queue, if the store has one.
     pub place: Option<Place>,
-    /// The time after which the waiter should try again at the latest.
+    /// The maximum time that the waiter should wait before it retries.
     pub recheck: Option<Duration>,
     /// The wake-ups for `place` were active before the attempt. So the waiter subscribes without
-    /// trying again, and gets the wake-ups since then.
+    /// another attempt, and receives the wake-ups since this one.
     pub listening: bool,
-    /// For a store without [`Capabilities::order`](super::Capabilities::order): this waiter is in a
-    /// FIFO queue all the same, so it needs no claim on the next turn.
+    /// For a store without [`Capabilities::order`](super::Capabilities::order): this waiter is
+    /// nevertheless in a FIFO queue, so it needs no claim on the next turn.
     pub is_queued: bool,
 }
 
 impl Busy {
-    /// A busy answer for a lock that `holder` has.
+    /// Creates a "busy" response for a lock that `holder` holds.
     #[must_use]
     pub const fn new(holder: Holder) -> Self {
         Self {
@@ -219,7 +219,7 @@ impl Busy {
         self
     }
 
-    /// Sets the time after which the waiter should try again.
+    /// Sets the time after which the waiter should retry.
     #[must_use]
     pub const fn with_recheck(mut self, recheck: Duration) -> Self {
         self.recheck = Some(recheck);
@@ -262,11 +262,11 @@ impl Debug for Place {
 /// Whether an entry belongs to the owner of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Ownership {
-    /// It does. In the answer to a release: it did, and is deleted now.
+    /// The entry belongs to the owner. In the response to a release: it did, and has been deleted.
     Held,
     /// There is no entry.
     Absent,
-    /// It belongs to another owner.
+    /// The entry belongs to another owner.
     Taken,
 }
 
@@ -284,9 +284,9 @@ pub struct RenewRequest<'a> {
     pub ttl: Duration,
     /// What to do if the entry already lasts longer than `ttl`.
     pub how: Renew,
-    /// How long the caller waits for the answers of this batch, if that is known. A backend that
-    /// spreads a batch over several servers stops waiting for a silent server before that time, and
-    /// returns the answers of the others.
+    /// The caller's timeout for this batch, if it is known. A backend that spreads a batch over
+    /// several servers stops waiting for an unresponsive server before that time, and returns the
+    /// responses of the others.
     pub patience: Option<Duration>,
 }
 
@@ -303,7 +303,7 @@ impl<'a> RenewRequest<'a> {
         }
     }
 
-    /// Sets how long the caller waits for the answer.
+    /// Sets the caller's timeout.
     #[must_use]
     pub const fn with_patience(mut self, patience: Option<Duration>) -> Self {
         self.patience = patience;
@@ -316,6 +316,6 @@ impl<'a> RenewRequest<'a> {
 pub enum Renew {
     /// Keeps the longer time, so that a late renewal does no harm.
     AtLeast,
-    /// Shortens it.
+    /// Shortens the entry to the requested time.
     Exactly,
 }

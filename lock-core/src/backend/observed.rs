@@ -31,7 +31,7 @@ impl<F: Fn(&BackendCall<'_>) + Send + Sync + 'static> Observer for F {
     }
 }
 
-/// One call to a backend that was answered or dropped.
+/// One call to a backend that has returned or was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackendCall<'a> {
@@ -48,11 +48,11 @@ pub struct BackendCall<'a> {
     /// - `"granted"` or `"busy"` for an attempt, `"held"`, `"absent"` or `"taken"` for a renewal or
     ///   release, `"held"` or `"free"` for an inspection, `"answered"` for a batch;
     /// - `"transient"`, `"permanent"`, `"unknown"`, `"conflict"` ... for an error;
-    /// - `"dropped"` if the caller did not wait for the answer.
+    /// - `"dropped"` if the caller did not wait for the response.
     pub outcome: &'static str,
 }
 
-/// A backend that reports every call to the backend inside to an [`Observer`].
+/// A backend that reports every call of the wrapped backend to an [`Observer`].
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
@@ -113,7 +113,8 @@ struct Report<'a> {
 
 impl Drop for Report<'_> {
     fn drop(&mut self) {
-        // A panic of the observer must not cost a lock, and this may run during a panic already.
+        // A panic of the observer must not make the caller lose a lock, and this may run during a
+        // panic already.
         catch_panic(|| {
             self.observer.call(&BackendCall {
                 method: self.method,

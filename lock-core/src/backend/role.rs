@@ -1,10 +1,11 @@
-//! What a server says about itself.
+//! The role and identity that a server reports.
 
-/// The answer to [`LockBackend::role`](super::LockBackend::role). The default says nothing.
+/// The result of [`LockBackend::role`](super::LockBackend::role). The default contains no
+/// information.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Role {
-    /// Whether the server copies the entries of another one.
+    /// Whether the server replicates the entries of another one.
     pub is_replica: bool,
     /// An identifier that no other server has, and that is the same under all names of this one.
     pub server_id: Option<String>,

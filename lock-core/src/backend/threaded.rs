@@ -19,16 +19,16 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// A store with a client that blocks its thread. [`Threaded`] makes a [`LockBackend`] of it.
+/// A store with a client that blocks its thread. [`Threaded`] turns it into a [`LockBackend`].
 ///
-/// Each method keeps the promises of the method with the same name in [`LockBackend`]. It must
+/// Each method has the same contract as the method with the same name in [`LockBackend`]. It must
 /// return within a bounded time.
 pub trait BlockingBackend: Debug + Send + Sync + 'static {
     /// See [`LockBackend::try_acquire`].
     ///
     /// # Errors
     ///
-    /// If the store does not answer.
+    /// If the store does not respond.
     fn try_acquire(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError>;
 
     /// See [`LockBackend::renew`].
@@ -38,14 +38,14 @@ pub trait BlockingBackend: Debug + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// If the store does not answer.
+    /// If the store does not respond.
     fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError>;
 
     /// See [`LockBackend::inspect`].
     ///
     /// # Errors
     ///
-    /// If the store does not answer.
+    /// If the store does not respond.
     fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
 
     /// See [`LockBackend::capabilities`]. Without wake-ups, waiters poll.
@@ -54,9 +54,9 @@ pub trait BlockingBackend: Debug + Send + Sync + 'static {
 
 /// Runs the calls of a [`BlockingBackend`] on threads of its own. Clones share them.
 ///
-/// With `spawn_blocking`, a call that blocks would delay other work
-/// of the application, and the end of its runtime. Here it delays only other calls. A call that is
-/// dropped before it has started is never made. The store is dropped on one of the threads too.
+/// With `spawn_blocking`, a call that blocks would delay other work of the application, and the
+/// shutdown of its runtime. Here it delays only other calls. A call that is dropped before it has
+/// started is never made. The store is dropped on one of the threads too.
 ///
 /// The calls work on any runtime, so the store can declare [`Capabilities::any_runtime`].
 #[derive(Debug)]
@@ -69,11 +69,11 @@ pub struct Threaded<B> {
 type Call<B> = Box<dyn FnOnce(&B) + Send>;
 
 impl<B: BlockingBackend> Threaded<B> {
-    /// Starts this many threads, and at least one. They end with the last clone.
+    /// Starts `threads` threads, and at least one. They exit when the last clone is dropped.
     ///
     /// # Errors
     ///
-    /// If the system has no thread left.
+    /// If the system cannot start a thread.
     pub fn new(backend: B, threads: usize) -> io::Result<Self> {
         let (calls, receiver) = channel();
         let (backend, receiver) = (Arc::new(backend), Arc::new(Mutex::new(receiver)));

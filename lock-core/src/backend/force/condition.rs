@@ -1,17 +1,18 @@
-//! A forced release that ends only the holders that the operator means.
+//! A forced release that removes only the holders that match a condition.
 
 use crate::types::fencing::FencingToken;
 use crate::types::holder::Holder;
 
-/// Which holders [`ForceRelease::force_release_if`](super::ForceRelease::force_release_if) ends.
-/// The default matches all of them.
+/// Selects the holders that
+/// [`ForceRelease::force_release_if`](super::ForceRelease::force_release_if) removes. The default
+/// matches all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ForceCondition {
-    /// Only the holders with exactly this label.
+    /// Matches only the holders with exactly this label.
     pub label: Option<String>,
-    /// Only if [`Holder::fencing`] is this number. The holders of a shared lock have the same one,
-    /// and a hand-off does not change it.
+    /// Matches only if [`Holder::fencing`] is this number. The holders of a shared lock have the
+    /// same one, and a hand-off does not change it.
     pub token: Option<FencingToken>,
     /// Whether to delete a value that
     /// [`force_release_unless_data`](super::ForceRelease::force_release_unless_data) would keep.
@@ -52,13 +53,14 @@ impl ForceCondition {
 pub enum ForceOutcome {
     /// The lock had no entry.
     Free,
-    /// No holder matches, and nothing was changed. The holder is that of an inspection.
+    /// No holder matches, and nothing was changed. Contains the current holder, as an inspection
+    /// reports it.
     NoMatch(Holder),
-    /// Some holders were ended.
+    /// The matching holders were removed.
     Released(ForcedHolders),
 }
 
-/// The holders that matched a [`ForceCondition`], and were ended.
+/// The holders that matched a [`ForceCondition`], and were removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ForcedHolders {

@@ -1,18 +1,18 @@
-//! All that a store knows of one lock.
+//! The details that a store reports about one lock.
 
 use std::time::Duration;
 
 use crate::types::fencing::FencingToken;
 use crate::types::holder::Holder;
 
-/// September 2001, in microseconds. Smaller fencing tokens were counted without a clock.
+/// September 2001, in microseconds. Smaller fencing tokens come from a counter, not from a clock.
 const FIRST_CLOCK_TOKEN: u64 = 1_000_000_000_000_000;
 
 /// How far a token may be ahead of the clock. A grant reserves tokens for the microseconds after
 /// it.
 const TOKEN_LEAD: u64 = 1000;
 
-/// The answer to [`ForceRelease::details`](super::ForceRelease::details). The default is a free
+/// The result of [`ForceRelease::details`](super::ForceRelease::details). The default is a free
 /// lock with unknown waiters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -24,8 +24,8 @@ pub struct LockDetails {
     /// The waiters in the store's queue, in their order. `None` if the store has no queue, or
     /// cannot read it.
     ///
-    /// The tasks of one process that wait for an exclusive lock are one waiter. A waiter without
-    /// wake-ups is not in the queue.
+    /// The tasks of one process that wait for an exclusive lock count as one waiter. A waiter
+    /// without wake-ups is not in the queue.
     pub waiters: Option<Vec<WaiterDetails>>,
     /// How many further waiters the store has not described.
     pub more_waiters: u32,
@@ -43,7 +43,7 @@ impl LockDetails {
         }
     }
 
-    /// The details that the answer to an [inspection](crate::LockBackend::inspect) has.
+    /// Creates the details from the result of an [inspection](crate::LockBackend::inspect).
     #[must_use]
     pub fn from_holder(holder: Option<Holder>) -> Self {
         let more_holders = holder.as_ref().map_or(0, |holder| holder.others);
@@ -72,10 +72,10 @@ impl LockDetails {
 pub struct HolderDetails {
     /// Its label, remaining time and fencing token. [`Holder::others`] is 0.
     pub holder: Holder,
-    /// How long it has had the lock. `None` if the store does not know.
+    /// How long this holder has held the lock. `None` if the store does not know.
     pub age: Option<Age>,
-    /// How many holders it tolerates, as in [`AcquireRequest`](crate::AcquireRequest). `None` if
-    /// the store does not know.
+    /// The maximum number of concurrent holders that it allows, as in
+    /// [`AcquireRequest`](crate::AcquireRequest). `None` if the store does not know.
     pub at_most: Option<u32>,
 }
 
@@ -97,7 +97,7 @@ impl HolderDetails {
 pub struct WaiterDetails {
     /// The time since its first attempt. `None` if the store does not know.
     pub waited: Option<Duration>,
-    /// How many holders it tolerates. `None` if the store does not know.
+    /// The maximum number of concurrent holders that it allows. `None` if the store does not know.
     pub at_most: Option<u32>,
 }
 
@@ -109,16 +109,16 @@ impl WaiterDetails {
     }
 }
 
-/// The time since the store has granted a lock. It is for people, and decides nothing.
+/// The time since the store granted a lock. It is only informational: no decision depends on it.
 ///
 /// Renewals and extensions do not change it. Neither does a hand-off, which the store does not see.
 /// A hand-over is a new grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Age {
-    /// The time.
+    /// The time since the grant.
     pub time: Duration,
-    /// If not, the holder may have come later.
+    /// Whether `time` is exact. Otherwise it is an upper bound.
     pub is_exact: bool,
 }
 
@@ -132,7 +132,7 @@ impl Age {
         }
     }
 
-    /// The grant was `time` ago, or later.
+    /// The grant was at most `time` ago.
     #[must_use]
     pub const fn at_most(time: Duration) -> Self {
         Self {
@@ -142,7 +142,7 @@ impl Age {
     }
 
     /// The age of `token`, for a store whose tokens are its clock in microseconds since 1970. `now`
-    /// is that clock. `None` if the token is too small for a time, or ahead of the clock.
+    /// is that clock. `None` if the token is too small to be a timestamp, or ahead of the clock.
     #[must_use]
     pub fn of_token(token: FencingToken, now: u64) -> Option<Self> {
         let times = FIRST_CLOCK_TOKEN..=now.saturating_add(TOKEN_LEAD);

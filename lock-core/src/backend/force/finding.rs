@@ -12,25 +12,25 @@ pub struct Finding {
     /// What was checked, in one word: `connection`, `tls`, `rights`, `eviction`, `table`,
     /// `migration`, `directory`, `hosts`, `durability`, `lock`, `jobs`, `quorum`, or another word.
     pub topic: &'static str,
-    /// How the check has ended.
+    /// The outcome of the check.
     pub verdict: Verdict,
     /// What was found.
     pub text: String,
-    /// What to do. `None` only if the check has passed.
+    /// How to fix the problem. `None` only if the check has passed.
     pub advice: Option<String>,
-    /// The address of the store, if it is one of a quorum.
+    /// The address of the store, if it is a member of a quorum.
     pub member: Option<String>,
     /// The cause of a failure to connect, if the store knows it.
     pub cause: Option<BackendErrorCause>,
 }
 
-/// How a check has ended. It prints itself as `ok`, `unknown`, `warning` or `failed`.
+/// The outcome of a check. It is displayed as `ok`, `unknown`, `warning` or `failed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// Nothing is to do.
+    /// No action is needed.
     Passed,
-    /// The store does not tell.
+    /// The store does not report this information.
     Unknown,
     /// Exclusive locks work now, but there is a risk, or something else does not work.
     Warning,
@@ -65,7 +65,7 @@ impl Finding {
         }
     }
 
-    /// The finding for an attempt to connect that has failed with `error`.
+    /// Creates the finding for a connection attempt that failed with `error`.
     #[must_use]
     pub fn not_connected(error: &BackendError) -> Self {
         let cause = error.known_cause();
@@ -97,8 +97,8 @@ impl Finding {
         }
     }
 
-    /// The finding about the encryption of a connection that works. `advice` says how to turn TLS
-    /// on.
+    /// Creates the finding about the encryption of a working connection. `advice` says how to
+    /// enable TLS.
     #[must_use]
     pub fn tls(is_required: bool, is_local: bool, advice: &str) -> Self {
         match (is_required, is_local) {
@@ -112,8 +112,9 @@ impl Finding {
         }
     }
 
-    /// The findings about the hosts of one URL: none if all lead to one store. Each host has its
-    /// name, and the store that it leads to. That is `None` if the host answers and does not tell.
+    /// Creates the findings about the hosts of one URL: none if all lead to the same store. Each
+    /// element has a host's name, and identifies the store that it leads to. The store is `None` if
+    /// the host responds but does not identify it.
     #[must_use]
     pub fn of_hosts(hosts: Vec<(String, Result<Option<String>, BackendError>)>) -> Vec<Self> {
         let (mut findings, mut stores) = (Vec::new(), Vec::new());
@@ -138,7 +139,7 @@ impl Finding {
         findings
     }
 
-    /// Whether locks do not work.
+    /// Whether the check found that locks do not work.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         self.verdict == Verdict::Failed

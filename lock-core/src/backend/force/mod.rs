@@ -1,5 +1,5 @@
-//! For operators: seeing locks, removing one from a holder that is dead or stuck, and checking how
-//! a store is set up. Applications do not need it.
+//! For operators: inspecting locks, removing one from a holder that is dead or stuck, and checking
+//! how a store is set up. Applications do not need it.
 
 mod condition;
 mod details;
@@ -27,8 +27,7 @@ pub trait ForceRelease: LockBackend {
     /// Deletes the entry of `key` for any owner, wakes waiters, and returns the former holder;
     /// `None` if there was no entry.
     ///
-    /// 1. One atomic step at the store.
-    ///    `force::force_frees_the_lock_and_names_its_holder`,
+    /// 1. It is one atomic step in the store. `force::force_frees_the_lock_and_names_its_holder`,
     ///    `force::force_on_a_free_lock_reports_no_holder`, `force::force_wakes_all_waiters`
     /// 2. If the store has fencing, it reserves a token in the same step, greater than all tokens
     ///    that were reserved for this key before. A resource that has seen it rejects the old
@@ -45,9 +44,9 @@ pub trait ForceRelease: LockBackend {
     /// If the future is dropped, the entry may or may not have been deleted.
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError>;
 
-    /// Like [`force_release`](Self::force_release), but keeps a value that is plainly data, for
-    /// keys that a person has typed. On Redis, any string can be the lock of another library. A
-    /// JSON object or array, and a string of more than 512 bytes, are taken for data.
+    /// Like [`force_release`](Self::force_release), but keeps a value that is clearly application
+    /// data, for keys that a person has typed. On Redis, any string can be the lock of another
+    /// library. A JSON object or array, and a string of more than 512 bytes, are treated as data.
     ///
     /// # Errors
     ///
@@ -75,7 +74,7 @@ pub trait ForceRelease: LockBackend {
     /// 3. The other holders keep their entries and their token. A greater token would make their
     ///    writes stale too. `each_holder::force_with_a_label_leaves_the_other_holders`
     ///
-    /// **Warning:** while others hold the lock, no fencing token stops the writes of an ended
+    /// **Warning:** while others hold the lock, no fencing token stops the writes of a removed
     /// holder.
     ///
     /// # Errors
@@ -97,8 +96,8 @@ pub trait ForceRelease: LockBackend {
         Err(BackendError::new(BackendErrorKind::Unsupported, what))
     }
 
-    /// Returns the holders and the waiters of `key`. The default has only the answer of
-    /// [`LockBackend::inspect`].
+    /// Returns the holders and the waiters of `key`. The default implementation returns only the
+    /// result of [`LockBackend::inspect`].
     ///
     /// 1. Each holder has its own label and remaining time. `each_holder::details_list_each_holder`
     /// 2. The age of a holder counts from its grant. A store never guesses it.
@@ -111,7 +110,7 @@ pub trait ForceRelease: LockBackend {
     ///
     /// # Cancel safety
     ///
-    /// Reads only.
+    /// The call only reads, so dropping the future has no effect.
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         Ok(LockDetails::from_holder(self.inspect(key).await?))
     }
@@ -119,8 +118,8 @@ pub trait ForceRelease: LockBackend {
     /// Checks the connection, and the settings that locks depend on. It stops at a failure that
     /// makes further checks useless. The default only inspects `key`.
     ///
-    /// The store may take and release the lock `key`, to try the user's permissions. It changes no
-    /// setting and no other lock.
+    /// The store may acquire and release the lock `key`, to test the user's permissions. It changes
+    /// no setting and no other lock.
     ///
     /// # Cancel safety
     ///
@@ -132,17 +131,17 @@ pub trait ForceRelease: LockBackend {
         }]
     }
 
-    /// Ends the [blocker](Holder::blocker) of `key`, such as a transaction, which is rolled back.
-    /// Returns the former holder; `None` if nothing blocks the lock, which is the default.
+    /// Terminates the [blocker](Holder::blocker) of `key`, such as a transaction, which is rolled
+    /// back. Returns the former holder; `None` if nothing blocks the lock, which is the default.
     ///
     /// # Errors
     ///
     /// [`Permanent`](crate::BackendErrorKind::Permanent) if the blocker is not known, or the user
-    /// has no permission to end it; otherwise those of [`LockBackend::release`].
+    /// has no permission to terminate it; otherwise those of [`LockBackend::release`].
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the blocker may or may not have been ended.
+    /// If the future is dropped, the blocker may or may not have been terminated.
     async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         let _ = key;
         Ok(None)
@@ -161,7 +160,7 @@ pub trait ForceRelease: LockBackend {
     ///
     /// # Cancel safety
     ///
-    /// Reads only.
+    /// The call only reads, so dropping the future has no effect.
     async fn list(
         &self,
         prefix: &str,
@@ -184,7 +183,7 @@ pub trait ForceRelease: LockBackend {
     ///
     /// # Cancel safety
     ///
-    /// Reads only.
+    /// The call only reads, so dropping the future has no effect.
     async fn list_jobs(&self, prefix: &str, at_most: usize) -> Result<Vec<LockKey>, BackendError> {
         let _ = (prefix, at_most);
         let what = "listing jobs";

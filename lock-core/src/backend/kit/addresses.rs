@@ -1,4 +1,4 @@
-//! Connecting to the first of several addresses that answers.
+//! Connecting to the first of several addresses that responds.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -8,18 +8,19 @@ use std::time::Duration;
 
 use crate::runtime::timer;
 
-/// The next address is tried after this part of the connect timeout, or sooner if there are many.
+/// The next address is tried after this fraction of the connect timeout, or sooner if there are
+/// many.
 const PATIENCE: f64 = 0.2;
 
-/// The last address is tried after this part of the connect timeout at the latest.
+/// The last address is tried after this fraction of the connect timeout at the latest.
 const LATEST_START: f64 = 0.5;
 
 /// Calls `connect` for the addresses in their order, and returns the first connection.
 ///
-/// The next address is tried at once after a failure. It is also tried after a fifth of
-/// `connect_timeout` without an answer, or sooner if there are many; the earlier attempts go on.
-/// While one of them is unanswered, addresses that have failed are tried again at the same pace,
-/// because a standby may become the primary meanwhile.
+/// The next address is tried immediately after a failure. It is also tried after a fifth of
+/// `connect_timeout` without a response, or sooner if there are many; the earlier attempts
+/// continue. While one of them is pending, addresses that have failed are retried at the same
+/// interval, because a standby may become the primary meanwhile.
 ///
 /// The caller limits the time of each attempt, or of the whole call.
 ///
@@ -92,7 +93,7 @@ async fn next_to_end<K, F: Future>(attempts: &mut Vec<(K, Pin<Box<F>>)>) -> (K, 
     (attempts.remove(index).0, output)
 }
 
-/// After which part of the connect timeout the next of so many addresses is tried.
+/// Returns the fraction of the connect timeout after which the next address is tried.
 fn interval(addresses: usize) -> f64 {
     let intervals = u32::try_from(addresses.saturating_sub(1)).unwrap_or(u32::MAX);
     PATIENCE.min(LATEST_START / f64::from(intervals.max(1)))
@@ -113,7 +114,7 @@ mod tests {
         Refuses,
         RefusesSlowly,
         WrongPassword,
-        /// Refuses for half of the timeout.
+        /// Refuses connections for half of the timeout.
         Promoted,
         Fine,
     }
@@ -121,7 +122,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn all_addresses_are_tried_until_one_answers() {
-        // The last number is the part of the connect timeout that this takes.
+        // The last number is the fraction of the connect timeout that this takes.
         for (servers, result, part) in [
             (vec![Silent, Fine], Ok(Fine), 0.2),
             (vec![Silent, Silent, Fine], Ok(Fine), 0.4),

@@ -1,12 +1,12 @@
-//! Pauses between attempts to connect.
+//! Exponential backoff between connection attempts.
 
 use std::time::Duration;
 
 const FIRST: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_secs(2);
 
-/// Pauses that double from 50 ms to 2 s. Each is shortened at random by up to half, so that the
-/// clients of a server that has restarted do not all return at the same time.
+/// Delays that double from 50 ms to 2 s. Each is shortened at random by up to half, so that the
+/// clients of a server that has restarted do not all reconnect at the same time.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     next: Duration,
@@ -19,14 +19,14 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The pause before the next attempt.
+    /// Returns the delay before the next attempt.
     pub fn next_pause(&mut self) -> Duration {
         let pause = self.next.mul_f64(0.5 + fastrand::f64() / 2.0);
         self.next = self.next.saturating_mul(2).min(LONGEST);
         pause
     }
 
-    /// Begins again with the shortest pause. Call it when a connection has worked for a while.
+    /// Restarts from the shortest delay. Call it when a connection has worked for a while.
     pub fn reset(&mut self) {
         self.next = FIRST;
     }

@@ -1,5 +1,5 @@
-//! Released parts of the kit that none of our stores uses. They stay for other people's stores, and
-//! a reader can skip this file.
+//! Released parts of the kit that none of our stores uses. They are kept for third-party stores,
+//! and a reader can skip this file.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -9,10 +9,10 @@ use super::hedging::{Pace, hedge_while, may_hedge, with_hedging_condition};
 use super::lock;
 use crate::runtime::clock::Moment;
 
-/// At this latency, a login takes longer than any store's pause between hedged logins.
+/// At this latency, a login takes longer than any store's delay between hedged logins.
 const SLOW_REPLY: Duration = Duration::from_secs(1);
 
-/// How long a slow reply counts: the pause until the next renewal, its timeout and its retry.
+/// How long a slow reply counts: the delay until the next renewal, its timeout and its retry.
 const LASTS: Duration = Duration::from_secs(30);
 
 /// Remembers whether the last reply of a server was slow. A store that hedges by itself runs only
@@ -55,8 +55,8 @@ pub(super) fn with_congestion<F: Future>(
 /// Like [`hedged`](super::hedged), but new attempts keep starting until the first one ends, with at
 /// most `at_once` running concurrently. The oldest of the later attempts is dropped to make room.
 ///
-/// So the first attempt can have a long time limit, for a distant server, and a server that returns
-/// after an outage is still found within `pause`.
+/// So the first attempt can have a long timeout, for a high-latency server, and a server that comes
+/// back after an outage is still found within `pause`.
 ///
 /// # Errors
 ///
@@ -83,7 +83,8 @@ const MAX_SILENCE: Duration = Duration::from_millis(500);
 /// A request counts only if its caller gives up. The connection is lost if that request has waited
 /// for half a second, or after two such requests with no reply between them.
 ///
-/// This is for a connection of the application, which cannot get a successor beside it.
+/// Use it for a connection that the application owns, where the store cannot open a replacement
+/// concurrently.
 #[derive(Debug, Default)]
 pub struct Silence {
     /// Whether `given_up` is set. It lets a reply skip the mutex.
@@ -93,7 +94,7 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// Notes a reply.
+    /// Records a reply.
     pub fn end(&self) {
         if self.has_begun.load(Ordering::Relaxed) {
             let mut given_up = lock(&self.given_up);
@@ -102,7 +103,7 @@ impl Silence {
         }
     }
 
-    /// Notes that a request has no reply, and that its caller gave up. Returns whether the
+    /// Records that a request has no reply, and that its caller gave up. Returns whether the
     /// connection counts as lost.
     pub fn continues(&self, sent: &Moment) -> bool {
         let now = Moment::now();

@@ -1,4 +1,4 @@
-//! Credentials that the application is asked for each time a connection is opened.
+//! Credentials that a callback of the application provides for each new connection.
 
 use std::error::Error;
 use std::fmt::{self, Display};
@@ -16,11 +16,11 @@ type Answer = Result<(String, String), Box<dyn Error + Send + Sync>>;
 
 type Ask = dyn Fn() -> Pin<Box<dyn Future<Output = Answer> + Send>> + Send + Sync;
 
-/// A function of the application that returns user and password, for passwords that expire or are
-/// rotated. A store asks it for each connection that it opens.
+/// An application callback that returns the user and the password, for passwords that expire or are
+/// rotated. A store calls it for each connection that it opens.
 ///
-/// If the server refuses these credentials, the store's error is transient: the next ones may be
-/// right.
+/// If the server rejects these credentials, the store's error is transient: the next ones may be
+/// valid.
 #[derive(Clone)]
 pub struct CredentialsSource(Arc<Ask>);
 
@@ -35,11 +35,12 @@ impl fmt::Debug for CredentialsSource {
 }
 
 impl CredentialsSource {
-    /// How long the application may take. A store does not count this towards its connect timeout:
+    /// The timeout of the callback. A store does not count this towards its connect timeout:
     /// fetching a token can take longer than connecting.
     pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// `ask` returns user and password. An empty user stands for the one of the URL.
+    /// Wraps the callback `ask`, which returns the user and the password. If the user is empty, the
+    /// user of the URL applies.
     pub fn new<R, E>(ask: impl Fn() -> R + Send + Sync + 'static) -> Self
     where
         R: Future<Output = Result<(String, String), E>> + Send + 'static,
@@ -51,16 +52,16 @@ impl CredentialsSource {
         }))
     }
 
-    /// Asks the application for user and password.
+    /// Calls the callback, and returns the user and the password.
     ///
     /// # Errors
     ///
-    /// A transient error if the function fails, panics, or takes longer than
+    /// A transient error if the callback fails, panics, or takes longer than
     /// [`TIMEOUT`](Self::TIMEOUT).
     ///
     /// # Cancel safety
     ///
-    /// The future of the function is dropped.
+    /// The callback's future is dropped.
     pub async fn ask(&self) -> Result<(String, String), BackendError> {
         let failed = |why: &dyn Display| BackendError::transient(format!("no credentials: {why}"));
         // A panic would also end the task that wakes waiters.

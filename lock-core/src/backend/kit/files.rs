@@ -1,4 +1,4 @@
-//! Reads the files that settings name.
+//! Reads the credential files that settings refer to.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};

@@ -1,5 +1,5 @@
-//! Hedged logins. A login that takes long may be distant, or may hang. So it goes on, and another
-//! one starts beside it, unless the server is known to be congested.
+//! Hedged logins. A slow login may be due to high latency, or may hang. So it keeps running, and
+//! another one starts concurrently, unless the server is known to be congested.
 
 use std::future::{pending, poll_fn};
 use std::task::Poll;
@@ -51,8 +51,8 @@ pub(super) fn may_hedge() -> bool {
     CONDITION.try_with(|condition| condition()).unwrap_or(true)
 }
 
-/// Calls `attempt`, and again after each `pause`, up to `max_attempts` times. Returns the first
-/// success. Each attempt needs a time limit of its own. Inside
+/// Calls `attempt`, and again after each delay of `pause`, up to `max_attempts` times. Returns the
+/// first success. Each attempt needs its own timeout. Inside
 /// [`Connect::connect`](super::Connect::connect), only the first attempt runs while the server's
 /// replies are slow.
 ///
@@ -89,7 +89,7 @@ pub(super) async fn hedge_while<T, E, F: Future<Output = Result<T, E>>>(
     hedge(may_hedge, pace, at_once, when_full, attempt).await
 }
 
-/// What happens after a pause if no further attempt may run.
+/// What happens after a delay if no further attempt may run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WhenFull {
     Wait,

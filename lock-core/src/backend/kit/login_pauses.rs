@@ -1,4 +1,4 @@
-//! Pauses between logins with a setting that cannot work.
+//! Backoff between logins that fail because of a wrong setting.
 //!
 //! A service that takes a lock for each request would otherwise log in for each request. Servers
 //! count such logins, and lock the account or block the host.
@@ -18,16 +18,16 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// The client notices a corrected setting within this time.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
-/// With this pause, 100 broken handshakes take a day. MySQL blocks a host after so many.
+/// With this delay, 100 broken handshakes take a day. MySQL blocks a host after that many.
 const LONGEST_PAUSE_FOR_TLS: Duration = Duration::from_secs(15 * 60);
 
-/// Spaces the logins of a client that has never logged in. Clones share their state, so keep one
-/// for all connections of a backend.
+/// Applies a backoff to the logins of a client that has never logged in. Clones share their state,
+/// so keep one for all connections of a backend.
 ///
-/// After a [`Permanent`](BackendErrorKind::Permanent) error, the pauses double from a second to a
-/// minute, and a login during a pause returns that error. Once a login has worked there are no
-/// pauses: a password may be in the middle of its rotation, and held locks need the next login.
-/// For the same reason, an error with the cause [`Tls`](BackendErrorCause::Tls) is transient then.
+/// After a [`Permanent`](BackendErrorKind::Permanent) error, the delays double from a second to a
+/// minute, and a login during a delay returns that error. Once a login has succeeded there are no
+/// delays: a password may be in the middle of its rotation, and held locks need the next login. For
+/// the same reason, an error with the cause [`Tls`](BackendErrorCause::Tls) is then transient.
 #[derive(Debug, Clone, Default)]
 pub struct LoginPauses {
     state: Arc<Mutex<State>>,
@@ -37,14 +37,15 @@ pub struct LoginPauses {
 #[derive(Debug, Default)]
 struct State {
     has_worked: bool,
-    /// For each server: its last error, the time of that, and the pause after it.
+    /// For each server: its last error, when that occurred, and the delay after it.
     failures: HashMap<String, (BackendError, Moment, Duration)>,
 }
 
 impl LoginPauses {
-    /// For a server that blocks the client's host after many broken handshakes. A pause then
-    /// follows each error with the cause [`Tls`](BackendErrorCause::Tls), also after a login has
-    /// worked, and grows to 15 minutes. Until a login has worked, such an error is permanent.
+    /// Creates a backoff for a server that blocks the client's host after many broken handshakes. A
+    /// delay then follows each error with the cause [`Tls`](BackendErrorCause::Tls), even after a
+    /// login has succeeded, and grows to 15 minutes. Until a login has succeeded, such an error is
+    /// permanent.
     #[must_use]
     pub fn counting_handshakes() -> Self {
         Self {
@@ -53,11 +54,11 @@ impl LoginPauses {
         }
     }
 
-    /// Runs `login`, unless the pause for `server` lasts.
+    /// Runs `login`, unless the delay after the last failure of `server` has not passed yet.
     ///
     /// # Errors
     ///
-    /// The error of `login`, or during a pause that of the last login.
+    /// The error of `login`, or during a delay the error of the last login.
     ///
     /// # Cancel safety
     ///
@@ -67,7 +68,7 @@ impl LoginPauses {
         server: impl Display,
         login: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
-        // Logins that begin together get the same pause, so they count as one.
+        // Logins that begin together get the same delay, so they count as one.
         let pause = self.next_pause(&server)?;
         let result = login.await;
         let mut state = lock(&self.state);
@@ -96,7 +97,7 @@ impl LoginPauses {
         Err(error)
     }
 
-    /// The pause after the next failure, or the last error while its pause lasts.
+    /// Returns the delay after the next failure, or the last error if its delay has not passed yet.
     fn next_pause(&self, server: &impl Display) -> Result<Duration, BackendError> {
         let state = lock(&self.state);
         if state.failures.is_empty() {

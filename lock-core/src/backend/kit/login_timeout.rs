@@ -1,4 +1,4 @@
-//! The time limit of a login, which adapts to the latency of the server.
+//! The timeout of a login, which adapts to the latency of the server.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,24 +9,25 @@ use crate::runtime::clock::Moment;
 /// The next login may take this many times as long as the last one took, or was allowed to.
 const GROWTH: f64 = 1.5;
 
-/// The limit grows to this many times its first value. That is enough for the stores of this
+/// The timeout grows to this many times its first value. That is enough for the stores of this
 /// project at a round trip of 4 s.
 const MAX_GROWTH: u32 = 4;
 
-/// The part of the limit that a store may give to one step of a login.
+/// The fraction of the timeout that a store may give to one step of a login.
 const STEP: f64 = 0.2;
 
-/// The time limit of a login. It grows after a timeout, so that a client connects in the end at a
-/// high latency, where the round trips of a login do not fit into the first limit. Clones share it.
+/// The timeout of a login. The limit grows each time a login times out, so that a client eventually
+/// connects at a high latency, where the round trips of a login do not fit into the first limit.
+/// Clones share it.
 ///
 /// | The last login | The next limit |
 /// |---|---|
 /// | timed out | 1.5 times its limit, up to four times the first limit |
 /// | failed after the time of a [`step`](Self::step) | the same, because a step may have timed out |
-/// | failed sooner | unchanged: another host may have refused, which says nothing about latency |
+/// | failed sooner | unchanged: another host may have refused the connection, which says nothing about latency |
 /// | succeeded | 1.5 times its duration, and at least the first limit |
 ///
-/// A login that hangs now does so for longer. Start others beside it, with
+/// A higher limit also lets a hung login run for longer. So start further logins concurrently, with
 /// [`Connect::hedge_after`](super::Connect::hedge_after) or [`keep_hedging`](super::keep_hedging).
 #[derive(Debug, Clone)]
 pub struct LoginTimeout {
@@ -72,7 +73,7 @@ impl LoginTimeout {
     ///
     /// # Errors
     ///
-    /// The error of `login`, or that which `timed_out` makes of the limit.
+    /// The error of `login`, or after a timeout the error that `timed_out` creates from the limit.
     ///
     /// # Panics
     ///

@@ -1,4 +1,4 @@
-//! Everything around a login that does not depend on the store's protocol.
+//! The parts of a login that do not depend on the store's protocol.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::{CredentialsSource, LoginPauses, LoginTimeout};
 use crate::types::error::{BackendError, BackendErrorKind};
 
-/// The first limit of a login. It grows after a timeout.
+/// The initial timeout of a login. It grows each time a login times out.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Runs the logins of one backend, with their [pauses](LoginPauses), their
-/// [credentials](CredentialsSource) and a [time limit](LoginTimeout) that begins at 15 s.
+/// Runs the logins of one backend, with their [backoff](LoginPauses), their
+/// [credentials](CredentialsSource) and a [timeout](LoginTimeout) that begins at 15 s.
 #[derive(Debug)]
 pub struct Logins {
     pauses: LoginPauses,
@@ -19,7 +19,7 @@ pub struct Logins {
 }
 
 impl Logins {
-    /// The time after which another login should start beside one that may hang: see
+    /// The time after which another login should start concurrently with one that may hang: see
     /// [`Connect::hedge_after`](super::Connect::hedge_after).
     pub const PACE: Duration = Duration::from_secs(3);
 
@@ -33,14 +33,14 @@ impl Logins {
         }
     }
 
-    /// Runs `login` to `server`. It gets the user and the password of the application's function,
-    /// if there is one. An empty user stands for the one of the URL.
+    /// Runs `login` to `server`. `login` receives the user and the password from the credentials
+    /// callback, if there is one. If the user is empty, the user of the URL applies.
     ///
     /// # Errors
     ///
-    /// The error of `login`, with the name of the server. It is never unknown, because no request
-    /// was sent. With a function for credentials it is never permanent either, because the next
-    /// ones may be right.
+    /// The error of `login`, with the name of the server. Its kind is never `Unknown`, because no
+    /// request was sent. With a credentials callback it is never `Permanent` either, because the
+    /// next credentials may be valid.
     ///
     /// # Cancel safety
     ///

@@ -1,15 +1,15 @@
 //! Finds a `password=..` that follows a wrong separator in a URL.
 //!
-//! Other clients separate their settings with commas, semicolons or spaces. A parser of URLs reads
-//! such a setting as a part of a host, a user or a path. Those appear in errors, logs and DNS
-//! queries, so each store rejects the URL first.
+//! Other clients separate their settings with commas, semicolons or spaces. A URL parser reads such
+//! a setting as a part of a host, a user or a path. Those appear in errors, logs and DNS queries,
+//! so each store rejects the URL first.
 
 use percent_encoding::percent_decode_str;
 
 use super::{UrlParts, invalid_url};
 use crate::types::error::BackendError;
 
-/// The endings of the names that clients give to a password.
+/// The suffixes of the setting names that clients use for a password.
 const NAMES: [&str; 3] = ["password", "passwd", "pwd"];
 
 /// Whether `text` contains a setting such as `password=..`. It may be percent-encoded.
@@ -42,7 +42,7 @@ pub fn is_in_address(url: UrlParts<'_>) -> bool {
     url.credentials.is_some_and(is_in_credentials) || is_in(url.hosts) || is_in(url.path)
 }
 
-/// The error for such a URL. `advice` shows the right form.
+/// The error for such a URL. `advice` shows the correct form.
 #[must_use]
 pub fn error(advice: &str) -> BackendError {
     invalid_url(format!("a password follows a wrong separator: {advice}"))

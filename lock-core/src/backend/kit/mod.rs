@@ -2,22 +2,22 @@
 //!
 //! | Part | What it does for the store |
 //! |---|---|
-//! | [`Reconnecting`] | opens a connection once for all callers, and replaces it when it is closed, silent or demoted |
+//! | [`Reconnecting`] | opens a connection once for all callers, and replaces it when it is closed, unresponsive or demoted |
 //! | [`PerRuntime`] | keeps a value, such as a connection, for each tokio runtime |
-//! | [`first_to_answer`] | tries several addresses, so that a silent one does not delay the next |
-//! | [`Logins`] | runs a login with its credentials, its time limit and its pauses |
-//! | [`within`] | limits the time of an operator's call |
-//! | [`explain_timeout`] | says in the error of a timeout what the call was waiting for |
-//! | [`await_renewals`] | keeps a silent key or server from costing the other renewals of a call their answers |
+//! | [`first_to_answer`] | tries several addresses, so that an unresponsive one does not delay the next |
+//! | [`Logins`] | runs a login with its credentials, its timeout and its backoff |
+//! | [`within`] | applies a timeout to an operator's call |
+//! | [`explain_timeout`] | says in a timeout error what the call was waiting for |
+//! | [`await_renewals`] | returns the responses to the other renewals of a call if one key or server does not respond |
 //! | [`UrlParts`], [`HostPort`] | split a URL, and keep its password out of errors |
 //! | [`Resolver`] | looks up host names, and copes with a slow name server |
-//! | [`CredentialsSource`] | asks the application for user and password for each new connection |
+//! | [`CredentialsSource`] | gets the user and the password from the application for each new connection |
 //! | [`read_credentials_file`] | reads a password or certificates, with a size limit |
 //! | [`Subscribers`] | wakes the waiters of a key, or all waiters after a gap in the messages |
-//! | [`Backoff`] | spaces the attempts of a task that keeps a connection for wake-ups |
+//! | [`Backoff`] | computes the delays between the reconnection attempts of a task that keeps a connection for wake-ups |
 //! | [`JobKeys`] | finds the scheduled jobs among the keys of its entries |
 //! | [`Quoted`] | prints a key or a label in a message |
-//! | [`warn`] | tells the operator of a dangerous setting |
+//! | [`warn`] | warns the operator about a dangerous setting |
 //!
 //! In `lock-postgres`, the folder `connections` shows how they fit together.
 

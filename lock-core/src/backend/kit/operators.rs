@@ -1,4 +1,4 @@
-//! The time limit of an operator's calls, which have no operation timeout.
+//! The timeout of an operator's calls, which have no operation timeout.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -10,11 +10,11 @@ use tokio::task::JoinSet;
 use crate::runtime::threads::SharedRuntime;
 use crate::types::error::BackendError;
 
-/// The time limit for a call of [`ForceRelease`](crate::ForceRelease). It includes a login.
+/// The timeout for a call of [`ForceRelease`](crate::ForceRelease). It includes a login.
 pub const OPERATOR_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Limits the time of `call`. The timer runs on the library's thread, so the caller needs no
-/// runtime.
+/// Runs `call` with the timeout `limit`. The timer runs on the library's thread, so the caller
+/// needs no runtime.
 ///
 /// # Errors
 ///

@@ -21,13 +21,13 @@ pub fn current_runtime() -> Result<Handle, BackendError> {
     Handle::try_current().map_err(|_| BackendError::transient(text))
 }
 
-/// One value for each tokio runtime. A value is dropped when its runtime ends.
+/// One value for each tokio runtime. A value is dropped when its runtime shuts down.
 ///
 /// A socket works only while the runtime that opened it is alive and polled. A backend in a
 /// `static` outlives runtimes, for example those of several `#[tokio::test]` functions. So each
 /// runtime gets connections of its own.
 ///
-/// One task on each runtime notices its end. That task ends with the last value.
+/// One task on each runtime detects its shutdown. That task exits when the last value is dropped.
 pub struct PerRuntime<T>(Arc<Entries<T>>);
 
 type Entries<T> = Mutex<Vec<Entry<T>>>;
@@ -92,7 +92,7 @@ impl<T: Send + Sync> OnEnd for Entries<T> {
     fn runtime_ended(&self) {
         let has_ended = |entry: &mut Entry<T>| !entry.runtime.is_alive();
         let ended: Vec<_> = lock(self).extract_if(.., has_ended).collect();
-        // Not under the mutex: this runs the destructors of the store.
+        // Drop them outside the mutex, because this runs the destructors of the store.
         drop(ended);
     }
 }
@@ -138,7 +138,7 @@ impl Runtime {
         runtime
     }
 
-    /// Whether this is the living runtime with this ID. tokio may use the ID of an ended one again.
+    /// Whether this runtime is alive and has this ID. tokio may reuse the ID of one that shut down.
     fn is(&self, id: Id) -> bool {
         self.id == id && self.is_alive()
     }

@@ -7,16 +7,17 @@ use crate::runtime::clock::Moment;
 use crate::runtime::duration::scale;
 use crate::runtime::timer;
 
-/// Runs `requests`, which send the `renewals` of one call and record each answer as it arrives.
-/// Returns early, so that a silent key or server does not cost the others their answers.
+/// Runs `requests`, which send the `renewals` of one call and record each response as it arrives.
+/// Returns early, so that an unresponsive key or server does not make the other responses time out
+/// too.
 ///
-/// It returns at 90 % of the caller's [patience](RenewRequest::patience) if `has_answer` is true by
-/// then. Otherwise all requests are slow, and their answers may still come in time. So it looks
-/// again at 99 %. If there is still no answer to save, it waits until the caller drops it.
+/// It returns at 90 % of the caller's [timeout](RenewRequest::patience) if `has_answer` is true by
+/// then. Otherwise all requests are slow, and their responses may still come in time. So it checks
+/// again at 99 %. If there is still no response to return, it waits until the caller drops it.
 ///
 /// # Cancel safety
 ///
-/// `requests` is dropped, as it is after an early return. A renewal without an answer may or may
+/// `requests` is dropped, as it is after an early return. A renewal without a response may or may
 /// not have been applied.
 pub async fn await_renewals(
     renewals: &[RenewRequest<'_>],
@@ -52,8 +53,8 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(1);
     const NEVER: u64 = 60_000;
 
-    /// When a call ends whose answers take these milliseconds, and how many of them it returns.
-    /// `None` if its caller drops it.
+    /// Runs a call whose responses take `delays` milliseconds. Returns when the call ends and how
+    /// many responses it has, or `None` if its caller drops it.
     async fn call(delays: [u64; 2]) -> Option<(u128, u32)> {
         let (key, owner) = (LockKey::new("k").unwrap(), Owner::fresh(None).unwrap());
         let renewals = delays.map(|_| {

@@ -17,7 +17,7 @@ use crate::backend::Wakeup;
 /// when the next one is ready.
 ///
 /// A key is whatever the store's messages name. `T` is what the store needs to tell the subscribers
-/// of one key apart, such as their places in its queue.
+/// of one key apart, such as their positions in its queue.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
@@ -52,7 +52,7 @@ pub struct Subscription<T = ()> {
 }
 
 impl<T> Subscribers<T> {
-    /// Adds a subscriber, which the wake-ups for any of `keys` wake from now on.
+    /// Adds a subscriber that receives all later wake-ups for any of `keys`.
     pub fn subscribe(
         &self,
         keys: impl IntoIterator<Item = impl Into<String>>,
@@ -150,7 +150,7 @@ impl<T> Subscription<T> {
         &self.subscriber.data
     }
 
-    /// Waits for a wake-up. One that came before the call counts.
+    /// Waits for a wake-up. Returns immediately if one arrived before the call.
     ///
     /// # Cancel safety
     ///

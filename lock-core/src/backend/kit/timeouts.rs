@@ -1,4 +1,4 @@
-//! Lets a store word the error for a call that lock-core has timed out.
+//! Lets a store provide the error for a call that lock-core has timed out.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -7,7 +7,7 @@ use std::task::Poll;
 use crate::runtime::call_context::CallContext;
 use crate::types::error::BackendError;
 
-/// Runs `call`, which is a part of a call of the backend. If lock-core's timeout ends first, the
+/// Runs `call`, which is a part of a call of the backend. If lock-core's timeout expires first, the
 /// result is the error of `timed_out`. So a store can say what it was waiting for.
 ///
 /// # Errors

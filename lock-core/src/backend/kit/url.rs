@@ -1,4 +1,5 @@
-//! Splits the URL of a store. No error repeats a part of it: a password may be in the wrong place.
+//! Splits the URL of a store. Errors never quote any part of it, because a password may be in the
+//! wrong place.
 
 use std::fmt::{self, Display};
 use std::net::Ipv6Addr;
@@ -20,7 +21,7 @@ pub struct UrlParts<'a> {
     pub credentials: Option<&'a str>,
     /// The rest of the authority.
     pub hosts: &'a str,
-    /// With its leading slash.
+    /// The path, with its leading slash.
     pub path: &'a str,
     /// The text after the first `?`.
     pub query: &'a str,
@@ -91,7 +92,7 @@ impl fmt::Debug for UrlParts<'_> {
     }
 }
 
-/// The error for a URL, with the advice `why`.
+/// Creates the error for an invalid URL, with the explanation `why`.
 pub fn invalid_url(why: impl Display) -> BackendError {
     BackendError::new(BackendErrorKind::Invalid, format!("invalid URL: {why}"))
 }
@@ -99,14 +100,14 @@ pub fn invalid_url(why: impl Display) -> BackendError {
 /// A host name or an IP address, and a port. It displays as in a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPort {
-    /// In lower case, and without brackets.
+    /// The host name or address, in lower case and without brackets.
     pub host: String,
     /// The port.
     pub port: u16,
 }
 
 impl HostPort {
-    /// Reads `host`, `host:port` or `[::1]:port`.
+    /// Parses `host`, `host:port` or `[::1]:port`.
     #[must_use]
     pub fn parse(text: &str, default_port: u16) -> Option<Self> {
         let (host, port) = match text.rsplit_once(':') {

@@ -11,11 +11,11 @@ const MAX_REMEMBERED: usize = 100;
 
 static GIVEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Tells the operator of a setting with which processes may not exclude each other, or that the
-/// store cannot honour. A process gives each warning once. It must not contain a secret.
+/// Warns the operator about a setting that may break mutual exclusion, or that the store cannot
+/// honour. A process emits each warning once. The message must not contain a secret.
 ///
-/// The warning is an event of the feature `tracing`. Without that feature or without a subscriber,
-/// it goes to standard error, because it must not get lost.
+/// The warning is a `tracing` event if that feature is enabled. Without that feature or without a
+/// subscriber, it goes to standard error, because it must not get lost.
 pub fn warn(message: &str) {
     {
         let mut given = lock(&GIVEN);

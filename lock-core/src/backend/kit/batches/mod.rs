@@ -1,4 +1,4 @@
-//! Requests that are ready at the same time go out together.
+//! Batches the requests that are ready at the same time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,33 +16,34 @@ use crate::runtime::call_context::Caller;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
 
-/// How often a batch lets ready tasks run while it grows. On a runtime with several threads, one
-/// turn does not reach all of them.
+/// How many times a growing batch yields to let ready tasks run. On a multi-threaded runtime, one
+/// yield does not reach all of them.
 const MAX_YIELDS: usize = 4;
 
-/// Collects requests `R` of the same group `G` into batches, and gives each caller its answer `A`.
+/// Collects requests `R` of the same group `G` into batches, and gives each caller its response
+/// `A`.
 ///
-/// The store [counts](Self::begin) each request. It sends a request at once if no other one waits
-/// for an answer, and otherwise lets it [join](Self::join) a batch. A task sends the batch after
-/// all tasks that are ready have run, or when it is full. So no request waits for a timer, and none
+/// The store [counts](Self::begin) each request. It sends a request immediately if no other request
+/// is pending, and otherwise lets it [join](Self::join) a batch. A task sends the batch after all
+/// tasks that are ready have run, or when it is full. So no request waits for a timer, and none
 /// depends on the caller of another one.
 ///
-/// Requests in different batches have no order, as requests over different connections. lock-core
-/// orders those for one key: an attempt waits for the answer to the release before it, and a
-/// release for the end of its attempt.
+/// Requests in different batches are unordered, like requests over different connections. lock-core
+/// orders those for one key: an attempt waits for the response to the release before it, and a
+/// release waits for its attempt to finish.
 pub struct Batches<G, R, A> {
     max_size: usize,
     max_in_flight: usize,
-    /// How many requests have no answer, in a batch or not. All runtimes share this number, because
-    /// each request changes it, and would have to look for that of its runtime.
+    /// The number of requests without a response, in a batch or not. All runtimes share this
+    /// counter, because otherwise each request would have to look up the counter of its runtime.
     pending: AtomicUsize,
-    /// How many batches there have been.
+    /// The number of batches opened so far.
     opened: AtomicUsize,
     open: Mutex<Vec<OfRuntime<G, R, A>>>,
 }
 
-/// The batches of a runtime that are not sent yet. Its tasks own them, so they end with the
-/// runtime, and so do their answers.
+/// The batches of a runtime that are not sent yet. Its tasks own them, so they are dropped with the
+/// runtime, and so are their response channels.
 type OfRuntime<G, R, A> = (Id, Weak<OpenBatches<G, R, A>>);
 
 struct OpenBatches<G, R, A> {
@@ -52,15 +53,15 @@ struct OpenBatches<G, R, A> {
 
 /// Requests, and the caller of each.
 struct Batch<R, A> {
-    /// Tells it from the next batch of its group.
+    /// Distinguishes this batch from the next one of its group.
     number: usize,
-    /// The first caller. It fails fast if any caller does, so that no renewal waits in vain.
+    /// The first caller. It fails fast if any caller does, so that no renewal waits needlessly.
     sender: Caller,
     requests: Vec<R>,
     callers: Vec<oneshot::Sender<Result<A, BackendError>>>,
 }
 
-/// A request that has no answer yet: see [`Batches::begin`].
+/// A request that has no response yet: see [`Batches::begin`].
 #[derive(Debug)]
 #[must_use = "the request counts until this is dropped"]
 pub struct PendingRequest<'a> {
@@ -69,7 +70,7 @@ pub struct PendingRequest<'a> {
 }
 
 impl PendingRequest<'_> {
-    /// Whether no other request waited for an answer when this one began.
+    /// Whether no other request was pending when this one began.
     #[must_use]
     pub const fn is_alone(&self) -> bool {
         self.is_alone
@@ -100,15 +101,16 @@ where
         }
     }
 
-    /// A batch that is not full goes on growing while `count` such batches of its runtime have no
-    /// answer. For a store that needs much longer for two batches than for one of twice the size.
+    /// Limits the batches in flight: a batch that is not full keeps growing while `count` such
+    /// batches of its runtime await a response. Use it for a store that takes much longer for two
+    /// batches than for one of twice the size.
     #[must_use]
     pub fn with_max_in_flight(mut self, count: usize) -> Self {
         self.max_in_flight = count.clamp(1, Semaphore::MAX_PERMITS);
         self
     }
 
-    /// Counts a request until the result is dropped.
+    /// Counts a request as pending until the returned value is dropped.
     pub fn begin(&self) -> PendingRequest<'_> {
         PendingRequest {
             pending: &self.pending,
@@ -116,16 +118,17 @@ where
         }
     }
 
-    /// Adds `request` to the open batch of `group`. Returns its answer, or `None` outside a
-    /// runtime.
+    /// Adds `request` to the open batch of `group`. Returns a future of its response, or `None`
+    /// outside a runtime.
     ///
-    /// A task calls `send` with a clone of `store`. That returns an answer for each request, in
-    /// their order. A missing answer is unknown.
+    /// A task calls `send` with a clone of `store`. `send` returns one response per request, in the
+    /// same order. A missing response counts as an unknown outcome.
     ///
     /// # Cancel safety
     ///
-    /// If the answer is dropped before the batch is sent, the request leaves the batch. If all
-    /// answers are dropped, so is the future of `send`, and its connection may count as silent.
+    /// If the future is dropped before the batch is sent, the request is removed from the batch. If
+    /// the futures of all requests are dropped, so is the future of `send`, and its connection may
+    /// count as unresponsive.
     pub fn join<S, F>(
         &self,
         group: G,
@@ -220,7 +223,7 @@ impl<R, A> Batch<R, A> {
         F: Future<Output = Vec<Result<A, BackendError>>>,
     {
         let (mut requests, mut callers) = (self.requests, self.callers);
-        // A caller that has gone may release the lock at once, so its attempt must not follow.
+        // A cancelled caller may release the lock immediately, so its attempt must not follow.
         if callers.iter().any(oneshot::Sender::is_closed) {
             let members = requests.into_iter().zip(callers);
             let waiting = members.filter(|(_, caller)| !caller.is_closed());
@@ -242,7 +245,7 @@ impl<R, A> Batch<R, A> {
         });
         let answers = answers.await;
         for (caller, answer) in callers.into_iter().zip(answers) {
-            // This caller may have gone.
+            // This caller may have been cancelled.
             let _ = caller.send(answer);
         }
     }

@@ -7,7 +7,7 @@ use crate::runtime::clock::Moment;
 
 const ROUND_TRIP: Duration = Duration::from_secs(1);
 
-/// The batches that a store has got.
+/// The batches that a store has received.
 type Sent = Arc<Mutex<Vec<Vec<u8>>>>;
 
 async fn echo(sent: Sent, _: char, requests: Vec<u8>) -> Vec<Result<u8, BackendError>> {

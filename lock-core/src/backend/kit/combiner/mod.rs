@@ -23,12 +23,12 @@ use crate::types::key::LockKey;
 
 /// Keeps the tasks of one process from racing for one row or record.
 ///
-/// A step `S` waits while its key has a request in flight, for a second at most. The caller that
+/// A step `S` waits while its key has a request in flight, for at most one second. The caller that
 /// gets the turn sends all waiting steps of its key, its group `G` and its runtime, and gives each
-/// its answer `A`. The request ends at that caller's timeout, so attempts and releases share it
+/// its response `A`. The request ends at that caller's timeout, so attempts and releases share it
 /// only if their timeouts differ by less than a factor of two.
 ///
-/// A turn is no mutual exclusion: the store must still make each request atomic.
+/// A turn does not guarantee mutual exclusion: the store must still make each request atomic.
 pub struct Combiner<G, S, A> {
     turns: Arc<Turns>,
     ready: Mutex<Lanes<G, S, A>>,
@@ -36,8 +36,8 @@ pub struct Combiner<G, S, A> {
 
 type Lanes<G, S, A> = HashMap<Lane<G>, Vec<Ready<S, A>>>;
 
-/// Steps that can share a request. Another runtime may be blocked, so it carries none of them.
-/// The last part is the binary logarithm of the callers' timeouts.
+/// Identifies the steps that can share a request. Steps of different runtimes never do, because the
+/// sending runtime may be blocked. The last field is the binary logarithm of the callers' timeouts.
 type Lane<G> = (LockKey, G, Option<Id>, Option<u32>);
 
 struct Ready<S, A> {
@@ -62,8 +62,9 @@ impl<G: Clone + Eq + Hash, S, A> Combiner<G, S, A> {
         self.turns.is_taken(key)
     }
 
-    /// Has `step` sent, by `send` or by that of another caller. `send` returns an answer for each
-    /// step, in their order. The step waits for its turn no longer than `patience`.
+    /// Sends `step`, with this caller's `send` or with that of another caller. `send` returns one
+    /// response per step, in the same order. `patience` limits how long the step waits for its
+    /// turn.
     ///
     /// # Errors
     ///
@@ -71,7 +72,7 @@ impl<G: Clone + Eq + Hash, S, A> Combiner<G, S, A> {
     ///
     /// # Cancel safety
     ///
-    /// A step that waits is never sent. Otherwise it may or may not be applied.
+    /// A step that is still waiting is never sent. Any other step may or may not be applied.
     pub async fn run<F: Future<Output = Result<Vec<A>, BackendError>>>(
         &self,
         (key, group): (&LockKey, G),
@@ -138,7 +139,7 @@ async fn send_all<S, A, F: Future<Output = Result<Vec<A>, BackendError>>>(
         Err(error) => callers.iter().map(|_| Err(error.clone())).collect(),
     };
     for (caller, answer) in callers.into_iter().zip(answers) {
-        // This caller may have gone.
+        // This caller may have been cancelled.
         let _ = caller.send(answer);
     }
 }

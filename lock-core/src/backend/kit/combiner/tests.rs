@@ -5,10 +5,10 @@ use super::*;
 
 const LATENCY: Duration = Duration::from_millis(100);
 
-/// A step that gets no answer.
+/// A step that gets no response.
 const LOST: u8 = 0;
 
-/// Answers each step with all steps of its request.
+/// Responds to each step with all steps of its request.
 #[derive(Default)]
 struct Store(Combiner<(), u8, Vec<u8>>);
 

@@ -1,4 +1,4 @@
-//! A FIFO turn for each key, which a stuck request loses.
+//! Lets the callers of each key take turns in FIFO order. A stuck request loses its turn.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -20,7 +20,7 @@ pub(super) struct Turns(Mutex<HashMap<LockKey, Queue>>);
 
 struct Queue {
     turn: Arc<Semaphore>,
-    /// When the present turn began.
+    /// When the current turn began.
     since: Moment,
     callers: usize,
 }
@@ -36,7 +36,7 @@ impl Turns {
         lock(&self.0).contains_key(key)
     }
 
-    /// Waits for the turn. After `patience`, the caller goes on without it.
+    /// Waits for the turn. After the timeout `patience`, the caller proceeds without it.
     pub(super) async fn take<'a>(&'a self, key: &'a LockKey, patience: Duration) -> TurnGuard<'a> {
         let next = pin!(self.enter(key).acquire_owned());
         let mut turn = TurnGuard {

@@ -1,22 +1,23 @@
 //! When a connection is replaced, and how logins are paced.
 //!
-//! The invariant: **a connection that may work is not closed before its successor is open,** unless
-//! it seems to be the reason why there is none. A connection without replies may be dead, or its
-//! server may be slow. Then a login, with its several round trips, is slower still.
+//! The invariant: **a connection that may work is not closed before its replacement is open,**
+//! unless it seems to prevent the replacement from opening. A connection without replies may be
+//! dead, or its server may be slow. Then a login, with its several round trips, is slower still.
 //!
 //! [`Health`] has no clock, mutex or I/O. `timeout` is always that of the lock's renewals, so the
-//! times follow from the ttl. `tests/it/connections` judges these rules by simulation:
+//! times follow from the ttl. `tests/it/connections` checks these rules by simulation:
 //!
-//! 1. A connection is *suspect* if a caller gives up after a silence. It is also suspect after an
-//!    unknown error or a refused permission, at a limited rate. The next request starts a login.
-//! 2. Another login starts beside a slow one at the [`pace`](Health::pace).
-//! 3. Requests wait for the successor for a [`grace`](Health::grace) in which a usual login ends,
-//!    and then use the suspect connection. If that has gone silent, renewals and background
-//!    releases fail as soon as the successor opens, and are retried. Other requests wait for their
-//!    replies.
-//! 4. A reply ends the suspicion and the hedging. It does not cure a refused permission.
-//! 5. A connection is closed after a long silence and a failed login, because it may occupy the
-//!    last slot of the server.
+//! 1. A connection is *suspect* if a caller gives up after a period without replies. It is also
+//!    suspect after an unknown error or a permission error, at a limited rate. The next request
+//!    starts a login.
+//! 2. Another login starts concurrently with a slow one, at the [`pace`](Health::pace).
+//! 3. Requests wait for the replacement during a [`grace`](Health::grace) period that covers a
+//!    typical login, and then use the suspect connection. If that has stopped responding, renewals
+//!    and background releases fail as soon as the replacement opens, and are retried. Other
+//!    requests wait for their replies.
+//! 4. A reply ends the suspicion and the hedging. It does not clear a permission error.
+//! 5. A connection is closed after a long time without replies and a failed login, because it may
+//!    occupy the last slot of the server.
 //!
 //! A timer cannot tell a hung login from an overloaded server, so no rule tries to.
 
@@ -40,7 +41,7 @@ const QUICK_LOGIN: Duration = Duration::from_millis(500);
 pub(super) struct Health {
     /// Reset by each reply.
     doubts: Doubts,
-    /// Whether a refused permission asks for a login that has not ended yet.
+    /// Whether a permission error requires a login that has not finished yet.
     is_denied: bool,
     last_reply: Option<Moment>,
     /// How long the last reply took.
@@ -49,7 +50,7 @@ pub(super) struct Health {
     login_time: Duration,
     /// Before this time, no error makes a connection suspect.
     next_error: Option<Deadline>,
-    /// A leaky bucket for the logins after refused permissions: the time at which it is empty.
+    /// A leaky bucket for the logins after permission errors: the time at which it is empty.
     denials: Option<Deadline>,
 }
 
@@ -62,7 +63,8 @@ struct Doubts {
     login: Login,
 }
 
-/// A login that began before the last reply says nothing against the connection.
+/// The state of the login since the last reply. An earlier login is no evidence against the
+/// connection.
 #[derive(Default, PartialEq)]
 enum Login {
     #[default]
@@ -76,8 +78,9 @@ impl Health {
         self.doubts.is_silent || self.doubts.has_unknown_error || self.is_denied
     }
 
-    /// Whether the connection has answered before, and has stopped. If a new connection is silent
-    /// too, the server is probably slow, and failing its requests would let none of them finish.
+    /// Whether the connection has responded before, and has stopped responding. If a new connection
+    /// does not respond either, the server is probably slow, and failing its requests would let
+    /// none of them finish.
     pub(super) const fn has_gone_silent(&self) -> bool {
         self.doubts.is_silent && self.last_reply.is_some()
     }
@@ -97,7 +100,8 @@ impl Health {
         (self.doubts, self.is_denied, self.last_reply) = (Doubts::default(), false, None);
     }
 
-    /// It does not count for `denials`: the new user may not exist yet, and held locks need it.
+    /// A failed login does not count towards `denials`: the new user may not exist yet, and held
+    /// locks need it.
     pub(super) fn login_failed(&mut self) {
         self.is_denied = false;
         if self.doubts.login == Login::Started {
@@ -110,12 +114,12 @@ impl Health {
         (self.last_reply, self.latency) = (Some(now), sent.until(&now));
     }
 
-    /// The reply is an unknown error.
+    /// Records a reply that is an unknown error.
     pub(super) fn failed(&mut self, now: Moment) {
         self.doubts.has_unknown_error |= self.error_counts(now);
     }
 
-    /// The reply is a refused permission. Three logins may follow quickly, and then one in 10 s.
+    /// Records a permission error. Three logins may follow quickly, and then one in 10 s.
     pub(super) fn denied(&mut self, sent: Moment, now: Moment) {
         self.replied(sent, now);
         let has_room = self.denial_level(now) <= MAX_EXTENDED_TIMEOUT.saturating_mul(2);
@@ -126,7 +130,8 @@ impl Health {
         self.denials.map_or(Duration::ZERO, |it| it.left(&now))
     }
 
-    /// A server that fails everywhere gets one login a second, and not one for each request.
+    /// Rate-limits errors, so that a server that fails every request gets one login per second, and
+    /// not one per request.
     fn error_counts(&mut self, now: Moment) -> bool {
         let counts = self.next_error.is_none_or(|it| it.left(&now).is_zero());
         if counts {
@@ -136,9 +141,9 @@ impl Health {
     }
 
     /// Records that a caller has given up. Returns whether the connection must be closed without a
-    /// successor, which is the case after 10 s without a reply and a failed login.
+    /// replacement, which is the case after 10 s without a reply and a failed login.
     pub(super) fn gave_up(&mut self, sent: Moment, now: Moment) -> bool {
-        // A server that answers other requests is only busy. A new pool would add to its load.
+        // A server that responds to other requests is only busy. A new pool would add to its load.
         let later_reply = self.last_reply.filter(|it| !sent.until(it).is_zero());
         let since = later_reply.unwrap_or(sent);
         let silence = self.doubts.unanswered.get_or_insert(since).until(&now);
@@ -159,9 +164,9 @@ impl Health {
     ///
     /// One extra login starts after the store's `hedge_after`, because a single hung login is
     /// common behind a load balancer. But the server may be overloaded instead, and extra logins
-    /// from all its clients worsen that. So there is none unless it at least halves the wait, and
-    /// none if the old connection is silent too. A request whose `limit` covers the next regular
-    /// login needs none either, which is the case for renewals.
+    /// from all its clients worsen that. So the extra login starts only if it at least halves the
+    /// wait, and not if the old connection is unresponsive too. A request whose `limit` covers the
+    /// next regular login does not need it either, which is the case for renewals.
     pub(super) fn pace(&self, timeout: Duration, hedge_after: Duration, limit: Duration) -> Pace {
         let round_trips = self.latency.saturating_mul(5);
         let interval = round_trips.clamp(divide(timeout, 2), timeout);

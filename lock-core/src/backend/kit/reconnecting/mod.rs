@@ -1,5 +1,5 @@
-//! A connection that is opened when it is needed, and replaced when it is of no use any more.
-//! [`Health`] makes the decisions.
+//! A connection that is opened on demand, and replaced when it becomes unusable. [`Health`] makes
+//! the decisions.
 
 use std::fmt::{self, Display};
 use std::future::poll_fn;
@@ -25,44 +25,47 @@ use crate::types::error::BackendError;
 mod health;
 mod pending;
 
-/// How many attempts to open one connection run at the same time.
+/// The maximum number of concurrent attempts to open one connection.
 const MAX_LOGINS: usize = 5;
 
-/// Opens the connections of a [`Reconnecting`]. It displays the server's address, without secrets.
+/// Opens the connections of a [`Reconnecting`]. Its `Display` output is the server's address,
+/// without secrets.
 pub trait Connect: Display + Send + Sync + 'static {
     /// An open connection.
     type Connection: Send + Sync + 'static;
 
-    /// Opens a connection to a server that can grant locks. This needs a time limit of its own,
-    /// such as that of [`Logins`](super::Logins).
+    /// Opens a connection to a server that can grant locks. This needs its own timeout, such as
+    /// that of [`Logins`](super::Logins).
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, BackendError>> + Send;
 
     /// Whether `connection` may get another request: it is not known to be closed, or to lead to a
     /// former primary. Called before each request, under a mutex, so it does no I/O.
     fn is_usable(&self, connection: &Self::Connection) -> bool;
 
-    /// With `Some`, another attempt to connect starts beside one that may hang, up to five at once.
-    /// The first success counts, or the error of the first attempt. Default: `None`, for a single
-    /// attempt.
+    /// With `Some`, another connection attempt starts concurrently with one that may hang, up to
+    /// five in parallel. The result is the first success, or the error of the first attempt.
+    /// Default: `None`, for a single attempt.
     ///
-    /// In a call for a lock, the time between two attempts follows from its ttl. Otherwise it is
-    /// this time, or up to twice that after a slow reply. It is at least half a second.
+    /// In a call for a lock, the interval between attempts is derived from the lock's ttl.
+    /// Otherwise it is the returned duration, or up to twice that after a slow reply. It is at
+    /// least half a second.
     ///
-    /// If the ttl gives at least twice this time, one extra attempt starts after this time, unless
-    /// the old connection was slow or silent, or the request is a renewal.
+    /// If the interval derived from the ttl is at least twice the returned duration, one extra
+    /// attempt starts after that duration, unless the old connection was slow or unresponsive, or
+    /// the request is a renewal.
     fn hedge_after(&self) -> Option<Duration> {
         None
     }
 
-    /// Where slow replies are noted, for a store that hedges inside `connect`.
+    /// Where slow replies are recorded, for a store that hedges inside `connect`.
     #[doc(hidden)]
     fn congestion(&self) -> Congestion {
         Congestion::default()
     }
 }
 
-/// A connection that is opened once for all callers, and replaced when it is closed, silent or
-/// demoted. Clones share it.
+/// A connection that is opened once for all callers, and replaced when it is closed, unresponsive
+/// or demoted. Clones share it.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
@@ -79,7 +82,7 @@ pub trait Connect: Display + Send + Sync + 'static {
 ///     C: Connect<Connection = Client>,
 /// {
 ///     let client = connection.get().await?;
-///     // If this future is dropped before the reply, the connection may count as silent.
+///     // If this future is dropped before the reply, the connection may count as unresponsive.
 ///     let pending = connection.pending_reply(&client, Moment::now());
 ///     let reply = pending.unless_replaced(client.send(request)).await?;
 ///     pending.finish();
@@ -96,7 +99,7 @@ struct Shared<C: Connect> {
     /// `None` for the runtime of the caller.
     runtime: Option<SharedRuntime>,
     congestion: Congestion,
-    /// Notified when a silent connection gets its successor.
+    /// Notified when an unresponsive connection is replaced.
     replaced: Notify,
     state: Mutex<State<C::Connection>>,
 }
@@ -111,7 +114,8 @@ struct State<T> {
 /// The result of the task that opens a connection. Several requests can wait for it.
 type Opening<T> = watch::Receiver<Option<Result<Arc<Open<T>>, BackendError>>>;
 
-/// A connection of a [`Reconnecting`]. Requests keep it until they end, also after it was replaced.
+/// A connection of a [`Reconnecting`]. Requests keep it until they finish, even after it was
+/// replaced.
 #[derive(Debug)]
 pub struct Open<T> {
     connection: T,
@@ -132,8 +136,8 @@ impl<C: Connect> Reconnecting<C> {
         Self::with_runtime(connector, None)
     }
 
-    /// Connects on the thread of the library. The connection serves callers on all runtimes, and
-    /// works while the application blocks its own.
+    /// Connects on the library's background thread. The connection serves callers on all runtimes,
+    /// and works while the application blocks its own.
     pub fn on(runtime: SharedRuntime, connector: C) -> Self {
         Self::with_runtime(connector, Some(runtime))
     }
@@ -164,17 +168,18 @@ impl<C: Connect> Reconnecting<C> {
         self.0.healthy(&lock(&self.0.state))
     }
 
-    /// The open connection, or a new one. If a silent connection cannot be replaced quickly, it is
-    /// returned again, because the server may only be slow.
+    /// Returns the open connection, or opens a new one. If an unresponsive connection cannot be
+    /// replaced quickly, it is returned again, because the server may only be slow.
     ///
     /// # Errors
     ///
-    /// The error of [`Connect::connect`]. Also a transient error if the timeout that lock-core has
-    /// for the call ends first: a request that was never sent has no unknown outcome.
+    /// The error of [`Connect::connect`]. Also a transient error if lock-core's timeout for the
+    /// call expires first: the request was never sent, so its outcome is known.
     ///
     /// # Cancel safety
     ///
-    /// A task goes on opening the connection, so that the next caller need not begin again.
+    /// A background task continues to open the connection, so that the next caller need not start
+    /// over.
     pub async fn get(&self) -> Result<Arc<Open<C::Connection>>, BackendError> {
         match self.current() {
             Some(open) => Ok(open),
@@ -183,8 +188,9 @@ impl<C: Connect> Reconnecting<C> {
         }
     }
 
-    /// Like [`get`](Self::get), but `None` if the connection is not open within `patience`. Opening
-    /// goes on, and the caller can use another connection meanwhile.
+    /// Like [`get`](Self::get), but returns `None` if the connection is not open within the timeout
+    /// `patience`. The connection continues to open in the background, and the caller can use
+    /// another connection meanwhile.
     ///
     /// # Errors
     ///
@@ -192,7 +198,7 @@ impl<C: Connect> Reconnecting<C> {
     ///
     /// # Cancel safety
     ///
-    /// Opening goes on.
+    /// The connection continues to open in the background.
     pub async fn get_within(
         &self,
         patience: Duration,
@@ -238,7 +244,8 @@ impl<C: Connect> Reconnecting<C> {
         .await
     }
 
-    /// Joins the task that opens a connection, or starts one. Also returns the grace that is left.
+    /// Joins the task that opens a connection, or starts one. Also returns the remaining grace
+    /// period.
     fn join_opening(&self) -> Result<(Opening<C::Connection>, Duration), BackendError> {
         let runtime = match &self.0.runtime {
             Some(runtime) => runtime.handle().clone(),
@@ -281,8 +288,8 @@ impl<C: Connect> Reconnecting<C> {
         state.open.take_if(|current| Arc::ptr_eq(current, open));
     }
 
-    /// Notes that a request goes over `open`, and was `sent` at this moment. If the result is
-    /// dropped unfinished, the request counts as one that the connection has not answered.
+    /// Records that a request was sent over `open` at the time `sent`. If the returned value is
+    /// dropped unfinished, the request counts as one that got no reply on this connection.
     pub const fn pending_reply<'a>(
         &'a self,
         open: &'a Arc<Open<C::Connection>>,
@@ -306,8 +313,8 @@ impl<C: Connect> Shared<C> {
         self.usable(state).filter(|_| !state.health.is_suspect())
     }
 
-    /// The first login runs to its end, also if the old connection answers again. MySQL blocks a
-    /// host after many logins that were broken off.
+    /// The first login runs to completion, even if the old connection responds again. MySQL blocks
+    /// a host after many aborted logins.
     async fn open(&self, pace: Option<Pace>) -> Result<Arc<Open<C::Connection>>, BackendError> {
         let login = || async {
             let start = Moment::now();

@@ -1,4 +1,4 @@
-//! How a store tells the kit what has become of a request.
+//! Lets a store report the outcome of a request to the kit.
 
 use std::fmt;
 use std::pin::pin;
@@ -27,17 +27,17 @@ impl<C: Connect> PendingReply<'_, C> {
     ///
     /// # Errors
     ///
-    /// An unknown outcome if the connection has gone silent, and is replaced before the reply. That
-    /// concerns only renewals and background releases, which lock-core retries, and the requests
-    /// that a quorum no longer waits for. Other calls go on waiting, because the connection may
-    /// only be slow.
+    /// An unknown outcome if the connection has stopped responding, and is replaced before the
+    /// reply. That affects only renewals and background releases, which lock-core retries, and the
+    /// requests that a quorum no longer waits for. Other calls keep waiting, because the connection
+    /// may only be slow.
     ///
     /// # Cancel safety
     ///
     /// `reply` is dropped.
     pub async fn unless_replaced<F: Future>(&self, reply: F) -> Result<F::Output, BackendError> {
         let shared = &self.reconnecting.0;
-        // First, so that no notification is missed.
+        // Create the future first, so that no notification is missed.
         let replaced = shared.replaced.notified();
         if !lock(&shared.state).health.has_gone_silent() {
             return Ok(reply.await);
@@ -52,10 +52,11 @@ impl<C: Connect> PendingReply<'_, C> {
         }
     }
 
-    /// The server has replied, perhaps with an error, or the connection has ended.
+    /// Reports that the server has replied, perhaps with an error, or that the connection has
+    /// closed.
     pub fn finish(self) {
         let (shared, now) = (&self.reconnecting.0, Moment::now());
-        // A connection that has ended after a wait shows an outage, and no high latency.
+        // If the connection closed during the wait, that indicates an outage, not high latency.
         if let Some(mut state) = self
             .state()
             .filter(|_| shared.connector.is_usable(self.open))
@@ -66,9 +67,9 @@ impl<C: Connect> PendingReply<'_, C> {
         self.ignore();
     }
 
-    /// The server has replied with an error that the store does not know. It may be broken, while
-    /// its address leads to another server by now. So the next request opens a successor, at most
-    /// once a second.
+    /// Reports that the server replied with an error that the store does not recognize. The server
+    /// may be broken, and its address may lead to another server by now. So the next request opens
+    /// a new connection, at most once a second.
     pub fn fail(self) {
         if let Some(mut state) = self.state() {
             state.health.failed(Moment::now());
@@ -76,9 +77,10 @@ impl<C: Connect> PendingReply<'_, C> {
         self.ignore();
     }
 
-    /// The server has refused a permission. It may have dropped the user of this connection, while
-    /// the application has new credentials by now. So the next request opens a successor, at most
-    /// ten times a minute. A login that fails is repeated at most once a second.
+    /// Reports that the server denied a permission. The server may have dropped the user of this
+    /// connection, while the application has new credentials by now. So the next request opens a
+    /// new connection, at most ten times a minute. A login that fails is retried at most once a
+    /// second.
     pub fn deny(self) {
         if let Some(mut state) = self.state() {
             state.health.denied(self.sent, Moment::now());
@@ -86,8 +88,8 @@ impl<C: Connect> PendingReply<'_, C> {
         self.ignore();
     }
 
-    /// The missing reply says nothing about the connection, for example because the caller has got
-    /// its answer from another server.
+    /// Reports that the missing reply says nothing about the connection, for example because the
+    /// caller got its response from another server.
     pub const fn ignore(self) {
         std::mem::forget(self);
     }

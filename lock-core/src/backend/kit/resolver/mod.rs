@@ -19,17 +19,20 @@ use crate::types::error::BackendError;
 /// How long a result is kept for the next attempt to connect.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// A lookup may take this long if the name was looked up before. Then its last addresses are used.
+/// The timeout of a lookup for a name that was resolved before. After it, the name's last addresses
+/// are used.
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(200);
 
-/// How many names have their last addresses kept.
+/// The maximum number of names whose last addresses are cached.
 const MAX_NAMES: usize = 1000;
 
 /// Looks up host names. A lookup can take longer than an attempt to connect, for example while the
-/// first name server is down. It continues then, and the next attempt uses its result.
+/// first name server is down. The lookup then continues in the background, and the next attempt
+/// uses its result.
 ///
-/// A name that was looked up before does not wait for that: the connection for renewals is opened a
-/// few seconds after the first one, and must be there before the lock ends.
+/// For a name that was resolved before, the caller does not wait for a slow lookup: the connection
+/// for renewals is opened a few seconds after the first one, and must be ready before the lock
+/// expires.
 #[derive(Clone)]
 pub struct Resolver {
     lookup: Arc<Lookup>,
@@ -82,8 +85,9 @@ impl Resolver {
         }
     }
 
-    /// The addresses of a host: at least one. If the name was looked up before, and the new lookup
-    /// fails or takes longer than 200 ms or a fifth of `connect_timeout`, they are the last ones.
+    /// Returns at least one address of a host. If the name was looked up before, and the new lookup
+    /// fails or takes longer than 200 ms or a fifth of `connect_timeout`, it returns the previous
+    /// addresses.
     ///
     /// # Errors
     ///
@@ -91,7 +95,7 @@ impl Resolver {
     ///
     /// # Cancel safety
     ///
-    /// The lookup goes on, and the next call uses its result.
+    /// The lookup continues in the background, and the next call uses its result.
     pub async fn resolve(
         &self,
         host: &str,
@@ -113,14 +117,14 @@ impl Resolver {
         }
     }
 
-    /// Waits for the result of a lookup. If this is dropped, the lookup goes on.
+    /// Waits for the result of a lookup. If this is dropped, the lookup continues.
     async fn look_up(&self, name: &Name) -> Result<Vec<SocketAddr>, BackendError> {
         let mut lookup = self.join(name)?;
         let found = match lookup.wait_for(Option::is_some).await.as_deref() {
             Ok(Some((found, _))) => found.clone(),
             _ => Err(BackendError::transient("looking up the host has panicked")),
         };
-        // By the next time, the name may have another address.
+        // Use the result only once, because the name may have another address next time.
         let mut pending = self.pending();
         if pending.get(name).is_some_and(|it| it.same_channel(&lookup)) {
             pending.remove(name);
@@ -135,7 +139,7 @@ impl Resolver {
     fn remember(&self, name: &Name, addresses: &[SocketAddr]) {
         let mut last = self.last();
         if last.len() >= MAX_NAMES && !last.contains_key(name) {
-            // Any of them.
+            // Evict an arbitrary name.
             let forgotten = last.keys().next().cloned();
             if let Some(forgotten) = forgotten {
                 last.remove(&forgotten);
@@ -147,7 +151,7 @@ impl Resolver {
     /// Joins the lookup of this name, or starts one.
     fn join(&self, name: &Name) -> Result<Pending, BackendError> {
         let mut pending = self.pending();
-        // All of them, because some names are never asked for again.
+        // Prune the lookups of all names, because some names are never requested again.
         pending.retain(|_, lookup| match &*lookup.borrow() {
             Some((found, since)) => found.is_ok() && since.elapsed() < MAX_AGE,
             None => lookup.has_changed().is_ok(),

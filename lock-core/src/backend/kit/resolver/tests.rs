@@ -31,7 +31,7 @@ async fn a_lookup_goes_on_when_the_attempt_ends_and_the_next_one_uses_its_result
     assert_eq!(lookups.load(Ordering::SeqCst), 1);
 }
 
-/// The clock is virtual: a lookup without a result takes too long at once.
+/// The clock is virtual: a lookup without a result times out immediately.
 #[tokio::test(start_paused = true)]
 async fn the_last_addresses_are_used_while_a_new_lookup_is_slow_or_has_failed() {
     let (results, next) = mpsc::channel::<io::Result<Vec<SocketAddr>>>();
@@ -46,7 +46,7 @@ async fn the_last_addresses_are_used_while_a_new_lookup_is_slow_or_has_failed() 
     results.send(Ok(vec![address(1)])).unwrap();
     resolves_to(1).await;
     resolves_to(1).await;
-    // The slow lookup has gone on.
+    // The slow lookup has continued in the background.
     results.send(Ok(vec![address(2)])).unwrap();
     let mut lookup = resolver.join(&("name".to_owned(), 6379)).unwrap();
     lookup.wait_for(Option::is_some).await.unwrap();

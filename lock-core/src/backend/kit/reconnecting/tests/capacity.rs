@@ -1,4 +1,4 @@
-//! A server that serves one message at a time, also those of a login.
+//! A server that serves one message at a time, including those of a login.
 
 use super::*;
 use crate::backend::kit::keep_hedging;
@@ -16,7 +16,7 @@ struct BusyServer {
 }
 
 impl BusyServer {
-    /// The message is served also if its sender gives up.
+    /// The message is served even if its sender gives up.
     async fn send(&self) {
         let now = self.start.elapsed();
         let served = lock(&self.busy_until).as_mut().map(|busy_until| {
@@ -57,7 +57,7 @@ impl Connect for BusyServer {
     }
 }
 
-/// Whether a renewal is answered in time.
+/// Whether a renewal gets a response in time.
 async fn renew(connection: &Reconnecting<BusyServer>) -> bool {
     let renewal = async {
         let open = connection.get().await.unwrap();
