@@ -1,8 +1,8 @@
-//! The answers of members, and when they count as failures.
+//! The responses of members, and when they count as failures.
 
 use crate::types::error::BackendError;
 
-/// The answer of a member to a request or to a batch.
+/// The response of a member to a request or to a batch.
 pub(super) trait Answer: Send + 'static {
     /// The error, if the request has failed.
     fn error(&self) -> Option<&BackendError>;

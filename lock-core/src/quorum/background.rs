@@ -1,4 +1,4 @@
-//! Tasks that go on after the caller has its answer.
+//! Tasks that keep running after the caller has received its response.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::runtime::timer;
 pub(super) const TASK_LIMIT: Duration = Duration::from_secs(5);
 
 /// The maximum number of tasks in one set. Further tasks are dropped, so an entry that they would
-/// release ends with its ttl.
+/// release expires with its ttl.
 const MAX_TASKS: usize = 4096;
 
 /// A bounded set of tasks. Each task holds a receiver of the channel, so the number of receivers is
@@ -38,7 +38,7 @@ impl Background {
             && let Ok(runtime) = Handle::try_current()
         {
             let counted = self.0.subscribe();
-            // No caller waits for the reply any more, and only a release that fails is repeated.
+            // No caller waits for the reply any more, and only a release that fails is retried.
             let caller = Caller {
                 fails_fast: true,
                 ..Caller::current()

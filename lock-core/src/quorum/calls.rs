@@ -1,4 +1,4 @@
-//! Futures that run at the same time in one task.
+//! Futures that run concurrently in one task.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -10,7 +10,7 @@ use crate::runtime::timer;
 type Call<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Calls in flight, each with the index of its member. They make progress while the caller waits
-/// for the next answer.
+/// for the next response.
 pub(super) struct Calls<'a, T>(Vec<(usize, Call<'a, T>)>);
 
 impl<'a, T> Calls<'a, T> {
@@ -35,19 +35,19 @@ impl<'a, T> Calls<'a, T> {
         self.0.len()
     }
 
-    /// The members that have not answered yet.
+    /// The members that have not responded yet.
     pub(super) fn members(&self) -> impl Iterator<Item = usize> {
         self.0.iter().map(|(member, _)| *member)
     }
 
-    /// Waits for the next answer, and returns it with its member. Waits for ever if no call is in
-    /// flight. Dropping this future loses no answer.
+    /// Waits for the next response, and returns it with its member. Waits forever if no call is in
+    /// flight. Dropping this future loses no response.
     pub(super) async fn next(&mut self) -> (usize, T) {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    /// The next answer, or `None` if there is none within `limit`. A limit of zero polls each call
-    /// once and starts no timer.
+    /// The next response, or `None` if there is none within `limit`. A limit of zero polls each
+    /// call once and starts no timer.
     pub(super) async fn next_within(&mut self, limit: Duration) -> Option<(usize, T)> {
         if !limit.is_zero() {
             return timer::timeout(limit, pin!(self.next())).await;
@@ -72,7 +72,7 @@ impl<'a, T> Calls<'a, T> {
         Poll::Ready((member, answer))
     }
 
-    /// Waits for all answers, and ignores them.
+    /// Waits for all responses, and ignores them.
     pub(super) async fn finish(mut self) {
         while !self.is_empty() {
             self.next().await;

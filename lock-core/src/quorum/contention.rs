@@ -1,5 +1,5 @@
-//! Remembering which locks are *contended*: other processes want them at the same time. An attempt
-//! for such a lock asks the gate first (`gate.rs`).
+//! Tracks which locks are *contended*: other processes want them at the same time. An attempt for
+//! such a lock asks the gate first (`gate.rs`).
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -9,22 +9,23 @@ use crate::runtime::mutex::lock;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
-/// After a member has refused a lock, the lock counts as contended until this client has got it
-/// this many times.
+/// After a member has reported a lock as busy, the lock counts as contended until this client has
+/// acquired it this many times.
 const GRANTS: u8 = 16;
 
 /// The number of buckets to which keys are hashed: a power of two. A lock that shares its bucket
 /// with a contended one costs one more round trip, and is still correct.
 const BUCKETS: usize = 256;
 
-/// The recent refusals of one quorum, by the bucket of their keys. Clones share the buckets.
+/// The recent "busy" responses of one quorum, by the bucket of their keys. Clones share the
+/// buckets.
 #[derive(Clone)]
 pub(super) struct Contention(Arc<[Bucket]>);
 
 #[derive(Default)]
 struct Bucket {
     grants_left: AtomicU8,
-    /// The lock and the [`Holder::id`] in the last refusal of a gate.
+    /// The lock and the [`Holder::id`] in the last "busy" response of a gate.
     last_holder: Mutex<Option<(LockKey, NonZeroU32)>>,
 }
 
@@ -38,7 +39,7 @@ impl Contention {
         bucket.is_some_and(|bucket| bucket.grants_left.load(Ordering::Relaxed) > 0)
     }
 
-    /// Records that a member has refused the lock.
+    /// Records that a member has reported the lock as busy.
     pub(super) fn record_refusal(&self, key: &LockKey) {
         if let Some(bucket) = self.bucket(key) {
             bucket.grants_left.store(GRANTS, Ordering::Relaxed);
@@ -54,8 +55,8 @@ impl Contention {
         }
     }
 
-    /// Records the holder that a gate names in a refusal. Returns whether the previous refusal of
-    /// this lock named another holder.
+    /// Records the holder that a gate names in a "busy" response. Returns whether the previous one
+    /// for this lock named another holder.
     pub(super) fn record_holder(&self, key: &LockKey, holder: &Holder) -> bool {
         let Some((bucket, id)) = self.bucket(key).zip(holder.id) else {
             return false;

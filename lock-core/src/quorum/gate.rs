@@ -1,6 +1,6 @@
-//! Asking one member first if a lock is contended.
+//! Asks one member first if a lock is contended.
 //!
-//! If many clients ask all members at once, each client gets a few entries, and none gets a
+//! If many clients ask all members concurrently, each client gets a few entries, and none gets a
 //! majority. So the clients first ask the *gate*, which is the first healthy member, and wait in
 //! the gate's queue if it has one. The gate only saves requests: a [`Round`] alone decides which
 //! owner has the lock.
@@ -47,9 +47,9 @@ impl Gate {
     }
 }
 
-/// A waiter that the gate has refused and queued. Unless the waiter `stays`, dropping this value
-/// removes it from the gate's queue. That is for an attempt that is dropped before its caller has
-/// got the place: no other code could give that place up.
+/// A waiter that the gate has queued because the lock is busy. Unless the waiter `stays`, dropping
+/// this value removes it from the gate's queue. This matters if an attempt is dropped before its
+/// caller has received the place, because no other code could give that place up.
 struct QueuedWaiter<'a> {
     quorum: &'a Quorum,
     key: &'a LockKey,
@@ -58,7 +58,7 @@ struct QueuedWaiter<'a> {
 }
 
 impl QueuedWaiter<'_> {
-    /// Keeps the waiter in the gate's queue, and returns the busy answer with its place.
+    /// Keeps the waiter in the gate's queue, and returns the "busy" response with its place.
     fn stay(mut self, busy: Busy) -> Attempt {
         self.stays = true;
         Attempt::Busy(Busy {
@@ -106,7 +106,8 @@ impl Quorum {
             .or_else(|| self.gate_of(request.key).map(Gate::at))
     }
 
-    /// Asks the gate. Returns the answer if the lock is busy, and `None` if the round must go on.
+    /// Asks the gate. Returns its response if the lock is busy, and `None` if the round must
+    /// continue.
     pub(super) async fn ask_gate(
         &self,
         gate: Gate,
@@ -131,15 +132,15 @@ impl Quorum {
         }
         // The gate's entry may belong to an owner without a majority, and the lock may be free. An
         // inspection of all members finds that out. An attempt at all members would too, but if it
-        // failed, releasing its entries would wake waiters for nothing.
+        // failed, releasing its entries would wake waiters needlessly.
         Ok(match self.find_holder(request.key).await? {
             Some((_, holder)) if holder.is_same(&busy.holder) => {
                 Some(waiter.stay(Busy { holder, ..busy }))
             }
             found => {
                 waiter.leave();
-                // If this attempt is a repetition, the holder can be its own owner. The round then
-                // goes on, and grants the lock again.
+                // If this attempt is a retry, the holder can be its own owner. The round then
+                // continues, and grants the lock again.
                 let own = Some(Owner::id_of(request.owner.expose()));
                 let other = found.filter(|(_, holder)| holder.id != own);
                 other.map(|(member, holder)| busy_at(member, holder, request))
@@ -148,8 +149,8 @@ impl Quorum {
     }
 }
 
-/// The busy answer that names `holder`. `member` has the holder's entry, and becomes the gate of a
-/// caller that waits.
+/// Creates the "busy" response that names `holder`. `member` has the holder's entry, and becomes
+/// the gate of a caller that waits.
 pub(super) fn busy_at(member: usize, holder: Holder, request: &AcquireRequest<'_>) -> Attempt {
     let place = request.waits.then(|| Gate::at(member).to_place());
     Attempt::Busy(Busy {

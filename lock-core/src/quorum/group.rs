@@ -10,10 +10,10 @@ use super::member::Member;
 use crate::backend::LockBackend;
 use crate::types::error::{BackendError, BackendErrorKind};
 
-/// A member counts as slow if it takes this many times as long to answer as the fastest majority.
+/// A member counts as slow if it takes this many times as long to respond as the fastest majority.
 const PATIENCE_FACTOR: u32 = 4;
 
-/// The longest wait for a member whose answer cannot change the result.
+/// The longest wait for a member whose response cannot change the result.
 const MAX_PATIENCE: Duration = Duration::from_secs(1);
 
 /// All members of a quorum, in the order that all clients use. Clones share the members.
@@ -47,12 +47,12 @@ impl Group {
         self.len().div_ceil(2)
     }
 
-    /// Whether the other members are no majority if `failures` members have failed.
+    /// Whether the remaining members are too few for a majority if `failures` members have failed.
     pub(super) fn are_too_many(&self, failures: usize) -> bool {
         self.len().saturating_sub(failures) < self.majority()
     }
 
-    /// The time after which a member without an answer counts as slow. It follows the latency of
+    /// The time after which a member without a response counts as slow. It follows the latency of
     /// the fastest majority.
     pub(super) fn patience(&self) -> Duration {
         let working = self.iter().filter(|member| !member.health.is_failing());
@@ -73,8 +73,8 @@ impl Group {
         })
     }
 
-    /// The error of a request that too many members have refused or not answered. `may_be_applied`
-    /// says that other members may have applied the request.
+    /// The error of a request for which too many members returned an error or no response.
+    /// `may_be_applied` says that other members may have applied the request.
     pub(super) fn failure(&self, errors: &[BackendError], may_be_applied: bool) -> BackendError {
         let lasting = errors.iter().filter(|error| is_lasting(error));
         if self.are_too_many(lasting.clone().count())

@@ -1,6 +1,6 @@
-//! The health of one member: how fast it answers, and whether its requests fail.
+//! The health of one member: how fast it responds, and whether its requests fail.
 //!
-//! Every answer counts, also one that comes after the caller has gone.
+//! Every response counts, even one that arrives after the caller has stopped waiting.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::runtime::mutex::lock;
 use crate::telemetry;
 use crate::types::error::{BackendError, BackendErrorKind};
 
-/// A member that answers within this time never counts as slow.
+/// A member that responds within this time never counts as slow.
 pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(100);
 
-/// A caller that needs a member's answer waits until the member has been silent for this long, or
-/// for twice its last latency if that is longer.
+/// A caller that needs a member's response waits until the member has been unresponsive for this
+/// long, or for twice its last latency if that is longer.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The minimum time between two warnings about one member.
@@ -28,10 +28,10 @@ pub(super) struct Health {
 
 #[derive(Default)]
 struct State {
-    /// How long the last answer took.
+    /// How long the last response took.
     latency: Duration,
-    /// When the oldest request since the member's last answer was sent. `None` if there is no such
-    /// request.
+    /// When the oldest request since the member's last response was sent. `None` if there is no
+    /// such request.
     silent_since: Option<Moment>,
     is_failing: bool,
     was_reached: bool,
@@ -74,7 +74,8 @@ impl Health {
         }
     }
 
-    /// Records a failure without an answer of the member: a request that timed out or was not sent.
+    /// Records a failure without a response from the member: a request that timed out or was not
+    /// sent.
     pub(super) fn record_failure(&self, failure: &BackendError) {
         self.report(self.state(), failure);
     }
@@ -100,19 +101,20 @@ impl Health {
         self.state().was_reached
     }
 
-    /// How long the member has been silent although it has requests to answer.
+    /// How long the member has had pending requests without responding.
     pub(super) fn silence(&self) -> Duration {
         self.state().silence()
     }
 
-    /// The expected time for an answer: the member's last latency, or its current silence if that
-    /// is longer.
+    /// The expected response time: the member's last latency, or the time for which it has been
+    /// unresponsive if that is longer.
     pub(super) fn delay(&self) -> Duration {
         let state = self.state();
         state.latency.max(state.silence())
     }
 
-    /// How much longer a caller that needs the member's answer waits for it: see [`SILENCE_LIMIT`].
+    /// How much longer a caller that needs the member's response waits for it: see
+    /// [`SILENCE_LIMIT`].
     pub(super) fn time_to_answer(&self) -> Duration {
         let state = self.state();
         let limit = state.latency.saturating_mul(2).max(SILENCE_LIMIT);
@@ -131,7 +133,7 @@ impl State {
     }
 }
 
-/// Whether a repeated request would fail with the same error.
+/// Whether a retry would fail with the same error.
 pub(super) fn is_lasting(error: &BackendError) -> bool {
     !matches!(
         error.kind(),

@@ -1,4 +1,4 @@
-//! Finding the holder of a lock: the owner that a majority of the members names.
+//! Finds the holder of a lock: the owner that a majority of the members names.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -15,7 +15,7 @@ type Inspections = Requests<Result<Option<Holder>, BackendError>>;
 
 impl Group {
     /// The holder that a majority names, and the first member that names it. `unknown` is the
-    /// number of members that have failed or have not answered yet.
+    /// number of members that have failed or have not responded yet.
     pub(super) fn holder<'a>(
         &self,
         named: impl Iterator<Item = (usize, &'a Holder)> + Clone,
@@ -24,9 +24,9 @@ impl Group {
         named.clone().find_map(|(member, holder)| {
             let same = named.clone().map(|(_, other)| other);
             let mut same: Vec<_> = same.filter(|other| other.is_same(holder)).collect();
-            // The lock ends when the holder has no majority left, so its remaining time is that of
-            // the shortest entry in the longest-lasting majority. An entry without an expiry, which
-            // another program wrote, sorts as the longest.
+            // The lock expires when the holder has no majority left, so its remaining time is that
+            // of the shortest entry in the longest-lasting majority. An entry without an expiry,
+            // which another program wrote, sorts as the longest.
             same.sort_by_key(|holder| Reverse(holder.remaining.unwrap_or(Duration::MAX)));
             let majority = same.get(..self.majority())?;
             // The time is an upper bound, and the unknown members may have the longest entries.
@@ -93,7 +93,7 @@ impl Quorum {
         }
     }
 
-    /// Asks all members for their entries of `key`. Fails unless a majority answers.
+    /// Asks all members for their entries of `key`. Fails unless a majority responds.
     async fn inspect_all(&self, key: &LockKey) -> Result<Inspections, BackendError> {
         let mut inspections = Requests::new(&self.members);
         inspections.send(0..self.members.len(), |member| member.inspect(key.clone()));

@@ -1,5 +1,5 @@
-//! Whether a member has a vote of its own. A replica, or a second name of another member's server,
-//! would give one server several votes.
+//! Whether a member has a vote of its own. A replica, or a second host name for another member's
+//! server, would give one server several votes.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -29,7 +29,7 @@ enum State {
         name: String,
         server_id: Option<String>,
     },
-    /// The member has no vote, according to its answer at `asked`.
+    /// The member has no vote, according to its response at `asked`.
     Refused { error: BackendError, asked: Moment },
 }
 
@@ -55,7 +55,7 @@ impl Independence {
     }
 
     /// Records the `role` of the member, which is called `name`. Fails if the member has no vote.
-    /// Of two members with the same server, the one that has answered first keeps its vote.
+    /// Of two members with the same server, the one that responded first keeps its vote.
     pub(super) fn record(&self, name: &str, role: Role) -> Result<(), BackendError> {
         let mut states = self.states();
         let mut others = states.iter().enumerate();

@@ -19,21 +19,22 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// A silent member with this many background requests gets no further attempts and inspections.
+/// An unresponsive member with this many background requests gets no further attempts and
+/// inspections.
 const MAX_BACKLOG: usize = 1000;
 
-/// A silent member with this many background requests gets no further renewals and releases. The
-/// limit is higher than [`MAX_BACKLOG`], so that each attempt that was sent can be released.
+/// An unresponsive member with this many background requests gets no further renewals and releases.
+/// The limit is higher than [`MAX_BACKLOG`], so that each attempt that was sent can be released.
 const MAX_BACKLOG_FOR_ENTRIES: usize = 2 * MAX_BACKLOG;
 
-/// The pauses before a release that has failed is sent again.
+/// The delays before the retries of a failed release.
 const RELEASE_PAUSES: [Duration; 3] = [
     Duration::ZERO,
     Duration::from_millis(100),
     Duration::from_secs(1),
 ];
 
-/// The time limit of each repeated release.
+/// The timeout of each retry of a release.
 const RELEASE_LIMIT: Duration = Duration::from_secs(1);
 
 /// One store of a quorum, and what the quorum knows about it.
@@ -63,8 +64,8 @@ pub(super) struct Renewal {
     pub(super) patience: Option<Duration>,
 }
 
-/// An attempt that may create an entry. If its owner is released when it ends, with an answer or
-/// at its time limit, the member gets another release. That has a time limit of its own.
+/// An attempt that may create an entry. If its owner has been released by the time the attempt
+/// completes or times out, the member gets another release, which has its own timeout.
 struct PendingEntry<'a> {
     member: &'a Arc<Member>,
     owner: &'a ActiveOwner,
@@ -135,7 +136,7 @@ impl Member {
         answer
     }
 
-    /// Whether an attempt with this answer may leave an entry.
+    /// Whether an attempt with this response may leave an entry.
     pub(super) fn may_have_entry(&self, answer: &Result<Attempt, BackendError>) -> bool {
         match answer {
             Ok(answer) => matches!(answer, Attempt::Granted(_)),
@@ -172,8 +173,8 @@ impl Member {
         }
     }
 
-    /// Sends both at once: a slow store has no time for two round trips. A renewal creates no
-    /// entry, so it does no harm at a member without a vote.
+    /// Sends the renewals and the role check concurrently, because a slow store leaves no time for
+    /// two round trips. A renewal creates no entry, so it does no harm at a member without a vote.
     async fn renew_and_check_role(
         &self,
         requests: &[RenewRequest<'_>],
@@ -193,8 +194,8 @@ impl Member {
         }
     }
 
-    /// Drops the request when its caller gives up, so that the next renewal does not use a silent
-    /// connection again.
+    /// Drops the request when its caller gives up, so that the next renewal does not use an
+    /// unresponsive connection again.
     async fn renew_in_time(
         &self,
         requests: &[RenewRequest<'_>],
@@ -206,7 +207,8 @@ impl Member {
             .unwrap_or_else(|| vec![Err(BackendError::no_answer("renew", timeout)); requests.len()])
     }
 
-    /// Releases an entry. A release that may succeed later is repeated in the background.
+    /// Releases an entry. If the release fails but may succeed later, it is retried in the
+    /// background.
     pub(super) async fn release(
         self: Arc<Self>,
         key: LockKey,
@@ -242,7 +244,7 @@ impl Member {
         self.send(self.backend.inspect(&key)).await
     }
 
-    /// Continues a request in the background, where its answer still updates the member's health.
+    /// Continues a request in the background, where its response still updates the member's health.
     pub(super) fn finish_later<T>(
         self: &Arc<Self>,
         request: impl Future<Output = T> + Send + 'static,
@@ -268,8 +270,8 @@ impl Member {
         answer
     }
 
-    /// Fails if the member is silent and has `limit` background requests. Dropping requests after
-    /// they were sent would not bound the memory: a client library keeps each one until its
+    /// Fails if the member is unresponsive and has `limit` background requests. Dropping requests
+    /// after they were sent would not bound the memory: a client library keeps each one until its
     /// connection ends.
     fn check_backlog(&self, limit: usize) -> Result<(), BackendError> {
         if self.background.len() < limit || self.health.silence() < MIN_PATIENCE {

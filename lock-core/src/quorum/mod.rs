@@ -6,11 +6,11 @@
 //! 2. An owner for which a release was sent never asks for the lock again.
 //! 3. A member that may still apply a shortening does not count for a renewal with a longer ttl.
 //!
-//! All other code here saves time or requests, or removes entries before their ttl ends.
+//! All other code here saves time or requests, or removes entries before their ttl expires.
 //!
-//! A *vote* is a member's answer to an attempt. In a *split vote*, several attempts have the
-//! entries of some members each, and no attempt has a majority. A *shortening* is a renewal that
-//! can make an entry end earlier.
+//! A *vote* is a member's response to an attempt. In a *split vote*, several attempts each have the
+//! entries of some members, and no attempt has a majority. A *shortening* is a renewal that can
+//! make an entry expire earlier.
 //!
 //! | File | Contents |
 //! |---|---|
@@ -69,15 +69,15 @@ use round::Round;
 use wakeups::QuorumWakeups;
 
 /// A lock over several independent stores: the lock belongs to the owner that a majority of them
-/// names (Redlock). It works while a majority answers.
+/// names (Redlock). It works as long as a majority responds.
 ///
 /// The stores can be of different kinds. They must not replicate each other, and all clients must
-/// name the same ones, in the same order. A store that says that it is a replica has no vote, and
-/// two stores that identify themselves as the same server have one.
+/// list the same stores, in the same order. A store that reports that it is a replica has no vote,
+/// and two stores that identify themselves as the same server share one vote.
 ///
-/// On Redis, these checks need the permission for `INFO`. Without it, neither a second name nor a
-/// replica that accepts writes is detected. One PostgreSQL server under two names is never
-/// detected.
+/// On Redis, these checks need the permission for `INFO`. Without it, neither one server under two
+/// names nor a replica that accepts writes is detected. One PostgreSQL server under two names is
+/// never detected.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
@@ -99,10 +99,10 @@ use wakeups::QuorumWakeups;
 /// data offline for one ttl. A lock that is [kept](crate::LockGuard::keep_for) is not renewed, so
 /// it needs stores that keep their data.
 ///
-/// A store that has not answered a request to shorten a lock may still apply that request. Until
-/// the store answers, it does not count for renewals that would make this lock last longer. After 5
-/// to 10 s without an answer, it never counts for them again. The lock is lost if the other stores
-/// are no majority.
+/// A store that has not responded to a request to shorten a lock may still apply that request.
+/// Until the store responds, it does not count for renewals that would make this lock last longer.
+/// After 5 to 10 s without a response, it never counts for them again. The lock is lost if the
+/// other stores do not form a majority.
 ///
 /// # Failures
 ///
@@ -113,7 +113,7 @@ use wakeups::QuorumWakeups;
 /// | whether a holder has a majority depends on stores that do not respond | `status` returns a transient error |
 /// | a store is slow | a call waits for it only if the result depends on it. Its requests continue in the background, and [`Locks::shutdown`](crate::Locks::shutdown) waits for them |
 /// | a store does not respond | it gets at most about 2,000 requests in 5 s, and further requests go only to the other stores. A shutdown can take its whole limit of 5 s |
-/// | a minority of the stores fails | locks and `status` work. With the feature `tracing`, the log warns of each failing store once a minute |
+/// | a minority of the stores fails | locks and `status` work. With the feature `tracing`, the log warns about each failing store once a minute |
 ///
 /// # What it cannot do
 ///
@@ -121,15 +121,15 @@ use wakeups::QuorumWakeups;
 /// write of a holder that was paused. **Use one store with fencing tokens if a second holder would
 /// do harm.**
 ///
-/// There are no elections, shared locks, semaphores and tickets either, and the order of waiters is
-/// not promised.
+/// Elections, shared locks, semaphores and tickets are not supported either, and the order of
+/// waiters is not guaranteed.
 #[doc(alias = "redlock")]
 pub struct Quorum {
     members: Group,
     owners: Arc<ActiveOwners>,
     contention: Contention,
-    /// The tasks that set lost entries again. They have a limit of their own, because the requests
-    /// to a silent member can fill that member's limit.
+    /// The tasks that restore lost entries. They have a limit of their own, because the requests to
+    /// an unresponsive member can fill that member's limit.
     repairs: Background,
 }
 
@@ -138,8 +138,9 @@ impl Quorum {
     ///
     /// # Errors
     ///
-    /// [`LockError::Invalid`] for another number, if two of them are known to be the same store
-    /// ([`LockBackend::address`]), and for a store of [one machine](Capabilities::one_machine).
+    /// [`LockError::Invalid`] for any other number of stores, if two of them are known to be the
+    /// same store ([`LockBackend::address`]), and for a store of
+    /// [one machine](Capabilities::one_machine).
     pub fn new(stores: impl IntoIterator<Item = Arc<dyn LockBackend>>) -> Result<Self, LockError> {
         let stores: Vec<_> = stores.into_iter().collect();
         if stores.len() < 3 || stores.len().is_multiple_of(2) {
@@ -215,7 +216,7 @@ impl LockBackend for Quorum {
 
     /// Declares only what the stores can do together. Fencing and order are missing, because each
     /// store has its own tokens and its own wait queue. Shared locks are missing, because a renewal
-    /// does not know the limit with which a lost entry must be set again.
+    /// does not know the limit with which a lost entry must be restored.
     fn capabilities(&self) -> Capabilities {
         let of_members = || self.members.iter().map(|member| member.capabilities);
         let with_wakeups = of_members().filter(|store| store.wakeups).count();

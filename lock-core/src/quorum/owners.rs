@@ -1,5 +1,5 @@
 //! Owners with requests in flight that may still create an entry. A release can overtake such a
-//! request. The request learns of that here, and then releases its entry itself.
+//! request. The request detects that here, and then releases its entry itself.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Releasing an owner's entries.
+//! Releases an owner's entries.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// How long a release waits for members that have not answered the owner's attempt yet. A member
-/// that answers later gets a second release.
+/// How long a release waits for members that have not responded to the owner's attempt yet. A
+/// member that responds later gets a second release.
 const LATE_ANSWERS: Duration = Duration::from_millis(2);
 
 impl Quorum {
@@ -36,7 +36,7 @@ impl Quorum {
         let releases = self.release_at(&all, key, owner).await;
         let tally = Tally::of(releases.answers().iter().map(Option::as_ref));
         if self.members.are_too_many(tally.errors.len()) {
-            // The releases that have failed are repeated in the background.
+            // The releases that have failed are retried in the background.
             return Err(self.members.failure(&tally.errors, true));
         }
         if tally.held_at_most() >= self.members.majority() {
@@ -45,7 +45,8 @@ impl Quorum {
         Ok(self.absent_or_taken(key, tally.is_taken).await)
     }
 
-    /// Releases the owner's entries at these members, and returns the answers that came in time.
+    /// Releases the owner's entries at these members, and returns the responses that arrived in
+    /// time.
     pub(super) async fn release_at(
         &self,
         members: &[usize],

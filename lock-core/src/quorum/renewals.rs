@@ -1,4 +1,4 @@
-//! Renewing entries at all members.
+//! Renews entries at all members.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::types::error::BackendError;
 
-/// The answers of one member, or of the quorum, to a batch: one for each renewal.
+/// The responses of one member, or of the quorum, to a batch: one for each renewal.
 type Answers = Vec<Result<Ownership, BackendError>>;
 
 /// Renewals that were sent to all members.
@@ -24,7 +24,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Counts the members' answers to the renewal at `index`.
+    /// Counts the members' responses to the renewal at `index`.
     pub(super) fn tally(&self, index: usize) -> Tally {
         let answers = self.requests.answers().iter();
         Tally::of(answers.map(|answers| answers.as_ref()?.get(index)))
@@ -75,8 +75,8 @@ impl Quorum {
         self.decide(requests, tallies).await
     }
 
-    /// Turns the tally of each renewal into the quorum's answer: held, lost, or an error if the
-    /// missing answers could decide.
+    /// Turns the tally of each renewal into the quorum's response: held, lost, or an error if the
+    /// missing responses could decide.
     async fn decide(&self, requests: &[RenewRequest<'_>], tallies: Vec<Tally>) -> Answers {
         let majority = self.members.majority();
         let (mut results, mut lost) = (Vec::with_capacity(requests.len()), Calls::new());
@@ -87,8 +87,8 @@ impl Quorum {
                 let may_be_applied = tally.held > 0 || tally.unanswered > 0;
                 Err(self.members.failure(&tally.errors, may_be_applied))
             } else {
-                // The remaining entries are not released, but end with their ttl. Otherwise another
-                // client could get the lock before the guard has learned of the loss.
+                // The remaining entries are not released, but expire with their ttl. Otherwise
+                // another client could get the lock before the guard has learned of the loss.
                 lost.push(index, self.absent_or_taken(request.key, tally.is_taken));
                 Ok(Ownership::Absent)
             });

@@ -1,4 +1,4 @@
-//! Repairing a held lock: setting its entry again at members that have lost it or never had it.
+//! Repairs a held lock: restores its entry at members that have lost it or never had it.
 
 use std::sync::Arc;
 
@@ -9,20 +9,20 @@ use super::renewals::Batch;
 use crate::backend::{Attempt, Ownership, Renew};
 use crate::policy::{MAX_TTL, MIN_TTL};
 
-/// How many entries are set again at the same time.
+/// The maximum number of entries that are restored concurrently.
 const AT_ONCE: usize = 64;
 
-/// The background work after a batch of renewals: collecting late answers, and setting missing
-/// entries again.
+/// The background work after a batch of renewals: collecting late responses, and restoring missing
+/// entries.
 pub(super) struct Repair {
     members: Group,
     batch: Batch,
-    /// The entries that are not set again yet: the index of the member, and that of the renewal.
+    /// The entries that are not restored yet: the index of the member, and that of the renewal.
     missing: Vec<(usize, usize)>,
 }
 
 impl Repair {
-    /// `None` if all members have answered, and none misses an entry.
+    /// Returns `None` if all members have responded, and none lacks an entry.
     pub(super) fn if_needed(members: &Group, batch: Batch) -> Option<Self> {
         let mut repair = Self {
             members: members.clone(),
@@ -35,8 +35,9 @@ impl Repair {
         (!repair.missing.is_empty() || repair.batch.requests.pending() > 0).then_some(repair)
     }
 
-    /// Sets each missing entry as soon as a majority has confirmed the renewal of its lock. Late
-    /// answers count too: without the repair, the next renewal would depend on a slow member again.
+    /// Restores each missing entry as soon as a majority has confirmed the renewal of its lock.
+    /// Late responses count too: without the repair, the next renewal would depend on a slow member
+    /// again.
     pub(super) async fn run(mut self) {
         loop {
             let majority = self.members.majority();
@@ -72,12 +73,13 @@ impl Repair {
         let member = Arc::clone(self.members.get(member)?);
         let (renewal, sent) = (self.batch.renewals.get(index)?, self.batch.sent);
         let (owner, ttl, how) = (Arc::clone(&renewal.owner), renewal.ttl, renewal.how);
-        // The new entry ends with the renewed ones. A longer entry could block the next holder.
+        // The new entry expires together with the renewed ones. A longer entry could block the next
+        // holder.
         let left = move || Some(ttl.saturating_sub(sent.elapsed())).filter(|it| *it >= MIN_TTL);
         let first_ttl = left()?.min(MAX_TTL);
         Some(async move {
             let attempt = Arc::clone(&member).acquire(Arc::clone(&owner), first_ttl, None);
-            // The restored entry can end before the period of `keep_for` does: an attempt is
+            // The restored entry can expire before the period of `keep_for` ends: an attempt is
             // limited to 24 h, and it does not change an entry that a late copy has created. No
             // renewal follows `keep_for`, so the entry is extended here.
             if matches!(attempt.await, Ok(Attempt::Granted(_)))

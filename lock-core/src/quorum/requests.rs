@@ -1,12 +1,12 @@
-//! One request to each of several members, and how long to wait for their answers.
+//! One request to each of several members, and how long to wait for their responses.
 //!
 //! | The caller waits for | at most |
 //! |---|---|
-//! | the answers of a majority | until its own operation timeout |
+//! | the responses of a majority | until its own operation timeout |
 //! | other members that are not slow | for [`Group::patience`] |
 //! | slow members, only if the result depends on them | for [`Requests::time_for_slow_members`] |
 //!
-//! The remaining requests go on in the background.
+//! The remaining requests continue in the background.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use super::member::Member;
 use crate::runtime::clock::Moment;
 use crate::types::error::BackendError;
 
-/// Requests in flight, and the answers so far. The requests make progress while the caller waits
-/// for an answer. When this value is dropped, they go on in the background.
+/// Requests in flight, and the responses so far. The requests make progress while the caller waits
+/// for a response. When this value is dropped, they continue in the background.
 pub(super) struct Requests<T: Answer> {
     members: Group,
     calls: Calls<'static, T>,
-    /// The answer of each member, by its index. `None` if it has not answered or was not asked.
+    /// The response of each member, by its index. `None` if it has not responded or was not asked.
     answers: Vec<Option<T>>,
     start: Moment,
 }
@@ -38,7 +38,7 @@ impl<T: Answer> Requests<T> {
         }
     }
 
-    /// Sends a request to each of the members at `indices`. Their earlier answers are forgotten.
+    /// Sends a request to each of the members at `indices`. Their earlier responses are discarded.
     pub(super) fn send<F: Future<Output = T> + Send + 'static>(
         &mut self,
         indices: impl IntoIterator<Item = usize>,
@@ -53,7 +53,7 @@ impl<T: Answer> Requests<T> {
         }
     }
 
-    /// The answer of each member, by its index.
+    /// The response of each member, by its index.
     pub(super) fn answers(&self) -> &[Option<T>] {
         &self.answers
     }
@@ -85,8 +85,8 @@ impl<T: Answer> Requests<T> {
         self.calls.members().any(|member| member == index)
     }
 
-    /// Waits for the next answer, and returns its member. `None` if only slow members are left,
-    /// and a majority has answered or cannot answer any more.
+    /// Waits for the next response, and returns its member. `None` if only slow members are left,
+    /// and a majority has responded or cannot respond any more.
     pub(super) async fn next(&mut self) -> Option<usize> {
         if self.calls.is_empty() {
             return None;
@@ -103,12 +103,12 @@ impl<T: Answer> Requests<T> {
         self.next_within(left).await
     }
 
-    /// Waits for all answers that [`next`](Self::next) waits for.
+    /// Waits for all responses that [`next`](Self::next) waits for.
     pub(super) async fn gather(&mut self) {
         while self.next().await.is_some() {}
     }
 
-    /// Waits for the next answer without a limit. `None` if there are no requests in flight.
+    /// Waits for the next response without a timeout. `None` if there are no requests in flight.
     pub(super) async fn next_of_any(&mut self) -> Option<usize> {
         if self.calls.is_empty() {
             return None;
@@ -117,14 +117,14 @@ impl<T: Answer> Requests<T> {
         self.record(next)
     }
 
-    /// Waits for the next answer, at most for `limit`.
+    /// Waits up to `limit` for the next response.
     pub(super) async fn next_within(&mut self, limit: Duration) -> Option<usize> {
         let next = self.calls.next_within(limit).await?;
         self.record(next)
     }
 
     /// How much longer to wait for slow members if the result depends on them. A member that has
-    /// long been silent may have recovered, so it gets at least the time of a healthy member.
+    /// long been unresponsive may have recovered, so it gets at least the time of a healthy member.
     pub(super) fn time_for_slow_members(&self) -> Duration {
         let least = self.members.patience().saturating_sub(self.start.elapsed());
         self.longest(|member| member.health.time_to_answer().max(least))

@@ -22,14 +22,14 @@ use crate::types::error::{BackendError, BackendErrorKind};
 use crate::types::holder::Holder;
 use crate::types::owner::Owner;
 
-/// The first and the longest pause before members that have refused are asked again.
+/// The first and the longest delay before retrying at the members that returned "busy".
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
-/// The longest time for which members that have refused are asked again.
+/// The maximum time for which an attempt retries at the members that returned "busy".
 const RETRY_LIMIT: Duration = Duration::from_secs(1);
 
 /// An attempt that loses a split vote looks for the winner, to name it as the holder. These are the
-/// pauses before each look, in milliseconds.
+/// delays before each inspection, in milliseconds.
 const WINNER_PAUSES: [u64; 6] = [0, 1, 2, 4, 8, 16];
 
 /// An attempt in progress.
@@ -50,7 +50,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Asks only the gate, and returns its answer if it refuses. No other member queues the waiter.
+    /// Asks only the gate, and returns its response if the lock is busy there. No other member
+    /// queues the waiter.
     pub(super) async fn ask_alone(&mut self, gate: &Gate) -> Option<Busy> {
         let waiter = self.request.waits.then(|| Waiter {
             place: gate.place.clone(),
@@ -65,7 +66,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Asks the members that were not asked yet or have refused.
+    /// Asks the members that were not asked yet or returned "busy".
     fn ask_missing(&mut self) {
         let is_missing = |member: &usize| match self.votes.answer_of(*member) {
             Some(vote) => matches!(vote, Ok(Attempt::Busy(_))),
@@ -81,8 +82,8 @@ impl<'a> Round<'a> {
             let (ttl, waiter) = (self.request.ttl, waiter.cloned());
             async move {
                 let vote = member.acquire(Arc::clone(&owner), ttl, waiter).await;
-                // Recorded inside the request, so that a refusal also counts if it comes after the
-                // attempt has ended.
+                // Recorded inside the request, so that a "busy" response counts even if it arrives
+                // after the attempt has ended.
                 if let Ok(Attempt::Busy(_)) = vote {
                     contention.record_refusal(owner.key());
                 }
@@ -105,7 +106,7 @@ impl<'a> Round<'a> {
                 return Ok(Attempt::Granted(Grant::default()));
             }
             if let Some((member, holder)) = self.holder() {
-                // The remaining members have most likely refused too. Waiting for their answers
+                // The remaining members most likely return "busy" too. Waiting for their responses
                 // saves the releases to them, and can narrow the holder's remaining time.
                 self.votes.gather().await;
                 let holder = self.holder().map_or(holder, |(_, narrower)| narrower);
@@ -134,7 +135,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// For each member that has granted or refused, in their order: whether it has granted.
+    /// For each member that has voted, in the quorum's order: whether it granted the lock.
     fn grants(&self) -> impl DoubleEndedIterator<Item = bool> {
         let votes = self.votes.answers().iter().flatten().flatten();
         votes.map(|vote| matches!(vote, Attempt::Granted(_)))
@@ -152,7 +153,7 @@ impl<'a> Round<'a> {
 
     /// How long the attempt keeps its entries in a split vote, and asks the other members again.
     ///
-    /// The order of the members breaks the tie. Of the members that have answered, one comes first
+    /// The order of the members breaks the tie. Of the members that have responded, one comes first
     /// in the quorum's list, and the attempt with that member's entry waits longest.
     ///
     /// That entry may also be left over from an ended attempt. So another attempt waits briefly if
@@ -172,7 +173,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Ends the attempt after a split vote, and releases its entries. Returns a busy answer if
+    /// Ends the attempt after a split vote, and releases its entries. Returns a "busy" response if
     /// another attempt soon has a majority, and an error otherwise.
     async fn give_way(mut self) -> Result<Attempt, BackendError> {
         let may_be_applied = self.give_back().await;

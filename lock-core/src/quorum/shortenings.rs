@@ -1,9 +1,9 @@
-//! The requests to shorten an entry that one member has not answered.
+//! Tracks the requests to shorten an entry to which one member has not responded.
 //!
 //! A majority is enough to shorten a lock, so the request to another member may arrive after the
 //! holder has extended the lock again. Its ttl may even count from the time at which it was sent.
-//! So until that member has answered the shortening, it counts for no renewal that can raise the
-//! deadline. It counts only for another shortening with at most the same ttl, such as a retry.
+//! So until that member has responded to the shortening, it counts for no renewal that can raise
+//! the deadline. It counts only for another shortening with at most the same ttl, such as a retry.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -30,8 +30,8 @@ struct Unanswered {
 }
 
 impl Shortenings {
-    /// Runs `send`, which sends `batch` to the member. If an unanswered shortening can still undo a
-    /// confirmed renewal, the result of that renewal becomes an unknown outcome.
+    /// Runs `send`, which sends `batch` to the member. If a shortening without a response can still
+    /// undo a confirmed renewal, the result of that renewal becomes an unknown outcome.
     pub(super) async fn track(
         &self,
         batch: &[RenewRequest<'_>],

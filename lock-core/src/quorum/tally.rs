@@ -1,9 +1,9 @@
-//! Counting the members' answers about one owner's entry.
+//! Counts the members' responses about one owner's entry.
 
 use crate::backend::Ownership;
 use crate::types::error::BackendError;
 
-/// The answers of all members to one renewal or release.
+/// The responses of all members to one renewal or release.
 #[derive(Default)]
 pub(super) struct Tally {
     /// How many members had the owner's entry when the request arrived.

@@ -1,4 +1,4 @@
-//! Waking a quorum's waiters through the wake-ups of its members.
+//! Wakes a quorum's waiters through the wake-ups of its members.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::types::key::LockKey;
 /// members too.
 const SILENCE: Duration = Duration::from_millis(100);
 
-/// How long a wake-up is held back if it does not come from the waiter's first subscription. A
+/// How long a wake-up is delayed if it does not come from the waiter's first subscription. A
 /// release reaches all members at nearly the same time, so the delay merges their wake-ups into one
 /// attempt.
 const OTHERS_DELAY: Duration = Duration::from_millis(5);
@@ -27,7 +27,8 @@ const OTHERS_DELAY: Duration = Duration::from_millis(5);
 pub(super) struct QuorumWakeups(pub(super) Group);
 
 /// The subscriptions of one waiter. Each subscription costs a message for each release, and many
-/// processes may wait. So the waiter subscribes at only one member, unless that member is silent.
+/// processes may wait. So the waiter subscribes at only one member, unless that member sends no
+/// wake-up.
 struct QuorumWakeup {
     members: Group,
     key: LockKey,
@@ -35,7 +36,7 @@ struct QuorumWakeup {
     /// a wake-up.
     subscriptions: Vec<Subscription>,
     listens_to_all: bool,
-    /// When a wake-up that is held back reaches the waiter: see [`OTHERS_DELAY`].
+    /// When a delayed wake-up reaches the waiter: see [`OTHERS_DELAY`].
     resumes: Option<Deadline>,
 }
 
@@ -112,7 +113,7 @@ impl QuorumWakeups {
 }
 
 impl QuorumWakeup {
-    /// Subscribes to the other members, except for those that do not answer in time.
+    /// Subscribes to the other members, except for those that do not respond in time.
     async fn listen_to_all(&mut self) {
         let wakeups = self.members.wakeups();
         let mut calls = Calls::new();
