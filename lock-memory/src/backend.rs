@@ -1,4 +1,4 @@
-//! The public type: a client of a store in memory, with methods for tests.
+//! The public type: a client of an in-memory store, with methods for tests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::store::Store;
 /// | the same client again | `clone` |
 ///
 /// No method spawns a task or blocks. Calls wait only during a [`partition`](Self::partition), and
-/// [with latency](Self::with_latency), which alone needs a runtime.
+/// [with latency](Self::with_latency), and only the latter needs a runtime.
 ///
 /// Fencing tokens grow as long as the store lives, and start again with a new store. If the
-/// protected resource outlives the process, use a backend that does so too.
+/// protected resource outlives the process, use a backend whose tokens survive a restart.
 ///
 /// An expired entry is deleted when its key is used again, or by a sweep during a later grant. So
 /// memory is limited to about twice the largest number of locks that were held at the same time.
@@ -66,8 +66,8 @@ impl MemoryBackend {
         Self::default()
     }
 
-    /// Another client of the same store. Faults that a test injects into this client, such as a
-    /// [`partition`](Self::partition), do not affect the other one.
+    /// Creates another client of the same store. Faults that a test injects into this client, such
+    /// as a [`partition`](Self::partition), do not affect the other one.
     #[must_use]
     pub fn client(&self) -> Self {
         Self {
@@ -77,7 +77,7 @@ impl MemoryBackend {
         .with_latency(self.network.latency())
     }
 
-    /// Lets each request take `round_trip` on tokio's clock: half before the store applies it, and
+    /// Makes each request take `round_trip` on tokio's clock: half before the store applies it, and
     /// half after. Without latency no call yields, which hides the races of a real store.
     ///
     /// It applies to this client, its clones, and each later [`client`](Self::client) of them.
@@ -147,7 +147,7 @@ impl MemoryBackend {
         })
     }
 
-    /// Deletes the entry of `key` as if the ttl of all its holders had ended. Waiters are not
+    /// Deletes the entry of `key` as if the ttl of all its holders had expired. Waiters are not
     /// woken, because no store does that when an entry expires. Returns whether there was an entry.
     ///
     /// ```
@@ -167,8 +167,8 @@ impl MemoryBackend {
         LockKey::new(key).is_ok_and(|key| self.store.remove(&key))
     }
 
-    /// Gives `key` to another owner with this label, for `ttl` from now on and exclusively. Earlier
-    /// holders notice the loss at their next renewal.
+    /// Gives `key` exclusively to a new owner with this label, for `ttl` from now. Earlier holders
+    /// notice the loss at their next renewal.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -192,7 +192,7 @@ impl MemoryBackend {
     /// # Errors
     ///
     /// [`LockError::Invalid`] if the key or the label is invalid, and [`LockError::Entropy`] if the
-    /// operating system has no randomness.
+    /// operating system's random source fails.
     pub fn steal(&self, key: &str, label: &str, ttl: Duration) -> Result<(), LockError> {
         let (key, thief) = (LockKey::new(key)?, Owner::fresh(Some(label))?);
         self.store.steal(&key, thief, ttl);
@@ -224,7 +224,7 @@ impl MemoryBackend {
     /// Makes every request of this client fail with `error`, without applying it, until
     /// [`heal`](Self::heal) is called. Wake-ups still arrive.
     ///
-    /// This simulates a store that is down. To simulate one that does not answer, use
+    /// This simulates a store that is down. To simulate one that does not respond, use
     /// [`partition`](Self::partition).
     ///
     /// ```
@@ -268,8 +268,8 @@ impl MemoryBackend {
     }
 
     /// Disconnects this client from the store until [`heal`](Self::heal) is called. Requests are
-    /// neither applied nor answered, so they end with the operation timeout, and no wake-up
-    /// arrives. The methods for tests still work.
+    /// not applied and get no response, so they time out. No wake-up arrives. The methods for tests
+    /// still work.
     ///
     /// See the example of the crate `lock-memory`.
     pub fn partition(&self) {
@@ -277,7 +277,7 @@ impl MemoryBackend {
     }
 
     /// Ends a [`partition`](Self::partition) and [failures](Self::fail_until_healed). New requests
-    /// are answered, and delayed wake-ups arrive.
+    /// get a response, and delayed wake-ups arrive.
     pub fn heal(&self) {
         self.network.refuse(None);
         self.network.cut(false);

@@ -1,13 +1,13 @@
-//! The entry of a lock: one holder, or several that have the lock together.
+//! The entry of a lock: one holder, or several that hold the lock concurrently.
 
 use std::{mem, slice};
 
 use lock_core::backend::force::{Age, ForceCondition, HolderDetails};
 use lock_core::{Deadline, FencingRange, Grant, Holder, Moment, Owner};
 
-/// What the store keeps for a lock. It counts only while one of its holders has time left.
+/// What the store keeps for a lock. It counts only while one of its holders has not expired.
 pub(crate) struct Entry {
-    /// Owners that have the lock together have the same tokens.
+    /// Concurrent holders share the same tokens.
     pub(crate) fencing: FencingRange,
     holders: Holders,
 }
@@ -18,16 +18,16 @@ enum Holders {
     Many(Vec<Hold>),
 }
 
-/// The part of one owner.
+/// One owner's share of an entry.
 pub(crate) struct Hold {
     pub(crate) owner: Owner,
     pub(crate) granted: Moment,
     pub(crate) ends: Deadline,
-    /// How many owners may have the lock together with this one, itself included.
+    /// The maximum number of concurrent holders that this owner allows, including itself.
     pub(crate) at_most: u32,
 }
 
-/// How many holders a lock has, and how many they tolerate.
+/// The number of holders of a lock, and the maximum number that they allow.
 #[derive(Clone, Copy)]
 pub(crate) struct Room {
     holders: u32,
@@ -40,7 +40,7 @@ impl Room {
         limit: u32::MAX,
     };
 
-    /// Whether there is room for one more owner that tolerates `at_most` holders.
+    /// Whether there is room for one more owner that allows `at_most` holders.
     pub(crate) fn fits(self, at_most: u32) -> bool {
         self.holders < self.limit.min(at_most)
     }
@@ -63,12 +63,12 @@ impl Entry {
         Grant::new(Some(self.fencing))
     }
 
-    /// Whether a holder has time left.
+    /// Whether any holder has not expired.
     pub(crate) fn is_held(&self, now: &Moment) -> bool {
         self.present(now).next().is_some()
     }
 
-    /// The room that the holders leave.
+    /// The capacity that the current holders leave for others.
     pub(crate) fn room(&self, now: &Moment) -> Room {
         let mut room = Room::FREE;
         self.present(now)
@@ -76,13 +76,13 @@ impl Entry {
         room
     }
 
-    /// The part of `owner`, if it has time left.
+    /// The share of `owner`, unless it has expired.
     pub(crate) fn holder_mut(&mut self, owner: &Owner, now: &Moment) -> Option<&mut Hold> {
         let mut holders = self.holders.as_mut_slice().iter_mut();
         holders.find(|holder| holder.owner == *owner && !holder.has_ended(now))
     }
 
-    /// Adds a holder, and removes those without time left.
+    /// Adds a holder, and removes the expired ones.
     pub(crate) fn add(&mut self, holder: Hold, now: &Moment) {
         let mut holders = match mem::replace(&mut self.holders, Holders::Many(Vec::new())) {
             Holders::One(first) => vec![first],
@@ -118,7 +118,7 @@ impl Entry {
         self.describe_one(longest, now).with_others(others)
     }
 
-    /// Each holder that has time left.
+    /// The details of each holder that has not expired.
     pub(crate) fn details(&self, now: &Moment) -> Vec<HolderDetails> {
         let details = |hold: &Hold| {
             let age = Age::exactly(hold.granted.until(now));

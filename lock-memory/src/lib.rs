@@ -1,11 +1,12 @@
 //! Locks in the memory of one process, for unit tests and for programs that run as one process.
 //!
-//! [`MemoryBackend`] keeps all promises of [`lock_core::LockBackend`], including fencing tokens,
-//! tickets, shared locks and a fair queue. So code that works with it also works with a real store.
+//! [`MemoryBackend`] implements the whole contract of [`lock_core::LockBackend`], including fencing
+//! tokens, tickets, shared locks and a fair queue. So code that works with it also works with a
+//! real store.
 //!
 //! The clock is [`lock_core::Moment`], which follows tokio's virtual time in a paused test. Enable
 //! the feature `test-util` of `lock-core` in such tests: otherwise the real time that a busy
-//! machine needs is added.
+//! machine needs is added to the virtual time.
 //!
 //! ```
 //! use std::time::Duration;
@@ -36,7 +37,7 @@
 //! | To simulate | Call |
 //! |---|---|
 //! | a lock that is deleted, expires, or is taken by another client | [`evict`](MemoryBackend::evict), [`expire`](MemoryBackend::expire), [`steal`](MemoryBackend::steal) |
-//! | a store that does not answer | [`partition`](MemoryBackend::partition) |
+//! | a store that does not respond | [`partition`](MemoryBackend::partition) |
 //! | a store that is down | [`fail_until_healed`](MemoryBackend::fail_until_healed) |
 //! | one request that fails, or a reply that is lost | [`fail_next`](MemoryBackend::fail_next), [`lose_next_reply`](MemoryBackend::lose_next_reply) |
 //!
@@ -75,7 +76,7 @@
 //! | `backend` | the public type |
 //! | `network` | the faults that a test injects between client and store |
 //! | `store` | the requests that change a lock |
-//! | `operator` | all holders of a lock, and ending some of them |
+//! | `operator` | all holders of a lock, and removing some of them |
 //! | `shard` | the entries and waiters of some keys, under one mutex |
 //! | `entry` | the holders of a lock |
 //! | `queue` | the waiters of a lock |

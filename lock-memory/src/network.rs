@@ -33,9 +33,9 @@ struct Faults {
 
 /// What happens to one request.
 pub(crate) enum Fault {
-    /// It is not applied, and fails with this error.
+    /// The request is not applied, and fails with this error.
     Fail(BackendError),
-    /// It is applied, but the client does not learn that.
+    /// The request is applied, but the client gets no reply.
     LoseReply,
 }
 

@@ -1,4 +1,4 @@
-//! For operators: all holders and waiters of a lock, and ending some of the holders.
+//! For operators: all holders and waiters of a lock, and removing some of the holders.
 
 use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders, LockDetails};
 use lock_core::{BackendError, LockKey, Moment};

@@ -3,10 +3,11 @@
 //! A waiter enters the queue with its first attempt after it has subscribed for its place. It stays
 //! until it is granted the lock, leaves, or ends its subscription.
 //!
-//! All leading waiters for which the lock has room are woken together, and their room is kept.
+//! All waiters at the front of the queue for which the lock has room are woken together, and that
+//! room is reserved for them.
 //!
-//! The store has no timers. So the next request for the key skips a waiter that was silent for too
-//! long. The skipped waiter returns to its place with its next attempt.
+//! The store has no timers. So the next request for the key skips a waiter that has made no attempt
+//! for too long. The skipped waiter returns to its place with its next attempt.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
@@ -18,7 +19,7 @@ use lock_core::{AcquireRequest, Deadline, Moment, Place};
 use crate::entry::Room;
 use crate::signal::Signal;
 
-/// How often a waiter with a place tries again.
+/// How often a waiter in the queue retries.
 pub(crate) const RECHECK: Duration = Duration::from_secs(1);
 
 /// The shard has this value exactly as long as there are subscriptions to the key.
@@ -37,11 +38,11 @@ struct Subscribers {
 }
 
 struct QueuedWaiter {
-    /// How many holders the waiter tolerates, itself included.
+    /// The maximum number of concurrent holders that the waiter allows, including itself.
     at_most: u32,
     /// Whether it was woken since its last attempt.
     is_woken: bool,
-    /// When it counts as dead.
+    /// When the waiter counts as dead, unless it makes another attempt.
     skipped_from: Deadline,
 }
 
@@ -116,8 +117,8 @@ impl Waiters {
         })
     }
 
-    /// The wake-ups for the leading waiters that fit into `room`, and were not woken yet. Removes
-    /// the dead waiters among them.
+    /// The wake-ups for the waiters at the front of the queue that fit into `room`, and were not
+    /// woken yet. Removes the dead waiters among them.
     pub(crate) fn wake_leading(&mut self, mut room: Room, now: &Moment) -> Vec<Signal> {
         let (mut woken, mut dead) = (Vec::new(), Vec::new());
         for (place, waiter) in &mut self.queue {

@@ -33,8 +33,8 @@ impl Shard {
         self.entries.get_mut(key).filter(|entry| entry.is_held(now))
     }
 
-    /// The wake-ups for the leading waiters of `key` for which the lock has room. Send them after
-    /// the mutex is unlocked.
+    /// The wake-ups for the waiters at the front of the queue of `key` for which the lock has room.
+    /// Send them after the mutex is unlocked.
     pub(crate) fn wake_leading(&mut self, key: &LockKey, now: &Moment) -> PendingWakeups {
         let Some(waiters) = self.waiters.get_mut(key) else {
             return PendingWakeups::default();
@@ -59,7 +59,7 @@ impl Shard {
     }
 
     /// Deletes expired entries if the shard has doubled since the last sweep. So the cost for each
-    /// new entry is constant, and entries of keys that are never used again do not stay for ever.
+    /// new entry is constant, and entries of keys that are never used again do not stay forever.
     pub(crate) fn sweep(&mut self, now: &Moment) {
         if self.entries.len() >= self.sweep_at.max(MIN_SWEEP) {
             self.entries.retain(|_, entry| entry.is_held(now));
@@ -73,7 +73,7 @@ impl Shard {
 #[derive(Default)]
 #[must_use = "`send` wakes the waiters"]
 pub(crate) struct PendingWakeups {
-    /// For the leading waiters of the queue.
+    /// For the waiters at the front of the queue.
     pub(crate) leading: Vec<Signal>,
     /// For all subscribers without a place.
     pub(crate) others: Option<Signal>,

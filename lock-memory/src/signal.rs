@@ -22,7 +22,7 @@ impl Signal {
         self.0.waiters.notify_waiters();
     }
 
-    /// How often the signal was sent.
+    /// How many times the signal was sent.
     pub(crate) fn count(&self) -> usize {
         self.0.count.load(Ordering::SeqCst)
     }

@@ -55,7 +55,7 @@ impl Store {
             let now = Moment::now();
             shard.sweep(&now);
             let answer = self.attempt(&mut shard, request, &now);
-            // There may be room for waiters, because the time of a holder or a waiter has ended.
+            // There may be room for waiters, because a holder or a waiter may have expired.
             (answer, shard.wake_leading(request.key, &now))
         };
         wakeups.send();
@@ -139,7 +139,8 @@ impl Store {
         let Some(holder) = entry.holder_mut(from, now) else {
             return Ok(Attempt::Busy(Busy::new(entry.describe(now))));
         };
-        // Before any change, because it can fail. Several holders keep their common tokens.
+        // Reserve the tokens before any change, because that can fail. Several holders keep their
+        // common tokens.
         let fencing = if is_only {
             Some(self.reserve(request.tokens)?)
         } else {
@@ -253,7 +254,7 @@ impl Store {
         let mut shard = self.shard(key);
         let now = Moment::now();
         shard.sweep(&now);
-        // Without a new token, the thief gets the newest one.
+        // If no new token is left, the thief gets the newest one.
         let newest = FencingToken::new(self.newest.load(Ordering::Relaxed));
         let fencing = self.reserve(1).unwrap_or(FencingRange::new(newest, newest));
         let holder = Hold {
@@ -267,7 +268,7 @@ impl Store {
             .insert(key.clone(), Entry::new(fencing, holder));
     }
 
-    /// Locks the shard of `key`. Do not hold this over an `await`, or while code of other crates
+    /// Locks the shard of `key`. Do not hold this across an `await`, or while code of other crates
     /// runs.
     #[allow(
         clippy::indexing_slicing,

@@ -98,7 +98,7 @@ impl Wakeup for Subscription {
         let has_changed = || self.changes.count() != self.seen;
         self.changes.wait_until(has_changed).await;
         self.backend.network.connected().await;
-        // Only now, so that this future does not lose a delayed wake-up if it is dropped.
+        // Update this last, so that this future does not lose a delayed wake-up if it is dropped.
         self.seen = self.changes.count();
     }
 }
