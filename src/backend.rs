@@ -5,10 +5,10 @@
 //! - [`BlockingBackend`] is for a client that blocks. [`Threaded`] runs it on threads of its own.
 //! - [`kit`] has connections, addresses, credentials and subscribers for a store with a server.
 //! - [`SharedRuntime`] is a thread for connections.
-//! - [`AcquireRequest::at_most`] is the number of holders that a caller tolerates: 1, or
+//! - [`AcquireRequest::at_most`] is the number of concurrent holders that a caller allows: 1, or
 //!   [`UNLIMITED`] for a reader.
 //! - [`Observed`] wraps a store and reports every call to it.
-//! - [`ForceRelease`] shows a lock's holders and waiters, and takes it from them.
+//! - [`ForceRelease`] shows a lock's holders and waiters, and releases the lock by force.
 //!
 //! # Time limits of calls for operators
 //!

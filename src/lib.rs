@@ -16,7 +16,7 @@
 //! match locks.lock("invoice:7").try_with(async |_guard| Ok("charged")).await {
 //!     Ok(receipt) => println!("{receipt}"),
 //!     Err(LockError::Busy { holder, .. }) => println!("{holder}"),
-//!     // `Lost` can also follow finished work. `guard.spawn` keeps its result then.
+//!     // `Lost` can also occur after the work is done. `guard.spawn` then keeps the result.
 //!     Err(error) => return Err(error.into()),
 //! }
 //! locks.shutdown().await; // releases every lock that is still held
@@ -92,7 +92,7 @@ mod connect;
 use connect::kind::{Kind, store};
 pub use connect::{Connector, Store, connect};
 
-/// The stores that [`connect()`] knows.
+/// The stores that [`connect()`] supports.
 const STORES: &[Kind] = &[
     store!("redis", REDIS_URLS, RedisBackend, clock: without_server_clock),
     store!("fred", &["fred+redis://", "fred+"], FredBackend, clock: without_server_clock),
@@ -108,7 +108,7 @@ const STORES: &[Kind] = &[
     store!("memory", &["memory://"], client: connect::kind::MEMORY),
 ];
 
-/// `mysql+` alone would name a client of ours, as `fred+` does.
+/// A bare `mysql+` is not listed, because it would name one of our clients, as `fred+` does.
 const MYSQL_URLS: &[&str] = &[
     "mysql://",
     "mariadb://",
@@ -138,7 +138,7 @@ const REDIS_URLS: &[&str] = &[
     "sentinel:",
 ];
 
-/// Also the URLs of SQLAlchemy and JDBC, and the settings of libpq.
+/// Includes the URLs of SQLAlchemy and JDBC, and the settings of libpq.
 const POSTGRES_URLS: &[&str] = &[
     "postgres://",
     "postgresql://",
@@ -258,7 +258,7 @@ pub use lock_fred::prefix;
 pub use lock_redis::prefix;
 
 /// The pages that the stores add to the guide. They are named here, so that a store is in one file
-/// of this crate. A page exists also without its feature, so that links lead somewhere.
+/// of this crate. A page exists even without its feature, so that links to it are not broken.
 #[cfg(any(doc, doctest))]
 macro_rules! pages_of_stores {
     () => {
