@@ -77,7 +77,7 @@ impl LossLog {
         *lock(&self.renewal_error) = error.cloned();
     }
 
-    /// The entry of `key` is left to expire, because each release has failed, the last with `cause`.
+    /// The entry of `key` is left to expire. `cause` is the error of its last release.
     pub(crate) fn left_to_expire(&self, key: &LockKey, cause: Option<&BackendError>) {
         let now = Moment::now();
         let last = lock(&self.left_to_expire).replace(now);
