@@ -51,7 +51,7 @@ macro_rules! public_types {
         /// |---|---|---|
         /// | no connection, a server that is full, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
         /// | no reply in time, or a connection that breaks | `Unknown`: perhaps applied | retries, and releases a grant that may exist |
-        /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
+        /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster, `redis-cluster://` for a server that is no cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
         /// | a value at the key that is not a lock | `Conflict`: not applied | returns the error |
         ///
         /// A failed renewal is retried until the lock's deadline, except after a `Conflict`. An

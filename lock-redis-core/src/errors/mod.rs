@@ -14,8 +14,8 @@ use lock_core::{BackendError, BackendErrorKind};
 
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::server_error::{
-    is_demoted, is_from_cluster, is_refusal, is_subscribers_only, kind_if_not_applied,
-    without_script_position,
+    is_demoted, is_from_cluster, is_no_cluster, is_refusal, is_subscribers_only,
+    kind_if_not_applied, without_script_position,
 };
 use crate::reply::Reply;
 
@@ -44,6 +44,8 @@ pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
     let why = sanitize(failure.text());
     let advice = if failure.is_unknown_command() && why.contains("SELECT") {
         " (if it is a sentinel, write redis-sentinel://host?sentinelServiceName=NAME)"
+    } else if failure.server_error().is_some_and(is_no_cluster) {
+        " (write redis:// in place of redis-cluster://, or rediss:// with TLS)"
     } else {
         ""
     };

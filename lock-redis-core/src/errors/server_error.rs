@@ -121,3 +121,8 @@ pub(crate) fn is_subscribers_only(text: &str) -> bool {
 pub(crate) fn is_from_cluster(text: &str) -> bool {
     ["MOVED", "ASK", "CROSSSLOT"].contains(&code(text))
 }
+
+/// Whether a server that is no node of a cluster rejects a `CLUSTER` command with this.
+pub(crate) fn is_no_cluster(text: &str) -> bool {
+    text.contains("cluster support disabled")
+}

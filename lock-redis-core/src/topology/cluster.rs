@@ -23,6 +23,7 @@ use super::{Dispatch, no_owner};
 use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::Client;
 use crate::errors::failure::{Failure, after_earlier_copy, unless_all_failed};
+use crate::errors::no_connection_within;
 use crate::reply::Reply;
 use crate::topology::connection::{ManagedConnection, OpenConnection, not_sent};
 
@@ -58,6 +59,9 @@ pub(crate) struct Cluster<C: Client> {
 struct State<C: Client> {
     nodes: HashMap<Address, Arc<Node<C>>>,
     refreshed: Option<Moment>,
+    /// Why the last request could not read the slot map. Requests that arrive within
+    /// [`MIN_REFRESH_INTERVAL`] report this too.
+    discovery_failure: Option<Failure>,
 }
 
 /// One of several commands, its reply if there is one, and the round in which it was sent last.
@@ -75,6 +79,7 @@ impl<C: Client> Cluster<C> {
             state: Mutex::new(State {
                 nodes: HashMap::new(),
                 refreshed: None,
+                discovery_failure: None,
             }),
             discovering: tokio::sync::Mutex::default(),
         })
@@ -275,10 +280,13 @@ impl<C: Client> Cluster<C> {
         {
             self.discover_for_request(known().is_some()).await;
         }
-        drop(discovering);
-        known()
-            .map(|(owner, _)| owner)
-            .ok_or_else(|| no_owner(slot))
+        known().map(|(owner, _)| owner).ok_or_else(|| {
+            if discovering.is_err() {
+                return not_sent(&no_connection_within("the cluster", patience));
+            }
+            let failure = self.state().discovery_failure.clone();
+            failure.unwrap_or_else(|| no_owner(slot))
+        })
     }
 
     /// The redirection in the answer of the node `from`, if it is one. A lasting one is remembered.

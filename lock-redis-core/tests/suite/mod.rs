@@ -18,6 +18,7 @@ mod hung_login;
 mod latency;
 mod list;
 mod managed;
+mod mistakes;
 mod proxied;
 mod queue;
 mod runtimes;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use lock_core::{BackendError, Moment};
+use lock_core::{BackendError, BackendErrorKind, Moment};
 use tokio::runtime::Handle;
 
 use super::{Cluster, Wait};
@@ -15,6 +15,7 @@ use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::Client;
 use crate::errors::{cannot_connect, no_connection_within};
 use crate::reply::Reply;
+use crate::topology::connection::not_sent;
 use crate::topology::slots::{self, Range};
 
 impl<C: Client> Cluster<C> {
@@ -79,11 +80,10 @@ impl<C: Client> Cluster<C> {
         } else {
             Duration::MAX
         };
-        if tokio::time::timeout(limit, self.discover(Wait::Request))
-            .await
-            .is_err()
-        {
-            self.refresh_in_background();
+        match tokio::time::timeout(limit, self.discover(Wait::Request)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => self.state().discovery_failure = Some(not_sent(&error)),
+            Err(_) => self.refresh_in_background(),
         }
     }
 
@@ -123,6 +123,7 @@ impl<C: Client> Cluster<C> {
         let has_failed_over = self.slots().replace_primaries(reply);
         let former_owners = self.slots().owners();
         let mut state = self.state();
+        state.discovery_failure = None;
         state.nodes.retain(|address, node| {
             let has_slots = ranges.iter().any(|(_, _, owner)| owner == address);
             if has_failed_over && !has_slots && former_owners.contains(address) {
@@ -148,7 +149,7 @@ impl<C: Client> Cluster<C> {
             .iter()
             .map(|address| self.read_slots_from(address, wait, is_answered));
         let mut answers: FuturesUnordered<_> = asked.collect();
-        let mut last = BackendError::transient("no node of the cluster is known");
+        let mut errors = Vec::new();
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok((ranges, reply)) => {
@@ -156,10 +157,16 @@ impl<C: Client> Cluster<C> {
                     self.replace_slots(ranges, &reply);
                     return Ok(());
                 }
-                Err(error) => last = error,
+                Err(error) => errors.push(error),
             }
         }
-        Err(last)
+        // Credentials and TLS settings are wrong for all nodes. Another permanent error, such as
+        // that of a seed that is no node, does not rule out that a node which is down comes back.
+        let decisive = errors.into_iter().max_by_key(|error| {
+            let is_transient = error.kind() == BackendErrorKind::Transient;
+            (error.known_cause().is_some(), is_transient)
+        });
+        Err(decisive.unwrap_or_else(|| BackendError::transient("no node of the cluster is known")))
     }
 
     async fn read_slots_from(
