@@ -145,6 +145,12 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
             "unlock it with ALTER USER",
         ),
         3032 => (Transient, "the server is in offline mode", ""),
+        // The disk can also fill up during the commit, so the write may have been applied.
+        1021 | 1114 => (
+            Unknown,
+            "the server's disk or the table is full",
+            "free disk space on the server, or raise the limit of its tablespace",
+        ),
         1047 => (
             Unknown,
             "the node is not ready, as after it has left its cluster",

@@ -12,6 +12,7 @@ mod conformance;
 mod deployment;
 mod failover;
 mod latency;
+mod mistakes;
 mod operations;
 mod plugins;
 mod queue;
