@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use http::{Response, StatusCode};
 use kube::client::AuthError;
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use lock_core::backend::kit::{Connect, LoginPauses, Reconnecting};
 use lock_core::backend::plaintext_password::{self, is_local};
@@ -81,8 +81,7 @@ impl Cluster {
         }
         let file = self.kubeconfig.as_ref();
         let file = file.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
-        let file =
-            file.map_err(|error| self.unusable("cannot read the kubeconfig file", &error))?;
+        let file = file.map_err(|error| self.unreadable(&error))?;
         for (field, path) in named_files(&file) {
             check(field, Path::new(path))?;
         }
@@ -125,6 +124,19 @@ impl Cluster {
     fn unusable(&self, what: &str, error: &(dyn Error + 'static)) -> BackendError {
         let cause = cause(error);
         BackendError::permanent(format!("cannot connect to {self}: {what}: {cause}"))
+    }
+
+    /// Of a syntax error, only the position remains. The parser's text quotes the file.
+    fn unreadable(&self, error: &KubeconfigError) -> BackendError {
+        let failure = self.unusable("cannot read the kubeconfig file", error);
+        if let KubeconfigError::Parse(error) = error
+            && let Some(position) = error.location()
+        {
+            let line = position.line();
+            let column = position.column();
+            return BackendError::permanent(format!("{failure} at line {line}, column {column}"));
+        }
+        failure
     }
 
     /// The system may fail to run a credential plugin just now, or another part of the program may

@@ -65,6 +65,10 @@ async fn an_unusable_kubeconfig_file_is_refused_without_its_secrets() {
     for (text, named) in [
         ("users: [token: hunter2\n- ]]".to_owned(), "cannot read"),
         ("users: hunter2".to_owned(), "cannot read"),
+        (
+            "users:\n- name: c\n  user:\n\ttoken: hunter2\n".to_owned(),
+            "YAML at line 4",
+        ),
         (config(true, json!({"token": "hunter2"})), "insecure-skip"),
         (config(false, plugin), "cannot log in"),
     ] {
@@ -85,4 +89,27 @@ fn no_error_of_a_damaged_url_has_its_secret() {
         let error = KubernetesBackend::builder(&url).connect_lazy().err();
         assert!(!format!("{error:?}").contains("hunter2"), "{url:?}");
     }
+}
+
+#[tokio::test]
+async fn a_closed_port_is_named_and_retryable() {
+    let (directory, closed) = (Directory::new(), Port::free());
+    let address = format!("127.0.0.1:{}", closed.number());
+    let config = json!({
+        "current-context": "c",
+        "clusters": [{"name": "c", "cluster": {"server": format!("http://{address}")}}],
+        "users": [{"name": "c", "user": {"token": "hunter2"}}],
+        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
+    });
+    let file = directory.path().join("config");
+    fs::write(&file, config.to_string()).unwrap();
+    let url = format!("kubernetes://?kubeconfig={}", file.display());
+    let lock = patient(KubernetesBackend::builder(url).connect_lazy().unwrap()).lock("k");
+    let error = lock.try_acquire().await.unwrap_err();
+    let text = format!("{error} {error:?}");
+    assert!(
+        text.contains(&address) && text.contains("refused"),
+        "{text}"
+    );
+    assert!(error.is_retryable() && !text.contains("hunter2"), "{text}");
 }
