@@ -25,6 +25,12 @@ pub(crate) fn failed(
 ) -> BackendError {
     let (cause, is_refusal) = cause(error);
     let (kind, advice) = match error {
+        // S3 does not say which permission or which condition of a policy is not met.
+        Error::PermissionDenied { .. } if cause.ends_with("(AccessDenied)") => (
+            BackendErrorKind::Permanent,
+            "check the credentials, and the rights to get, put and list objects. If the policy of \
+             an S3 bucket demands encryption, set AWS_SERVER_SIDE_ENCRYPTION",
+        ),
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => (
             BackendErrorKind::Permanent,
             "check the credentials, and the rights to get, put and list objects",

@@ -4,9 +4,11 @@ use std::sync::{Arc, Mutex};
 
 use lock_core::{BackendError, BackendErrorKind};
 use lock_object_store::ObjectStoreBackend;
+use lock_testkit::server::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
+use crate::patient;
 use crate::server::KEYS;
 
 #[test]
@@ -174,6 +176,45 @@ async fn a_policy_may_demand_conditions() {
         }
     };
     connect_to_mock("s3", &[], answer).await.0.unwrap();
+}
+
+/// S3 responds in the same way to a missing permission and to a policy that demands encryption.
+#[tokio::test]
+async fn a_denied_write_names_the_permissions_and_the_variable_for_encryption() {
+    let answer = |request: &str| {
+        if request.starts_with("PUT") && !request.contains("x-amz-server-side-encryption: AES256") {
+            "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n\
+             <Error><Code>AccessDenied</Code><Message>hunter2</Message></Error>"
+        } else if request.contains("-match: ") && !request.contains("if-match: \"1\"") {
+            UNMET
+        } else {
+            ACCEPTED
+        }
+    };
+    let error = connect_to_mock("s3", &[], answer).await.0.unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+    let variable = "AWS_SERVER_SIDE_ENCRYPTION";
+    for named in ["AccessDenied", "to get, put and list objects", variable] {
+        assert!(error.to_string().contains(named), "{error}");
+    }
+    assert!(!format!("{error:?}").contains("hunter2"), "{error:?}");
+    let variables = [(variable, "AES256")];
+    connect_to_mock("s3", &variables, answer).await.0.unwrap();
+}
+
+#[tokio::test]
+async fn a_closed_port_is_named_and_retryable() {
+    let closed = Port::free();
+    let address = format!("127.0.0.1:{}", closed.number());
+    let builder = ObjectStoreBackend::builder(format!("s3://locks?endpoint=http://{address}"));
+    let lock = patient(builder.with_variables(KEYS).connect_lazy().unwrap()).lock("k");
+    let error = lock.try_acquire().await.unwrap_err();
+    let text = format!("{error} {error:?}");
+    assert!(
+        text.contains(&address) && text.contains("refused"),
+        "{text}"
+    );
+    assert!(error.is_retryable() && !text.contains("secret"), "{text}");
 }
 
 #[test]
