@@ -1,6 +1,6 @@
 //! What a new leader of etcd, a restart and compaction do to a lock.
 
-use lock_core::{BackendErrorKind, LockBackend as _, Moment};
+use lock_core::{BackendErrorKind, LockBackend as _, Locks, Moment};
 use lock_etcd::EtcdBackend;
 use lock_testkit::server::{EtcdCluster, EtcdServer, Port};
 use tokio::time::timeout;
@@ -128,4 +128,19 @@ async fn the_request_after_a_timeout_goes_to_another_member() {
     let _ = timeout(2 * SECOND, client.inspect(&key("k"))).await;
     let answer = timeout(10 * SECOND, client.inspect(&key("k"))).await;
     answer.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_closed_port_is_named_and_retryable() {
+    let closed = Port::free();
+    let address = format!("127.0.0.1:{}", closed.number());
+    let backend = EtcdBackend::connect_lazy(format!("etcd://app:hunter2@{address}")).unwrap();
+    let lock = Locks::new(backend).lock("k").with_ttl(LASTING);
+    let error = lock.with_op_timeout(BOUND).try_acquire().await.unwrap_err();
+    let text = format!("{error} {error:?}");
+    assert!(
+        text.contains(&address) && text.contains("refused"),
+        "{text}"
+    );
+    assert!(error.is_retryable() && !text.contains("hunter2"), "{text}");
 }

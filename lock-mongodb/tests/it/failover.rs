@@ -89,6 +89,7 @@ async fn a_secondary_is_refused_and_the_error_says_what_to_do() {
     let lock = lazy.lock("k").with_op_timeout(20 * SECOND);
     let error = lock.try_acquire().await.unwrap_err();
     assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
+    assert!(error.is_retryable(), "it may be elected: {error}");
     assert!(
         error.to_string().contains("without directConnection"),
         "{error}"

@@ -7,10 +7,10 @@ use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
 use lock_core::{BackendErrorKind, ForceRelease as _, LockKey, Locks};
 use lock_mongodb::MongodbBackend;
-use lock_testkit::server::{Authority, Directory};
+use lock_testkit::server::{Authority, Directory, Port};
 use mongodb::bson::doc;
 
-use crate::support::{SECOND, SECURE, SET, locks, needs_server, new_name};
+use crate::support::{SECOND, SECURE, SET, locks, needs_server, new_name, url_through};
 
 /// The permissions that the guide names.
 const ACTIONS: [&str; 4] = ["find", "insert", "update", "listIndexes"];
@@ -131,4 +131,24 @@ async fn a_renewal_after_the_idle_limit_needs_no_login() {
     SECURE.run("shop", doc! { "updateUser": &name, "pwd": "other" });
     tokio::time::sleep(12 * SECOND).await;
     guard.extend(SECOND).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_database_and_a_closed_port_are_named_without_the_password() {
+    needs_server!();
+    let closed = Port::free();
+    let as_root = SECURE.url().replace("app:", "root:");
+    let wrong_database = as_root.replace("/shop?", "/other?authSource=admin&");
+    for (url, cause, is_retryable) in [
+        (wrong_database, "/other", false),
+        (url_through(&SECURE, closed.number()), "refused", true),
+    ] {
+        let backend = MongodbBackend::builder(url).connect_lazy().unwrap();
+        let lock = Locks::new(backend).lock("k").with_ttl(300 * SECOND);
+        let lock = lock.with_op_timeout(30 * SECOND);
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+        assert_eq!(error.is_retryable(), is_retryable, "{error}");
+        assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+    }
 }
