@@ -47,8 +47,10 @@ fn read(
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(Settings, Vec<String>), String> {
     let mut parts = syntax::split(url, |name| treatment(name, "").is_some())?;
+    let names = Vec::from_iter(parts.parameters.iter().map(|(name, _)| name.clone()));
     security::keep_strictest_ssl(&mut parts.parameters);
     let mut reader = Reader {
+        names,
         values: BTreeMap::new(),
         password: None,
         ignored: Vec::new(),
@@ -89,6 +91,8 @@ fn os_user() -> String {
 
 /// The parameters so far, by their usual names.
 struct Reader {
+    /// The names of all parameters as the URL has them, in its order.
+    names: Vec<String>,
     values: BTreeMap<&'static str, String>,
     password: Option<Vec<u8>>,
     /// The names of parameters without an effect. They still come before their variables.
@@ -142,13 +146,15 @@ impl Reader {
                     .chars()
                     .all(|c| c.is_ascii_alphabetic() || "_-".contains(c));
                 let is_safe = is_name && !query.contains('@') && !url.contains("password");
+                let earlier = self.names.iter().take_while(|other| *other != name);
+                let position = earlier.count().saturating_add(1);
                 let name = if is_safe {
                     format!(" `{name}`")
                 } else {
                     String::new()
                 };
                 Err(format!(
-                    "it has an unknown parameter{name}: correct or remove it"
+                    "it has an unknown parameter{name} at position {position}: correct or remove it"
                 ))
             }
         }

@@ -278,3 +278,16 @@ fn tls_parameters_in_any_order_never_turn_tls_off_silently() {
         assert_eq!(warnings.len(), 1, "{query}");
     }
 }
+
+#[test]
+fn an_unknown_parameter_has_its_position_if_its_name_may_be_secret() {
+    for url in [
+        "postgres://db?ssl=false&ssl=true&hunter2=1",
+        "postgres://db?password=a&port=1&hunter=1",
+        "host=db password=a hunter=1",
+    ] {
+        let error = error(url);
+        assert!(error.contains("at position 3"), "{error}");
+        assert!(!error.contains("hunter"), "{error}");
+    }
+}
