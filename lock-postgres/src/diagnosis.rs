@@ -1,4 +1,4 @@
-//! Checking the connection, the table and the user's permissions, for operators.
+//! Checking the connection, the table, the permissions and the server's settings, for operators.
 
 use lock_core::BackendError;
 use lock_core::backend::force::{Finding, Verdict};
@@ -13,7 +13,7 @@ impl Database {
         let mut findings = Vec::new();
         if let Transport::Own(connections) = &self.transport {
             if let Err(error) = connections.ready().await {
-                return vec![Finding::not_connected(&error)];
+                return vec![not_connected(&error)];
             }
             let server = &connections.server;
             findings.push(Finding::passed("connection", format!("{server} answers")));
@@ -31,8 +31,37 @@ impl Database {
             ]),
             Err(error) => findings.push(unusable_table(&error)),
         }
+        findings.extend(self.diagnose_access().await);
         findings.extend(self.diagnose_durability().await);
+        findings.extend(self.diagnose_standbys().await);
         findings
+    }
+
+    async fn diagnose_access(&self) -> Option<Finding> {
+        let rows = self.run(Route::Any, &statement::STRANGERS, Vec::new());
+        let row = rows.await.ok()?.pop()?;
+        let roles = row.text(0)?;
+        let table = row.text(1)?;
+        let text =
+            format!("{roles} can write to the table, so strangers can release locks or block them");
+        let advice = format!(
+            "grant the permissions to the user of the locks, and run \
+             `REVOKE ALL ON {table} FROM {roles}` as the table's owner"
+        );
+        Some(Finding::new("access", Verdict::Warning, text, advice))
+    }
+
+    async fn diagnose_standbys(&self) -> Option<Finding> {
+        let rows = self.run(Route::Any, &statement::STANDBYS, Vec::new());
+        let row = rows.await.ok()?.pop()?;
+        let connected = row.number(0)?;
+        let needed = row.number(1)?;
+        let text = format!(
+            "a synchronous standby is missing ({connected} of {needed} connected), so each grant \
+             waits for it and times out"
+        );
+        let advice = "start the standby, or correct synchronous_standby_names";
+        Some(Finding::new("standby", Verdict::Warning, text, advice))
     }
 
     async fn diagnose_durability(&self) -> Option<Finding> {
@@ -65,6 +94,16 @@ impl Database {
         let text = format!("the user lacks {missing}, so {effect}");
         let advice = format!("as the table's owner, run `GRANT {missing} ON {table} TO {user}`");
         Ok(Finding::new("rights", verdict, text, advice))
+    }
+}
+
+/// The advice of an error replaces the general one, which is about the network.
+fn not_connected(error: &BackendError) -> Finding {
+    match (error.known_cause(), error.advice()) {
+        (None, Some(advice)) => {
+            Finding::new("connection", Verdict::Failed, error.summary(), advice)
+        }
+        _ => Finding::not_connected(error),
     }
 }
 

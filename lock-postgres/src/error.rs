@@ -1,5 +1,7 @@
 //! What an error of the server means for a request.
 
+use std::fmt::Display;
+
 use lock_core::backend::BackendErrorCause;
 use lock_core::{BackendError, BackendErrorKind};
 
@@ -90,8 +92,24 @@ impl From<Failure> for BackendError {
     }
 }
 
+/// A commit keeps its rows locked while it waits for a synchronous standby.
 pub(crate) fn row_is_locked() -> BackendError {
     BackendError::transient("another transaction has locked the row of this lock, or its table")
+        .with_advice(
+            "if this lasts, its commit may wait for a synchronous standby that is gone, which \
+             `fencelock check` detects",
+        )
+}
+
+/// How tokio-postgres describes a session that is read-only.
+pub(crate) const NO_WRITES: &str = "database does not allow writes";
+
+/// The error of a login to a read-only session. A failover may make the server writable.
+pub(crate) fn read_only(servers: impl Display) -> BackendError {
+    BackendError::transient(format!("cannot connect to {servers}: {NO_WRITES}")).with_advice(
+        "check that the URL names the primary and not only a standby, that the primary runs, and \
+         that default_transaction_read_only is off",
+    )
 }
 
 pub(crate) fn missing_table(message: impl Into<String>) -> BackendError {

@@ -196,7 +196,7 @@ fn advice(topic: &str, error: &LockError) -> &'static str {
         LockError::Lost { .. } => LOSES_LOCKS,
         LockError::Late { .. } => "the store is slow: check its load and the network",
         LockError::Unknown { .. } => {
-            "check the store's log, its load, its free space and the network"
+            "check the store's log, its load, its free space, its replicas and the network"
         }
         _ if topic == "quorum" => "make most of the stores work, and name independent ones only",
         _ => {

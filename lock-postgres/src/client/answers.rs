@@ -10,7 +10,7 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use crate::driver::{Row, Value};
-use crate::error::{Failure, Refusal};
+use crate::error::{Failure, NO_WRITES, Refusal, read_only};
 
 /// Runs one statement. The client does not log its text.
 pub(crate) async fn query(client: &Client, text: &str) -> Result<Vec<Row>, Failure> {
@@ -96,6 +96,12 @@ pub(super) fn connect_failed(
     error: Error,
     has_new_credentials: bool,
 ) -> BackendError {
+    if error
+        .source()
+        .is_some_and(|source| source.to_string() == NO_WRITES)
+    {
+        return read_only(servers).with_source(error);
+    }
     let kind = match (error.as_db_error(), error.source()) {
         (Some(answer), _) => refusal(answer).kind_at_login(has_new_credentials),
         // The network may recover. A setting does not, such as a missing password.

@@ -22,7 +22,7 @@ use super::sqlx::{
     TypeInfo as _,
 };
 use crate::driver::{Connection, Direct, Driver, LOGIN_TIMEOUT, OnMessage, Row, Value};
-use crate::error::{Failure, Refusal};
+use crate::error::{Failure, Refusal, read_only};
 use crate::statement::TableName;
 use crate::{PostgresBackend, SqlxPool, TransactionSource};
 
@@ -123,14 +123,14 @@ impl Driver for Sibling {
             pace,
             _alive,
         };
-        let read_only = timeout(
+        let shown = timeout(
             LOGIN_TIMEOUT,
             connection.query("SHOW transaction_read_only"),
         );
-        let read_only = read_only.await.map_err(|error| transient(&error))?;
-        let read_only = read_only.map_err(|failure| transient(&BackendError::from(failure)))?;
-        if read_only.first().and_then(|row| row.text(0)) == Some("on") {
-            return Err(transient(&"database does not allow writes"));
+        let shown = shown.await.map_err(|error| transient(&error))?;
+        let shown = shown.map_err(|failure| transient(&BackendError::from(failure)))?;
+        if shown.first().and_then(|row| row.text(0)) == Some("on") {
+            return Err(read_only(self));
         }
         Ok(Box::new(connection))
     }

@@ -22,6 +22,7 @@ mod conformance;
 mod connections;
 mod contention;
 mod databases;
+mod diagnosis;
 mod disk;
 mod fixture;
 mod hosts;

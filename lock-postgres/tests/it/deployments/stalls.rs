@@ -122,7 +122,11 @@ async fn a_grant_that_waits_for_the_standby_is_no_holder() {
     };
     tokio::select! {
         answer = attempt(&first, &key, &owners[0]) => panic!("{answer:?}"),
-        answer = later => assert_says(&answer.unwrap_err(), "another transaction"),
+        answer = later => {
+            let error = answer.unwrap_err();
+            assert_says(&error, "another transaction");
+            assert_says(&error, "synchronous standby");
+        }
     }
 }
 
