@@ -25,6 +25,7 @@ mod lead;
 mod loss;
 mod mending;
 mod messages;
+mod mistakes;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 mod once_per;
