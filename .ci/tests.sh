@@ -153,7 +153,7 @@ processes() {
 simulations() {
     CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --test it --package=lock-{core,record} -- \
         capacity:: clocks:: families:: harsh:: property:: simulation::
-    scripts/test --gate --long --only=fencelock --test it -- once::{repeat,windows,years}
+    scripts/test --gate --long --only=fencelock --test it -- once::{repeat,simulation,windows,years}
 }
 
 # The parsers on damaged input, which follows from the seed.

@@ -163,8 +163,8 @@ pub use lock_core::blocking;
 #[cfg(feature = "calendar")]
 #[doc(inline)]
 pub use lock_core::{
-    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobState, OncePer,
-    Per, Period, PeriodGuard,
+    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobStarts, JobState,
+    OncePer, Per, Period, PeriodGuard,
 };
 
 // Inlining the module would bring back the hidden pages of mockall, which have dead links.

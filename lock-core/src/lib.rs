@@ -124,8 +124,8 @@ pub use api::loss_handle::LossHandle;
 pub use api::ticket::Ticket;
 #[cfg(feature = "calendar")]
 pub use jobs::{
-    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobState, OncePer,
-    Per, Period, PeriodGuard,
+    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobStarts, JobState,
+    OncePer, Per, Period, PeriodGuard,
 };
 #[doc(inline)]
 pub use policy::{LockOptions, RenewalPolicy, RetryPolicy};

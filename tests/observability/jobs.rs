@@ -202,3 +202,38 @@ async fn a_period_that_a_long_run_has_covered_is_logged() {
     .await;
     assert!(text.contains("a job gives up a period"), "{text}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_on_starts_is_logged_once_in_each_period() {
+    let text = log_of(async || {
+        let job = hourly(MemoryBackend::new()).with_max_starts(2);
+        let two_hours = std::time::Duration::from_secs(7000);
+        let body = async |_: &_| Err::<(), _>("disk full");
+        job.repeat(sleep(two_hours), body).await.unwrap();
+    })
+    .await;
+    let events = text.lines().filter(|line| line.contains("limit of starts"));
+    let events: Vec<_> = events.collect();
+    assert_eq!(events.len(), 2, "{text}");
+    for part in ["ERROR", "job=\"report\" period=\"hour ", "starts (2)"] {
+        assert!(events.iter().all(|line| line.contains(part)), "{text}");
+    }
+    assert!(!text.contains("could not start"), "{text}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_obeys_the_stop_signal_is_counted_as_cancelled() {
+    let recorder = DebuggingRecorder::new();
+    log_of(async || {
+        let _metrics = metrics::set_default_local_recorder(&recorder);
+        let job = hourly(MemoryBackend::new()).with_metric_label("report");
+        let body = async |guard: &fencelock::PeriodGuard| Err::<(), _>(guard.stopped().await);
+        job.repeat(sleep(TTL), body).await.unwrap();
+    })
+    .await;
+    let series = recorder.snapshotter().snapshot().into_vec();
+    let keys = series.iter().map(|(key, ..)| key.key());
+    let runs = keys.filter(|key| key.name() == "fencelock_job_runs_total");
+    let labels = runs.flat_map(|key| key.labels().map(metrics::Label::value));
+    assert!(Vec::from_iter(labels).contains(&"cancelled"));
+}

@@ -281,7 +281,8 @@ impl LockGuard {
     }
 
     /// Stops renewing, and keeps the lock until its ttl expires, regardless of the [`GuardPolicy`].
-    /// No caller gets the lock earlier, not even a waiter of this process.
+    /// No caller gets the lock earlier, not even a waiter of this process. Directly after
+    /// `try_acquire`, this is a simple rate limit, but later work has no guard and can overlap.
     ///
     /// The ttl counts from the last renewal. For work that runs once per period, use
     /// [`keep_for`](Self::keep_for), which counts from the grant.

@@ -8,7 +8,7 @@
 //! | `once` | a job's options, and the steps before a run |
 //! | `run` | a run, its end and its metrics |
 //! | `history` | the records for people, on which no job depends |
-//! | `notes` | the entries that say whether a period is done |
+//! | `notes` | the entries that say whether a period is done, and how often it has started |
 //! | `calendar` | which period it is, and when a job may start in it |
 
 mod calendar {
@@ -23,12 +23,14 @@ mod history {
     pub(super) mod reader;
     mod record;
     pub(super) mod recorder;
+    pub(super) mod starts;
 }
 mod notes;
 mod once;
 mod run {
     pub(super) mod guard;
     pub(super) mod meter;
+    pub(super) mod stop;
     pub(super) mod success;
 }
 mod timer {
@@ -46,6 +48,7 @@ pub use self::calendar::per::Per;
 pub use self::calendar::period::Period;
 pub use self::history::event::{JobEvent, JobFailure, JobOutcome};
 pub use self::history::reader::JobHistory;
+pub use self::history::starts::JobStarts;
 pub use self::notes::{JobRun, JobState};
 pub use self::once::OncePer;
 pub use self::run::guard::PeriodGuard;

@@ -55,6 +55,16 @@ impl<'a> JobLog<'a> {
         report.send();
     }
 
+    /// The job has used all its starts in `period`, on all machines together.
+    pub(crate) fn out_of_starts(self, period: &str, error: &LockError) {
+        let message = "a job has reached its limit of starts, and waits for the next period";
+        let report = Report {
+            period: Some(period),
+            ..self.report(Severity::Error, message, Some(error))
+        };
+        report.send();
+    }
+
     /// The job's first read has failed, before its first start was due.
     pub(crate) fn cannot_read(self, error: &LockError) {
         let message = "a job cannot read its store, and may not start when it is due";

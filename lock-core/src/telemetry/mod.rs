@@ -329,6 +329,8 @@ pub(crate) fn outcome_of(error: &LockError) -> &'static str {
         LockError::Closed { .. } => "closed",
         LockError::NoRuntime { .. } => "no_runtime",
         LockError::Entropy { .. } => "entropy",
+        LockError::TooManyStarts { .. } => "too_many_starts",
+        LockError::Stopped { .. } => "stopped",
     }
 }
 

@@ -1,14 +1,24 @@
 //! Jobs that run once for each period of the calendar, in virtual time.
 
+#[cfg(all(
+    feature = "postgres",
+    feature = "redis",
+    feature = "tracing",
+    target_os = "linux"
+))]
+mod aborts;
 mod calendar;
 mod first_start;
 mod history;
+mod max_starts;
 mod notes;
 mod periods;
 mod repeat;
 mod reports;
 mod shutdown;
+mod simulation;
 mod spawned;
+mod stop;
 mod windows;
 mod years;
 

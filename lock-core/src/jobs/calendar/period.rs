@@ -64,7 +64,8 @@ impl Period {
     ///
     /// A job can catch up on periods that are over. Such a success is remembered for one to two
     /// periods from this call, and a job has room for four of them at a time. A fifth one fails
-    /// before it runs, so that the present period always has room.
+    /// before it runs, so that the present period always has room. For more, put the period into
+    /// the name of the lock.
     ///
     /// # Errors
     ///

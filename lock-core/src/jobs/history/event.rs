@@ -59,7 +59,8 @@ pub enum JobFailure {
     Lost,
     /// The body has panicked.
     Panic,
-    /// The call or its guard was dropped, or a shutdown has ended it.
+    /// The call or its guard was dropped, a shutdown has ended it, or the body has returned an
+    /// error after it saw the [stop signal](crate::PeriodGuard::stopped).
     Cancelled,
     /// The run has recorded no result: its process was killed, its machine has died, or the store
     /// was not reachable.

@@ -10,8 +10,10 @@ use futures_util::future::try_join;
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
 use super::record::{FAILURE, Record, Records, SUCCESS, owner_with};
+use super::starts::JobStarts;
 use crate::api::lock::DistributedLock;
 use crate::engine::client::Budget;
+use crate::jobs::notes::starts::StoredStart;
 use crate::jobs::notes::{JobRun, JobState};
 use crate::policy::ResolvedOptions;
 use crate::types::error::LockError;
@@ -21,6 +23,16 @@ use crate::types::holder::Holder;
 /// [`DistributedLock::job_history`].
 ///
 /// Each event is kept for 30 days, or for 62 days in a monthly job, unless a later one replaces it.
+///
+/// The history never decides whether a job runs, and it can have gaps:
+///
+/// - It is written in the background, so an event can be missing after a failure of the store, or
+///   after a shutdown on a slow store.
+/// - A skip replaces the start of a run that is under way, so the death of that run is not
+///   recorded.
+/// - It has no event for a period in which no machine has tried, for work under
+///   [`keep_for`](DistributedLock::keep_for), or for older runs of version 0.1.2 and earlier.
+/// - Labels are cut after 50 to 70 bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobHistory {
@@ -32,6 +44,10 @@ pub struct JobHistory {
     pub last_failure: Option<JobEvent>,
     /// The last run with its outcome, or the call after it that has found the lock busy.
     pub last_start: Option<JobEvent>,
+    /// The counted starts of the period of the [`latest`](Self::latest) event. `None` for a job
+    /// without [`with_max_starts`](crate::OncePer::with_max_starts). The store keeps the count
+    /// until the end of the next period.
+    pub starts: Option<JobStarts>,
 }
 
 impl JobHistory {
@@ -49,6 +65,33 @@ impl JobHistory {
         self.running.as_ref().or(success).or(Some(newest))
     }
 
+    /// Whether the period of the [`latest`](Self::latest) event has used all its
+    /// [`starts`](Self::starts), and the job neither runs nor has succeeded in it.
+    #[must_use]
+    pub fn is_out_of_starts(&self) -> bool {
+        let outcome = self.latest().map(|event| event.outcome);
+        let is_full = |starts: &JobStarts| starts.count >= starts.limit;
+        self.starts.as_ref().is_some_and(is_full)
+            && !matches!(outcome, Some(JobOutcome::Running | JobOutcome::Done))
+    }
+
+    /// Adds the counted `starts`. A body that ends its process immediately leaves nothing else,
+    /// because the records are written in the background.
+    fn with_starts(mut self, starts: &[StoredStart], is_held: bool) -> Self {
+        let runs = starts.iter().map(|start| &start.run);
+        let newest = runs.max_by_key(|run| &run.since).and_then(event_of);
+        if let Some(mut died) = newest.filter(|_| !is_held)
+            && self.latest().is_none_or(|latest| is_later(&died, latest))
+        {
+            died.outcome = JobOutcome::Failed(JobFailure::NoResult);
+            self.last_failure = Some(died.clone());
+            self.last_start = Some(died);
+        }
+        let period = self.latest().map(|latest| &latest.period);
+        self.starts = period.and_then(|period| JobStarts::of(period, starts));
+        self
+    }
+
     fn new(records: &Records, runs: &[JobRun], holder: Option<&Holder>) -> Self {
         let event = |record: &Record| record.event.clone();
         let note = |state| {
@@ -64,6 +107,7 @@ impl JobHistory {
                 .result_of_start()
                 .or(records.start.as_ref())
                 .map(event),
+            starts: None,
         };
         if history.last_start.is_none() {
             let results = records.success.iter().chain(&records.failure);
@@ -93,11 +137,12 @@ impl JobHistory {
 /// A run has both a record and a note, and the record says more. So the note counts only if it is
 /// of a later period.
 fn later(record: Option<JobEvent>, note: Option<JobEvent>) -> Option<JobEvent> {
-    let is_later = |note: &JobEvent| {
-        let mut record = record.iter();
-        record.all(|record| record.period != note.period && record.time < note.time)
-    };
-    note.filter(is_later).or(record)
+    note.filter(|note| record.iter().all(|record| is_later(note, record)))
+        .or(record)
+}
+
+fn is_later(note: &JobEvent, record: &JobEvent) -> bool {
+    record.period != note.period && record.time < note.time
 }
 
 fn event_of(run: &JobRun) -> Option<JobEvent> {
@@ -117,7 +162,7 @@ fn event_of(run: &JobRun) -> Option<JobEvent> {
 
 impl DistributedLock {
     /// The last success, the last failure, and the last start or skip of a job with
-    /// [`once_per`](Self::once_per). Takes at most four operation timeouts.
+    /// [`once_per`](Self::once_per). Takes at most five operation timeouts.
     ///
     /// A job writes its history in the background, so the end of a run can appear a few round trips
     /// after its call has returned. A [shutdown](crate::Locks::shutdown) waits for that.
@@ -149,7 +194,8 @@ impl DistributedLock {
             let stored = self.read_notes(&Records::KEYS).await?;
             Ok::<_, LockError>(Records::parse(&stored))
         };
-        let mut records = read().await?;
+        // Before the lock is read, so that a run that starts in between does not count as dead.
+        let (mut records, starts) = try_join(read(), self.read_starts_if_any()).await?;
         let (runs, holder) = try_join(self.job_runs(), self.status()).await?;
         // A run that has ended since the first reading has not died.
         if let Some(start) = records.open_start() {
@@ -163,7 +209,8 @@ impl DistributedLock {
                 };
             }
         }
-        Ok(JobHistory::new(&records, &runs, holder.as_ref()))
+        let history = JobHistory::new(&records, &runs, holder.as_ref());
+        Ok(history.with_starts(&starts, holder.is_some()))
     }
 
     /// The last run that has recorded a success or a failure. `None` also if the store fails.
@@ -178,8 +225,8 @@ impl DistributedLock {
     /// Deletes the [history](Self::job_history) of a retired job, so that monitors no longer see
     /// it. Returns whether there was one.
     ///
-    /// The notes stay, so a period that is done stays done. The history still shows their runs
-    /// until the end of the next period.
+    /// A period that is done stays done, and its starts stay counted. So the history still shows
+    /// these runs until the end of the next period, with any failure as an error.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};

@@ -4,6 +4,7 @@
 //! `STATE PER NAME TIME [LABEL]`, as in `done day 2027-03-28 2027-03-28T01:00:05Z web-1:4711`. A
 //! job has a fixed number of these keys, because some stores keep a record for each key for ever.
 
+pub(super) mod starts;
 pub(super) mod writer;
 
 use std::error::Error as _;

@@ -55,6 +55,19 @@ impl NoteWriter {
         })
     }
 
+    /// Lets other notes have the same key.
+    pub(crate) fn shared(mut self) -> Self {
+        self.note = self.note.shared();
+        self
+    }
+
+    /// Like [`write`](Self::write), but leaves nothing to the background, where a retry could
+    /// create the note again after it was removed.
+    pub(crate) async fn write_completely(&mut self, last_try: Deadline) -> Result<(), LockError> {
+        let _call = self.note.context.store.owned_call();
+        self.repeat_steps(last_try).await
+    }
+
     /// Writes the note, and repeats failed requests until `last_try`. If only the renewal fails,
     /// it goes on in the background, because the note lasts for a day already. A shutdown fails
     /// meanwhile, because a longer period would run again after that day.
@@ -98,7 +111,8 @@ impl NoteWriter {
         let (context, key) = (&self.note.context, &self.note.key);
         self.is_granted = false;
         if let (Some(owner), Ok(schedule)) = (self.owner.take(), context.schedule(key)) {
-            if self.state == JobState::Started {
+            // The counted starts have this state too, but they are shared locks.
+            if self.state == JobState::Started && self.note.at_most == 1 {
                 context.store.taken_back_notes.add(key, &owner);
             }
             let end = Moment::now().after(self.period.time_to_remember().min(MAX_TTL));
@@ -111,6 +125,19 @@ impl NoteWriter {
                 end,
             ));
         }
+    }
+
+    /// Releases a note that is written, and waits for the first response. A failed release is
+    /// retried in the background.
+    pub(crate) async fn remove(&mut self) {
+        let (context, key) = (&self.note.context, &self.note.key);
+        let (Some(owner), Ok(schedule)) = (self.owner.take(), context.schedule(key)) else {
+            return;
+        };
+        let end = Moment::now().after(self.period.time_to_remember());
+        let (store, releases) = (&context.store, schedule.releases());
+        let cleanup = CleanupGuard::for_attempt(store, releases, key, &owner, self.timeouts, end);
+        let _ = cleanup.granted().start(Duration::ZERO).await;
     }
 
     async fn repeat_steps(&mut self, last_try: Deadline) -> Result<(), LockError> {
@@ -148,7 +175,8 @@ impl NoteWriter {
             .owner
             .insert(Owner::fresh(self.note.options().label())?)
             .clone();
-        let request = AcquireRequest::new(&self.note.key, &owner, ttl);
+        let request =
+            AcquireRequest::new(&self.note.key, &owner, ttl).with_at_most(self.note.at_most);
         let error = match self.note.store().acquire(request, self.budget()).await {
             Outcome::Answered(Attempt::Granted(_)) => {
                 self.is_granted = true;

@@ -1,5 +1,6 @@
 //! A job with its options, and the calls that serve one period.
 
+mod max_starts;
 mod take;
 
 use std::ops::AsyncFnOnce;
@@ -34,6 +35,24 @@ use crate::types::error::LockError;
 /// **Warning:** A call belongs to the period in which it starts. So do not schedule a job just
 /// before the end of its period: a late start would use up the next one.
 ///
+/// # Limits
+///
+/// - Give the lock a [wait](DistributedLock::with_wait) as long as the job can take, so that a
+///   caller can take over after a failure. A job that always fails then runs once on each machine
+///   that waits, unless it has a [limit](Self::with_max_starts).
+/// - If the store rejects the record of a success, the job keeps its lock and retries for up to two
+///   minutes, or for some seconds after a stop. If that fails, the log has a warning.
+/// - Keep your own record of a success if a queue can deliver a job again after the next period.
+/// - Two jobs on one lock share one history, and the success of one skips the other if they have
+///   the same period. With more than two lengths of period on one lock, a call can fail with
+///   [`LockError::Invalid`].
+/// - A run takes about 25 requests, and jobs that begin together take turns at the store. Leave
+///   them time before their [latest start](Self::with_latest_start).
+///
+/// # Examples
+///
+/// The attribute for a single call is `#[locked("report", once_per = "15m")]`.
+///
 /// ```
 /// # use lock_core::{LockError, Locks, Per};
 /// # async fn backup(day: &str) -> Result<(), LockError> { Ok(()) }
@@ -52,6 +71,7 @@ pub struct OncePer {
     pub(super) lock: DistributedLock,
     pub(super) when: When,
     pub(super) any_result: bool,
+    max_starts: Option<u32>,
     pub(super) metric_label: Option<&'static str>,
     pub(super) time_zone: Option<String>,
     pub(super) name: Option<String>,
@@ -108,6 +128,7 @@ impl OncePer {
             lock: lock.with_guard(GuardPolicy::Release),
             when,
             any_result: false,
+            max_starts: None,
             metric_label: None,
             time_zone: None,
             name: None,
@@ -155,6 +176,7 @@ impl OncePer {
     ///   ended more than half a period ago. Also beyond the limit for [catching up](Period::at).
     /// - [`LockError::Unsupported`] if the store cannot keep a lock for any time.
     /// - [`LockError::Lost`] if the lock was lost before the job could start.
+    /// - [`LockError::TooManyStarts`] at the limit of [`with_max_starts`](Self::with_max_starts).
     ///
     /// # Cancel safety
     ///

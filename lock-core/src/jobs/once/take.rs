@@ -8,10 +8,12 @@ use crate::api::guard::LockGuard;
 use crate::engine::client::Refusal;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::history::recorder::{Recorder, record_skip};
+use crate::jobs::notes::starts::StartEntry;
 use crate::jobs::notes::writer::NoteWriter;
 use crate::jobs::notes::{Found, JobState, RUNNING, USED_UP};
 use crate::jobs::run::guard::PeriodGuard;
 use crate::jobs::run::meter::Meter;
+use crate::jobs::run::stop::StopSignal;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
 use crate::telemetry::misuse::Misuse;
@@ -133,6 +135,7 @@ impl OncePer {
         // No other note has a longer key.
         lock.note(RUNNING)?;
         lock.store().check_any_ttl(lock.key(), "once_per")?;
+        self.check_max_starts()?;
         if lock.store().capabilities.watched_expiry {
             lock.context.misuse.warn(Misuse::JobWithoutTimestamps);
         }
@@ -180,6 +183,7 @@ impl OncePer {
             let key = self.lock.key().clone();
             return Err(LockError::Closed { key });
         }
+        let start = self.count_start(&guard, &period).await?;
         let lock = self.lock.clone();
         let running = guard.run(lock.note_as_running(&period)).await?;
         let is_late = || latest.left(&Moment::now()).is_zero();
@@ -205,6 +209,8 @@ impl OncePer {
         Ok(Some(PeriodGuard {
             recorder: Recorder::start(&lock, guard.lease(), &period),
             running,
+            start: start.map(StartEntry::begin_run),
+            stop: StopSignal::default(),
             guard,
             lock,
             period,

@@ -7,7 +7,10 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::select;
+
 use super::meter::Meter;
+use super::stop::StopSignal;
 use super::success::Success;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
@@ -15,6 +18,7 @@ use crate::engine::shutdown::{Call, InFlight};
 use crate::jobs::calendar::period::Period;
 use crate::jobs::history::event::{JobFailure, JobOutcome};
 use crate::jobs::history::recorder::Recorder;
+use crate::jobs::notes::starts::StartEntry;
 use crate::jobs::notes::writer::NoteWriter;
 use crate::jobs::notes::{FAILED, Found, JobState};
 use crate::runtime::clock::Moment;
@@ -48,6 +52,9 @@ pub struct PeriodGuard {
     pub(crate) period: Period,
     /// The free key for the note of the success. `None` if the period is used up already.
     pub(crate) room: Option<&'static str>,
+    /// The entry that counts this run, if the job has a limit on its starts.
+    pub(crate) start: Option<StartEntry>,
+    pub(crate) stop: StopSignal,
     pub(crate) meter: Meter,
     pub(crate) recorder: Recorder,
     /// Holds a shutdown back between the end of the body and the start of [`Success`].
@@ -62,6 +69,74 @@ impl PeriodGuard {
     #[must_use]
     pub fn period(&self) -> &Period {
         &self.period
+    }
+
+    /// Waits until the job is being stopped, and returns [`LockError::Stopped`] for the body to
+    /// return. The signal comes from [`JobHandle::stop`](crate::JobHandle::stop), or from the
+    /// `stop` of [`repeat`](crate::OncePer::repeat). The lock stays held until the body ends.
+    ///
+    /// | The body returns | The run |
+    /// |---|---|
+    /// | `Ok`, also after the signal | has succeeded, so the period is done |
+    /// | any `Err`, after it has seen the signal | is [cancelled](JobFailure::Cancelled), and gives its [start](crate::OncePer::with_max_starts) back. Another replica can run the period, unless [`any_result`](crate::OncePer::any_result) has used it up |
+    /// | `Err`, and has not seen the signal | has failed |
+    ///
+    /// A [shutdown](crate::Locks::shutdown) sends the signal too, also to the guard of a single
+    /// call. But it releases the lock and drops the body without waiting for it.
+    ///
+    /// **Warning:** Do not return `Ok` for work that the signal has interrupted. No replica would
+    /// finish it.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect. The body has seen the signal only if the future resolves.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn export() -> std::io::Result<()> { Ok(()) }
+    /// # fn doc(locks: Locks) {
+    /// let job = locks.lock("export").once_per(Per::Day).spawn(async move |guard| {
+    ///     tokio::select! {
+    ///         result = export() => result,
+    ///         error = guard.stopped() => Err(error)?,
+    ///     }
+    /// });
+    /// # }
+    /// ```
+    pub async fn stopped(&self) -> LockError {
+        let shutdown = self.lock.store().job_polls.closed();
+        select(pin!(self.stop.sent()), pin!(shutdown)).await;
+        self.report_stop()
+    }
+
+    /// Like [`stopped`](Self::stopped), but returns immediately. Call it between the steps of a job
+    /// that must not be interrupted within a step.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Stopped`] if the job is being stopped. The body has then seen the signal.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, PeriodGuard};
+    /// # async fn export(table: &str) -> Result<(), LockError> { Ok(()) }
+    /// # async fn doc(guard: &PeriodGuard) -> Result<(), LockError> {
+    /// for table in ["orders", "customers"] {
+    ///     guard.check_stop()?;
+    ///     export(table).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn check_stop(&self) -> Result<(), LockError> {
+        if self.stop.is_sent() || self.lock.store().job_polls.is_closed() {
+            return Err(self.report_stop());
+        }
+        Ok(())
+    }
+
+    fn report_stop(&self) -> LockError {
+        self.stop.mark_as_seen();
+        let key = self.key().clone();
+        LockError::Stopped { key }
     }
 
     /// Records the success, and then releases the lock. If the store fails, the call tries again
@@ -115,7 +190,9 @@ impl PeriodGuard {
     }
 
     /// Like [`failed`](Self::failed), with a cause for the job's
-    /// [history](DistributedLock::job_history). If the lock is lost, that is the cause.
+    /// [history](DistributedLock::job_history). If the lock is lost, that is the cause. A run that
+    /// is [cancelled](JobFailure::Cancelled) gives its [start](crate::OncePer::with_max_starts)
+    /// back.
     ///
     /// # Cancel safety
     ///
@@ -132,15 +209,27 @@ impl PeriodGuard {
     /// }
     /// # Ok(()) }
     /// ```
-    pub async fn failed_with(mut self, cause: JobFailure) {
+    pub async fn failed_with(self, cause: JobFailure) {
+        self.__failed_with(cause, false).await;
+    }
+
+    /// For the command, which records the signal or the exit code of a job that `was_stopped`.
+    #[doc(hidden)]
+    pub async fn __failed_with(mut self, cause: JobFailure, was_stopped: bool) {
         self.last_poll.take();
         let cause = self.recorder.loss_or(cause);
         self.recorder.end(JobOutcome::Failed(cause));
-        self.meter.end(if self.guard.is_held() {
-            "failed"
-        } else {
-            "lost"
+        self.meter.end(match cause {
+            JobFailure::Cancelled if self.stop.was_seen() => "cancelled",
+            _ if self.guard.is_held() => "failed",
+            _ => "lost",
         });
+        // Before the lock is released, so that the next holder does not count this start.
+        if let Some(start) = self.start.take()
+            && (was_stopped || cause == JobFailure::Cancelled)
+        {
+            start.give_back().await;
+        }
         let (lock, period) = (&self.lock, &self.period);
         if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false, Duration::ZERO).await
             && let Ok(mut note) = NoteWriter::new(lock, key, JobState::Failed, period)

@@ -18,6 +18,8 @@ pub(super) struct Progress {
     pub(super) is_open: bool,
     /// Why the last attempt to start has failed.
     pub(super) last_error: Option<LockError>,
+    /// How often the limit on starts has rejected a run.
+    pub(super) rejections: u32,
     failures: u32,
     /// The earliest time for the next attempt.
     not_before: Deadline,
@@ -32,6 +34,7 @@ impl Progress {
             period,
             is_open: true,
             last_error: None,
+            rejections: 0,
             failures: 0,
             not_before: Moment::now().after(Duration::ZERO),
             left_after_jitter: None,
@@ -67,6 +70,16 @@ impl Progress {
         if retries >= max_retries {
             return self.pause(Duration::MAX);
         }
+        self.back_off(retries);
+    }
+
+    /// The job tries again, because the release of a start that was given back can arrive late.
+    pub(super) fn pause_after_rejection(&mut self) {
+        self.back_off(self.rejections);
+        self.rejections = self.rejections.saturating_add(1);
+    }
+
+    fn back_off(&mut self, retries: u32) {
         let pause = self
             .first_pause()
             .saturating_mul(2_u32.saturating_pow(retries));

@@ -14,7 +14,8 @@ use crate::types::error::LockError;
 impl OncePer {
     /// Makes a [repeated](Self::spawn) job start this long after the beginning of each period, on
     /// the local clock. With [`Per::Day`](crate::Per::Day) and three hours, it starts at 03:00,
-    /// also on the days on which daylight saving time begins or ends. A week begins on Monday.
+    /// also on the days on which daylight saving time begins or ends. A week begins on Monday. A
+    /// start in the hour that the clock skips comes an hour later, with its window if necessary.
     ///
     /// The offset must be shorter than the period, and for a month shorter than 28 days.
     pub fn with_offset(mut self, offset: Duration) -> Self {
@@ -28,7 +29,8 @@ impl OncePer {
     ///
     /// The time must be after the [offset](Self::with_offset). It may reach into the next period,
     /// by at most half a period, and not beyond the next start. A month counts as 28 days for these
-    /// limits. A late run has the name of its own period, and uses up only that one.
+    /// limits. A late run has the name of its own period, and uses up only that one. A job that is
+    /// deployed within a window runs for that window's period.
     ///
     /// ```
     /// # use std::time::Duration;

@@ -148,6 +148,15 @@ impl Repeater {
                     return Ok(Some(run));
                 }
                 Err(NoRun::Stopped | NoRun::Failed(LockError::Closed { .. })) => break,
+                Err(NoRun::Failed(error @ LockError::TooManyStarts { .. })) => {
+                    if self.progress.rejections == 0 {
+                        self.job
+                            .log()
+                            .out_of_starts(&window.period.to_string(), &error);
+                    }
+                    self.progress.last_error = Some(error);
+                    self.progress.pause_after_rejection();
+                }
                 Err(NoRun::Failed(error)) => {
                     if self.is_fatal(&error) {
                         return Err(error);
@@ -333,10 +342,14 @@ impl Run {
         // `stop` may have to tell the body to finish.
         let result = match select(pin!(self.guard.run_body(caught(body))), stop).await {
             Either::Left((result, _)) => result,
-            Either::Right((_, run)) => run.await,
+            Either::Right((_, run)) => {
+                self.guard.stop.send();
+                run.await
+            }
         };
         match result {
             Ok(Ok(Ok(()))) if self.guard.is_held() => Ok(()),
+            Ok(Ok(Err(text))) if self.guard.stop.was_seen() => Err((JobFailure::Cancelled, text)),
             Ok(Ok(Err(text))) => Err((JobFailure::Error, text)),
             Ok(Err(_)) => Err((JobFailure::Panic, "it has panicked".to_owned())),
             Err(LockError::Lost {

@@ -32,7 +32,7 @@ pub struct JobHandle(Arc<State>);
 #[derive(Debug, Default)]
 struct State {
     /// Closed by `stop`. Unlike a channel, it is ready even if the task has used up its budget.
-    stop: InFlight,
+    stop: Arc<InFlight>,
     /// Closed after the `result` is set.
     end: InFlight,
     result: OnceLock<Result<JobEnd, LockError>>,
@@ -123,10 +123,11 @@ impl OncePer {
             Ok(Some(mut repeater)) => drop(Handle::current().spawn(async move {
                 let mut stop = pin!(repeater.or_shutdown(task.1.stop.closed()));
                 loop {
-                    let run = match repeater.next_run(stop.as_mut()).await {
+                    let mut run = match repeater.next_run(stop.as_mut()).await {
                         Ok(Some(run)) => run,
                         ended => return task.end(ended.err()),
                     };
+                    run.guard.stop.follow(&task.1.stop);
                     let body = body.clone();
                     let body = async {
                         let result = body.start(&run.guard).await;
@@ -145,8 +146,9 @@ impl OncePer {
 }
 
 impl JobHandle {
-    /// Tells the job to start no further run, and returns at once. A running body goes on:
-    /// [`ended`](Self::ended) and [`drain`](crate::Locks::drain) wait for it.
+    /// Tells the job to start no further run, and returns at once. A running body gets the
+    /// [stop signal](PeriodGuard::stopped), and goes on until it returns: [`ended`](Self::ended)
+    /// and [`drain`](crate::Locks::drain) wait for it.
     pub fn stop(&self) {
         self.0.stop.close(|| {});
     }

@@ -26,6 +26,8 @@ impl From<LockError> for io::Error {
             LockError::Backend { .. }
             | LockError::Unknown { .. }
             | LockError::Lost { .. }
+            | LockError::TooManyStarts { .. }
+            | LockError::Stopped { .. }
             | LockError::Closed { .. }
             | LockError::NoRuntime { .. }
             | LockError::Entropy { .. } => io::ErrorKind::Other,

@@ -142,6 +142,24 @@ pub enum LockError {
         /// The operating system's error.
         source: Arc<dyn Error + Send + Sync>,
     },
+    /// A scheduled job has reached the limit of `with_max_starts`, and its period is not done. The
+    /// job can start again in the next period, or with a higher limit.
+    #[non_exhaustive]
+    TooManyStarts {
+        /// The job's lock.
+        key: LockKey,
+        /// The period, such as `day 2027-03-28`.
+        period: String,
+        /// The limit of this call.
+        limit: u32,
+    },
+    /// A scheduled job is being stopped. Its body gets this error from `PeriodGuard::stopped` and
+    /// `PeriodGuard::check_stop`.
+    #[non_exhaustive]
+    Stopped {
+        /// The job's lock.
+        key: LockKey,
+    },
 }
 
 impl LockError {
@@ -233,6 +251,8 @@ impl LockError {
             | Self::Lost { key, .. }
             | Self::Conflict { key, .. }
             | Self::Unsupported { key, .. }
+            | Self::TooManyStarts { key, .. }
+            | Self::Stopped { key }
             | Self::Closed { key }
             | Self::NoRuntime { key } => Some(key),
             Self::Invalid { .. } | Self::Entropy { .. } => None,

@@ -62,6 +62,13 @@ impl fmt::Display for LockError {
             Self::Entropy { source } => {
                 write!(f, "the operating system's random source failed: {source}")
             }
+            Self::TooManyStarts { key, period, limit } => write!(
+                f,
+                "lock {key}: the job has reached its limit of starts ({limit}) for {period} \
+                 without a success; to run it again in this period, raise or remove the limit"
+            ),
+            // The log has the error of a body, and must not show a key by default.
+            Self::Stopped { .. } => f.write_str("the job is being stopped"),
         }
     }
 }

@@ -18,7 +18,7 @@ enum Reserved {
 }
 
 /// All kinds of helpers. A new kind is [`Reserved::Name`].
-const KINDS: [(&str, Reserved); 19] = [
+const KINDS: [(&str, Reserved); 20] = [
     ("fence", Reserved::Ending),
     ("line", Reserved::Ending),
     ("wake", Reserved::Ending),
@@ -36,6 +36,7 @@ const KINDS: [(&str, Reserved); 19] = [
     ("done4", Reserved::Name),
     ("done5", Reserved::Name),
     ("done6", Reserved::Name),
+    ("starts", Reserved::Name),
     // The records of its history.
     ("success", Reserved::Name),
     ("failure", Reserved::Name),
@@ -92,7 +93,7 @@ impl LockKey {
     pub(crate) fn job_of(key: &str, likely_prefix: &str) -> Option<Self> {
         let ending = reserved_ending(key)?;
         let kind = ending.rsplit(':').next()?;
-        let is_of_job = matches!(kind, "success" | "failure" | "start" | "running")
+        let is_of_job = matches!(kind, "success" | "failure" | "start" | "starts" | "running")
             || kind.starts_with("done")
             || kind.starts_with("failed");
         let start = key.strip_suffix(ending).filter(|_| is_of_job)?;

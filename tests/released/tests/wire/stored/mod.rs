@@ -24,6 +24,8 @@ mod mysql_queue;
 #[cfg(feature = "object-store")]
 mod objects;
 mod record;
+#[cfg(feature = "calendar")]
+mod starts;
 
 use fencelock::{AcquireRequest, Attempt, LockBackend, LockKey, Owner, Ownership};
 

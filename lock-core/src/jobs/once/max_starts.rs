@@ -1,0 +1,105 @@
+//! The limit on the starts of a job in one period.
+//!
+//! The holder of the job's lock reads the count, adds its own entry, and starts the body only if it
+//! still has the lock after that. So the next holder sees each start, also that of a process that
+//! has died. A failure can leave an entry without a run, but never a run without an entry.
+
+use super::OncePer;
+use crate::api::guard::LockGuard;
+use crate::engine::client::Refusal;
+use crate::jobs::calendar::period::Period;
+use crate::jobs::notes::starts::StartEntry;
+use crate::runtime::clock::Moment;
+use crate::types::error::LockError;
+
+/// Redis lists at most 1000 holders of a lock, and the entries of several periods share one key.
+const HIGHEST_LIMIT: u32 = 100;
+
+impl OncePer {
+    /// Starts the body at most `limit` times in each period, on all machines together. The limit is
+    /// 1 to 100. By default, there is none.
+    ///
+    /// The store counts each start before the body runs, which takes two more round trips, or three
+    /// for a period of a day or more. So a run also counts if its process is killed, and a job that
+    /// runs out of memory cannot restart your replicas in a loop.
+    ///
+    /// At the limit, a call fails with [`LockError::TooManyStarts`], and the period is not done. A
+    /// [repeated](Self::spawn) job logs an error, and runs again in the next period.
+    /// [`JobHistory::starts`](crate::JobHistory::starts) has the count.
+    ///
+    /// A run gives its start back if it ends because of the
+    /// [stop signal](crate::PeriodGuard::stopped) or a [shutdown](crate::Locks::shutdown). Each
+    /// other run counts, also if it loses its lock or if its future is dropped. If the process or
+    /// the store fails just after the count, a start can count although its body has not run.
+    ///
+    /// Each process compares the count with its own limit. A call without this option is neither
+    /// counted nor limited, and neither are the runs of version 0.1.4 and older.
+    ///
+    /// The store must have [shared locks](crate::DistributedLock::shared). On a quorum, and on
+    /// PostgreSQL before its table is migrated, each call fails with [`LockError::Unsupported`].
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks, Per};
+    /// # async fn import(day: &str) -> Result<(), LockError> { Ok(()) }
+    /// # fn doc(locks: Locks) {
+    /// let daily = locks.lock("import").once_per(Per::Day).with_max_starts(3);
+    /// let job = daily.spawn(async move |guard| import(guard.period().name()).await);
+    /// # }
+    /// ```
+    pub fn with_max_starts(mut self, limit: u32) -> Self {
+        self.max_starts = Some(limit);
+        self
+    }
+
+    pub(super) fn check_max_starts(&self) -> Result<(), LockError> {
+        match self.max_starts {
+            None => Ok(()),
+            Some(1..=HIGHEST_LIMIT) if self.lock.store().capabilities.shared => Ok(()),
+            Some(1..=HIGHEST_LIMIT) => Err(LockError::Unsupported {
+                key: self.lock.key().clone(),
+                what: "a limit on the starts of a job, which needs shared locks".to_owned(),
+            }),
+            Some(limit) => Err(LockError::invalid(
+                "max starts",
+                format!("must be 1 to {HIGHEST_LIMIT}, got {limit}"),
+            )),
+        }
+    }
+
+    /// Counts a start of `period` under the job's lock. Returns `None` if the job has no limit.
+    /// Failed requests are retried for as long as the lock lasts without another renewal.
+    pub(super) async fn count_start(
+        &self,
+        guard: &LockGuard,
+        period: &Period,
+    ) -> Result<Option<StartEntry>, LockError> {
+        let Some(limit) = self.max_starts else {
+            return Ok(None);
+        };
+        let last_try = Moment::now().after(guard.remaining());
+        let time_left = || last_try.left(&Moment::now());
+        let count = async {
+            let mut refusal = Refusal::default();
+            let starts = loop {
+                match self.lock.read_starts(true, time_left()).await {
+                    Ok(starts) => break starts,
+                    Err(error) => refusal.wait_for_retry(error, time_left()).await?,
+                }
+            };
+            let count = starts
+                .iter()
+                .filter(|start| start.run.is_of(period))
+                .count();
+            if u32::try_from(count).unwrap_or(u32::MAX) >= limit {
+                return Err(LockError::TooManyStarts {
+                    key: self.lock.key().clone(),
+                    period: period.to_string(),
+                    limit,
+                });
+            }
+            StartEntry::write(&self.lock, period, limit, last_try).await
+        };
+        let entry = guard.run(Box::pin(count)).await??;
+        guard.check().map(|()| Some(entry))
+    }
+}

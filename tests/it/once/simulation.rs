@@ -1,0 +1,205 @@
+//! Three replicas of a job with a limit on its starts and a body that watches the stop signal. They
+//! are killed and stopped at random, and their store has outages.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use fencelock::{JobHandle, PeriodGuard};
+use tokio::runtime::Handle;
+
+use super::repeat::{MINUTE, into_next, job};
+use super::*;
+
+const PER: Per = Per::Minutes15;
+const LENGTH: Duration = Duration::from_secs(900);
+const MAX_STARTS: u32 = 3;
+
+/// The options under test.
+fn options(job: OncePer, window: Window) -> OncePer {
+    job.with_offset(window.opens)
+        .with_latest_start(window.closes)
+        .with_max_starts(MAX_STARTS)
+}
+
+/// When the job may start, from the beginning of a period.
+#[derive(Debug, Clone, Copy)]
+struct Window {
+    opens: Duration,
+    closes: Duration,
+}
+
+/// One run of the body. Its times count from the beginning of the first period.
+#[derive(Debug)]
+struct Run {
+    period: String,
+    start: Duration,
+    end: Duration,
+    /// Whether the store had a success of this period when the run started.
+    was_done: bool,
+    /// Whether the body has returned the error of the stop signal.
+    was_stopped: bool,
+}
+
+struct World {
+    store: MemoryBackend,
+    epoch: Moment,
+    runs: Mutex<Vec<Run>>,
+    random: Mutex<fastrand::Rng>,
+}
+
+/// Records the end of a run, also if its body is dropped.
+struct Running<'a>(&'a World, usize);
+
+impl Running<'_> {
+    fn update(&self, change: impl FnOnce(&mut Run)) {
+        change(&mut self.0.runs.lock().unwrap()[self.1]);
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.update(|run| run.end = self.0.epoch.elapsed());
+    }
+}
+
+impl World {
+    fn below(&self, limit: u32) -> u32 {
+        self.random.lock().unwrap().u32(..limit)
+    }
+
+    fn begin_run(&self, period: &Period) -> Running<'_> {
+        let mut runs = self.runs.lock().unwrap();
+        runs.push(Run {
+            period: period.to_string(),
+            start: self.epoch.elapsed(),
+            end: Duration::MAX,
+            was_done: false,
+            was_stopped: false,
+        });
+        Running(self, runs.len() - 1)
+    }
+
+    async fn body(&self, guard: &PeriodGuard) -> Result<(), LockError> {
+        let running = self.begin_run(guard.period());
+        let done = (JobState::Done, guard.period().to_string());
+        let was_done = states(&self.store).await.contains(&done);
+        running.update(|run| run.was_done = was_done);
+        if let Ok(error) = timeout(self.below(90) * SECOND, guard.stopped()).await {
+            running.update(|run| run.was_stopped = true);
+            return Err(error);
+        }
+        match self.below(3) {
+            0 => Ok(()),
+            _ => Err(LockError::invalid("run", "it fails on purpose")),
+        }
+    }
+}
+
+struct Replica {
+    client: MemoryBackend,
+    locks: Locks,
+    handle: JobHandle,
+}
+
+impl Replica {
+    fn start(world: &Arc<World>, window: Window) -> Self {
+        let client = world.store.client();
+        let locks = Locks::new(client.clone());
+        let world = Arc::clone(world);
+        let job = options(job(&locks, PER), window);
+        let handle = job.spawn(async move |guard| world.body(guard).await);
+        Self {
+            client,
+            locks,
+            handle,
+        }
+    }
+
+    /// The shutdown ends the body, and cannot reach the store.
+    async fn kill(self) {
+        self.client.partition();
+        self.locks.shutdown().await;
+    }
+
+    async fn stop(self) {
+        self.handle.stop();
+        self.locks.drain(20 * SECOND).await;
+        self.locks.shutdown().await;
+    }
+}
+
+/// Returns the runs, and the beginning of each period by its name.
+async fn simulate(window: Window, periods: u32) -> (Vec<Run>, BTreeMap<String, Duration>) {
+    into_next(PER, Duration::ZERO).await;
+    let world = Arc::new(World {
+        store: crate::store(),
+        epoch: Moment::now(),
+        runs: Mutex::default(),
+        random: Mutex::new(fastrand::Rng::with_seed(lock_testkit::seed())),
+    });
+    let until = |time: Duration| sleep(time.saturating_sub(world.epoch.elapsed()));
+    until(window.opens - SECOND).await;
+    let mut replicas = [(); 3].map(|()| Replica::start(&world, window));
+    let mut beginnings = BTreeMap::new();
+    for beginning in (0..periods).map(|number| number * LENGTH) {
+        until(beginning + window.opens).await;
+        beginnings.insert(Period::now_in(PER, "UTC").unwrap().to_string(), beginning);
+        while world.epoch.elapsed() < beginning + window.closes {
+            // Half of the faults hit the requests with which a run starts or ends.
+            let step = [crate::LATENCY / 2, 3 * SECOND][world.below(2) as usize];
+            sleep(world.below(30) * step).await;
+            let replica = &mut replicas[world.below(3) as usize];
+            let mut replace = || std::mem::replace(replica, Replica::start(&world, window));
+            match world.below(5) {
+                0 => drop(Handle::current().spawn(replace().kill())),
+                1 | 2 => drop(Handle::current().spawn(replace().stop())),
+                3 => replica.client.lose_next_reply(),
+                _ => outage(&replicas, world.below(45) * SECOND).await,
+            }
+        }
+    }
+    for replica in replicas {
+        assert!(!replica.handle.has_ended());
+        replica.stop().await;
+    }
+    let runs = std::mem::take(&mut *world.runs.lock().unwrap());
+    (runs, beginnings)
+}
+
+async fn outage(replicas: &[Replica], time: Duration) {
+    for replica in replicas {
+        let down = BackendError::transient("down");
+        replica.client.fail_until_healed(down);
+    }
+    sleep(time).await;
+    replicas.iter().for_each(|replica| replica.client.heal());
+}
+
+#[tokio::test(start_paused = true)]
+async fn runs_keep_to_their_limit_and_window_and_never_overlap_or_follow_a_success() {
+    fastrand::seed(lock_testkit::seed());
+    let periods = if is_long() { 300 } else { 20 };
+    let (mut stopped_runs, mut periods_at_limit) = (0, 0);
+    // The second window reaches into the next period.
+    for (opens, closes) in [(MINUTE, 7 * MINUTE), (12 * MINUTE, 18 * MINUTE)] {
+        let (runs, beginnings) = simulate(Window { opens, closes }, periods).await;
+        for pair in runs.windows(2) {
+            assert!(pair[0].end <= pair[1].start, "an overlap: {pair:?}");
+        }
+        let mut counts = BTreeMap::<_, u32>::new();
+        for run in &runs {
+            let beginning = beginnings[&run.period];
+            let window = beginning + opens..beginning + closes;
+            assert!(window.contains(&run.start), "{window:?}: {run:?}");
+            assert!(!run.was_done, "{run:?}");
+            let count = counts.entry(&run.period).or_default();
+            assert!(*count < MAX_STARTS, "a start beyond the limit: {run:?}");
+            *count += u32::from(!run.was_stopped);
+            stopped_runs += u32::from(run.was_stopped);
+            periods_at_limit += u32::from(*count == MAX_STARTS);
+        }
+        assert!(counts.len() * 4 >= beginnings.len() * 3, "{counts:?}");
+    }
+    println!("{stopped_runs} runs were stopped, and {periods_at_limit} periods reached the limit");
+    assert!(stopped_runs > 0 && periods_at_limit > 0);
+}
