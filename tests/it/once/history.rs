@@ -255,3 +255,22 @@ async fn a_rerun_after_a_forced_release_is_running() {
     sleep(HOUR).await;
     assert_eq!(latest(&store).await, JobOutcome::Running);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_job_with_a_brace_in_its_prefix_is_listed_under_that_prefix() {
+    for (prefix, name, note) in [
+        ("{", "job", "{{{job}:fencelock:done1"),
+        ("{", "{{job", "{{{{{job}:fencelock:done1"),
+        ("a{", "job", "a{{a{job}:fencelock:done1"),
+        ("{}:", "job", "{}:{{}:job}:fencelock:done1"),
+    ] {
+        let store = crate::store();
+        let lock = Locks::new(store.client()).with_prefix(prefix).lock(name);
+        assert!(runs(lock.once_per(Per::Day)).await);
+        let listed = fencelock::ForceRelease::list_jobs(&store, prefix, 9).await;
+        let listed = listed.unwrap();
+        let names = listed.iter().map(|job| (job.prefix(), job.name()));
+        assert_eq!(Vec::from_iter(names), [(prefix, name)]);
+        assert_eq!(listed[0].__helper("done1").unwrap().as_str(), note);
+    }
+}

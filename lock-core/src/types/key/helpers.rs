@@ -90,22 +90,33 @@ impl LockKey {
 
     /// The key of the job that has a note or a record under `key`. It gets `likely_prefix` if
     /// `key` does not show its own.
+    ///
+    /// This does not ask whether `key` is reserved, because the helpers of a prefix with a `{` may
+    /// not be.
     pub(crate) fn job_of(key: &str, likely_prefix: &str) -> Option<Self> {
-        let ending = reserved_ending(key)?;
-        let kind = ending.rsplit(':').next()?;
-        let is_of_job = matches!(kind, "success" | "failure" | "start" | "starts" | "running")
-            || kind.starts_with("done")
-            || kind.starts_with("failed");
-        let start = key.strip_suffix(ending).filter(|_| is_of_job)?;
-        if ending.contains(TAGGED) {
+        let (start, ending) = key.rsplit_once(MARK)?;
+        let tagged = ending.strip_prefix(TAGGED);
+        if !is_of_job(tagged.unwrap_or(ending)) {
+            return None;
+        }
+        if tagged.is_some() {
+            Self::__hash_tag(start)?;
             // The notes of such a key do not depend on its prefix.
             let name = start.strip_prefix(likely_prefix).unwrap_or_default();
             return Self::with_prefix(likely_prefix, name)
                 .or_else(|_| Self::new(start))
                 .ok();
         }
-        let (prefix, full) = start.strip_suffix('}')?.split_once('{')?;
-        Self::with_prefix(prefix, full.strip_prefix(prefix)?).ok()
+        // `{{{job}` belongs to `job` with the prefix `{`, and also to `{{job` without a prefix. The
+        // longest prefix comes first.
+        let text = start.strip_suffix('}')?;
+        let jobs = text.rmatch_indices('{').filter_map(|(at, _)| {
+            let (prefix, rest) = text.split_at_checked(at)?;
+            let name = rest.strip_prefix('{')?.strip_prefix(prefix)?;
+            let job = Self::with_prefix(prefix, name).ok()?;
+            Self::__hash_tag(job.as_str()).is_none().then_some(job)
+        });
+        jobs.min_by_key(|job| likely_prefix.is_empty() || job.prefix() != likely_prefix)
     }
 
     /// The part of `key` that a cluster hashes instead of all of it: the text between the first `{`
@@ -116,6 +127,13 @@ impl LockKey {
         let (tag, _) = rest.split_once('}')?;
         (!tag.is_empty()).then_some(tag)
     }
+}
+
+/// Whether `kind` is that of a note or a record of a job.
+fn is_of_job(kind: &str) -> bool {
+    let is_numbered = kind.starts_with("done") || kind.starts_with("failed");
+    matches!(kind, "success" | "failure" | "start" | "starts" | "running")
+        || is_numbered && KINDS.iter().any(|(known, _)| *known == kind)
 }
 
 /// The ending of `key`, if the key is reserved for a helper.
@@ -133,8 +151,8 @@ pub(super) fn reserved_ending(key: &str) -> Option<&str> {
     })
 }
 
-/// Whether `text` is `PREFIX{KEY}` for a key without a hash tag. The prefix of such a key has no
-/// `{`, because stores refuse that.
+/// Whether `text` is `PREFIX{KEY}` for a key without a hash tag. It assumes that the prefix has no
+/// `{`, which Redis rejects. Reserving more keys would take names from existing locks.
 fn is_key_in_braces(text: &str) -> bool {
     let parts = text.strip_suffix('}').and_then(|text| text.split_once('{'));
     parts.is_some_and(|(prefix, key)| {
