@@ -18,6 +18,9 @@ pub(crate) const BUSY: u8 = 75;
 /// The lock was lost while the command ran, and the command was ended.
 pub(crate) const LOST: u8 = 79;
 
+/// The job has reached the limit of `--max-starts`, and its period is not done.
+pub(crate) const TOO_MANY_STARTS: u8 = 80;
+
 /// The command cannot be executed, as in shells.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 

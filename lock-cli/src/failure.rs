@@ -62,6 +62,7 @@ impl From<LockError> for Failure {
             | LockError::Unsupported { .. } => exit::USAGE,
             LockError::Busy { .. } | LockError::TimedOut { .. } => exit::BUSY,
             LockError::Lost { .. } => exit::LOST,
+            LockError::TooManyStarts { .. } => exit::TOO_MANY_STARTS,
             LockError::Entropy { .. } | LockError::NoRuntime { .. } => exit::SYSTEM,
             // Late, Backend, Unknown, Closed: the store failed or was too slow.
             _ => exit::UNAVAILABLE,

@@ -89,7 +89,7 @@ async fn forget(store: &Store, key: &LockKey) -> Result<u8, Failure> {
     } else {
         format!("the job {key} has no history\n")
     })?;
-    if !lock.job_runs().await?.is_empty() {
+    if lock.job_history().await?.latest().is_some() {
         print_error(&"the job stays listed until the end of the period after its last run");
     }
     Ok(0)
@@ -159,6 +159,16 @@ impl Row {
         max_age.is_some_and(|limit| success.is_none_or(|it| age(it) > limit))
     }
 
+    fn state(&self) -> String {
+        let outcome = self.latest.outcome;
+        match &self.history.starts {
+            Some(starts) if self.history.is_out_of_starts() => {
+                format!("{outcome}, no starts left ({} used)", starts.count)
+            }
+            _ => outcome.to_string(),
+        }
+    }
+
     fn cells(&self) -> Vec<String> {
         let (latest, none) = (&self.latest, || "-".to_owned());
         let quoted = |text: &str| Quoted(text).to_string();
@@ -172,7 +182,7 @@ impl Row {
                 .map(quoted)
                 .unwrap_or_default(),
             quoted(self.key.name()),
-            latest.outcome.to_string(),
+            self.state(),
             latest.period.clone(),
             date(since_1970(latest)).unwrap_or_else(none),
             latest.duration.map_or_else(none, for_people),
@@ -195,6 +205,12 @@ impl Row {
             "last_success": history.last_success.as_ref().map(event_json),
             "last_failure": history.last_failure.as_ref().map(event_json),
             "last_start": history.last_start.as_ref().map(event_json),
+            "starts": history.starts.as_ref().map(|starts| json!({
+                "period": starts.period,
+                "count": starts.count,
+                "limit": starts.limit,
+            })),
+            "out_of_starts": history.is_out_of_starts(),
             "overdue": max_age.map(|_| self.is_overdue(max_age)),
         })
     }

@@ -155,7 +155,8 @@ Scheduled jobs:
   With --once-per, a start belongs to the period that this machine's clock shows. A week begins on
   Monday, 15m at the full hour, and 6h at midnight. Use the time zone of the schedule, and the same
   --prefix everywhere. Schedule a job a little after the start of its period, as with `5 0 * * *`:
-  an early start finds the period before it done, and a late one would use up the next.
+  an early start finds the period before it done, and a late one would use up the next. Most
+  crons ignore a TZ in the crontab for their schedule, although fencelock reads it.
 
   If the period is done, fencelock exits at once. Otherwise it waits for the lock, in case the job
   fails on another machine. If a job of another period or another client still has the lock then,
@@ -164,8 +165,14 @@ Scheduled jobs:
   The exit code 0 uses up the period, but not after SIGTERM, SIGINT, SIGQUIT or SIGHUP, except with
   --signal-command-only. Once a job has read from the terminal, only the job sees Ctrl-C, so its
   exit code alone decides. A job that has succeeded runs again only if its machine or the store
-  failed before that was recorded, or if the store has lost its data. To repeat a job by hand, leave
-  out --once-per.
+  failed before that was recorded, or if the store has lost its data. If the store cannot record a
+  success, as on a full disk, fencelock says so and exits with the job's code. To repeat a job that
+  is done, leave out --once-per.
+
+  With --max-starts, the store counts each start before the command runs. A run that fails after
+  fencelock got one of those four signals gives its start back, unless SIGKILL has ended it. At the
+  limit, fencelock exits with 80, whatever --busy-code is. To run the job again in that period,
+  leave out --max-starts.
 
 Quorum (Redlock):
   With three or five URLs, a command has the lock while a majority of the servers grants it. So one
@@ -207,6 +214,7 @@ Exit codes:
    75  another client holds the lock (--busy-code changes this code), the period is done
        (--done-code), or fencelock already runs under the lock and would wait for itself
    79  the lock was lost while the command ran, and the command was ended
+   80  the job has reached the limit of --max-starts, and its period is not done
   126  the command cannot be executed
   127  the command was not found";
 
@@ -248,10 +256,17 @@ latest call:
   failed (cancelled)    the job was stopped: it has exited with 0 after a signal, or was dropped
   failed (no result)    fencelock was killed, its machine has died, or the store was not reachable
   skipped (busy lock)   the job of another period, or another client, had the lock
+After a state, `no starts left` means that the job has reached the limit of --max-starts or
+with_max_starts in that period. WHERE is the label of the lock, so a service should set one with
+with_process_label. The last two columns have the age of the last success, and the age and the cause
+of the last failure.
+
+Without --key, the command needs the permissions of `fencelock list`, and for a Redis cluster a
+redis-cluster:// URL. Jobs with --every have no history.
 
 With --max-age, the exit code is 1 if a job has no success within that time, or if no job is found.
 A job that has never run is not listed, so give a monitor its --key. For a retired job, use
---forget.";
+--forget. It stays listed until the end of the period after its last run.";
 
 pub(crate) const COMPLETIONS: &str = "\
 Examples:

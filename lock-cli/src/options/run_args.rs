@@ -64,6 +64,14 @@ pub(crate) struct Run {
     )]
     pub(crate) time_zone: Option<String>,
 
+    /// Start the job of --once-per at most N times in each period, 1 to 100
+    ///
+    /// On all machines together. A run counts even if its machine dies, but not if fencelock gets a
+    /// signal that stops it. At the limit, the exit code is 80. Not supported on a quorum.
+    #[arg(conflicts_with_all = ["every", "leave_to_expire", "shared", "at_most"])]
+    #[arg(long, value_name = "N", requires = "once_per")]
+    pub(crate) max_starts: Option<u32>,
+
     /// Succeed at most once in this time, such as 1h or 7days
     ///
     /// On all machines together. If the command succeeds, the lock stays busy until 99 % of this
@@ -133,6 +141,7 @@ impl From<Lead> for Run {
             at_most: None,
             once_per: None,
             time_zone: None,
+            max_starts: None,
             every: None,
             leave_to_expire: false,
             any_result: false,
@@ -284,6 +293,8 @@ mod tests {
             &["--once-per", "day", "--shared", "--", "true"],
             &["--once-per", "day", "--at-most", "2", "--", "true"],
             &["--any-result", "--", "true"],
+            &["--max-starts", "3", "--", "true"],
+            &["--every", "1h", "--max-starts", "3", "--", "true"],
             &["--time-zone", "UTC", "--", "true"],
             &["--every", "1h", "--time-zone", "UTC", "--", "true"],
             &["--every", "1h", "--done-code", "0", "--", "true"],

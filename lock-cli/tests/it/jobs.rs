@@ -100,6 +100,9 @@ pub(crate) fn assert_ends_are_told_apart(variables: &[(&str, &str)]) {
         .all(|(_, value)| value.matches("://").count() < 3)
     {
         crate::lead::assert_candidates_are_listed(|arguments| tool(arguments, &[]));
+        let limited = format!("{} --max-starts 2", daily());
+        let codes = [(); 3].map(|()| code(run("limited", &limited, "exit 3")));
+        assert_eq!(codes, [3, 3, 80]);
     }
 }
 

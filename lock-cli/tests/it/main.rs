@@ -23,6 +23,7 @@ mod jobs;
 mod killed;
 mod lead;
 mod loss;
+mod max_starts;
 mod mending;
 mod messages;
 mod mistakes;

@@ -200,6 +200,9 @@ async fn take(
         if run.any_result {
             job = job.any_result();
         }
+        if let Some(limit) = run.max_starts {
+            job = job.with_max_starts(limit);
+        }
         let guard = match waits {
             true => job.acquire().await?,
             false => job.try_acquire().await?,
@@ -277,12 +280,14 @@ impl Held {
         }
     }
 
-    /// Releases the locks, or uses up the period. The error is that of a release.
+    /// Releases the locks, or uses up the period. The error is that of a release. A job that
+    /// `was_stopped` gives its start back if it has failed.
     pub(crate) async fn end(
         self,
         store: &Store,
         run: &Run,
         failure: Option<JobFailure>,
+        was_stopped: bool,
     ) -> Result<(), LockError> {
         let has_succeeded = failure.is_none();
         let interval = run.interval().filter(|_| has_succeeded || run.any_result);
@@ -301,7 +306,7 @@ impl Held {
             (Self::Job(job), _) => {
                 if let Some(cause) = failure {
                     log::step(&"recording the failure, and releasing the lock");
-                    job.failed_with(cause).await;
+                    job.__failed_with(cause, was_stopped).await;
                     return Ok(());
                 }
                 let period = job.period();

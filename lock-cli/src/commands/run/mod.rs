@@ -296,7 +296,11 @@ async fn hold(
             }
             let failure = failure_of(status, was_stopped);
             let records_success = failure.is_none() && guard.period().is_some();
-            let end = Box::pin(guard.end(store, run, failure));
+            // systemd stops a whole service after the kernel has killed a process of it for a lack
+            // of memory. That run must count towards --max-starts.
+            let was_killed = code_of(status) == exit::of_signal(Signal::KILL.as_raw());
+            let gives_start_back = signals.was_interrupted && !was_killed;
+            let end = Box::pin(guard.end(store, run, failure, gives_start_back));
             if !records_success {
                 return Ok(Ended::Exited(code, end.await));
             }

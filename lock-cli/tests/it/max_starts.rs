@@ -1,0 +1,70 @@
+//! `fencelock run --max-starts`, and its state in `fencelock jobs`.
+
+use lock_testkit::server::PostgresServer;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::common::{Stage, TABLE, Tool, code, daily, printed, told};
+
+#[test]
+fn a_job_at_its_limit_is_reported_and_runs_again_without_the_option() {
+    for stage in Stage::of_each_store() {
+        let unlimited = daily();
+        let limited = format!("{unlimited} --max-starts 2 --busy-code 0");
+        let state = || -> Value {
+            let job: Value = printed(stage.tool(["jobs", "--json"])).parse().unwrap();
+            let starts = &job["starts"];
+            assert_eq!(starts["period"], job["latest"]["period"]);
+            json!([starts["count"], starts["limit"], job["out_of_starts"]])
+        };
+        assert_eq!(code(stage.run(&limited, "exit 3")), 3);
+        assert_eq!(state(), json!([1, 2, false]));
+        assert_eq!(code(stage.run(&limited, "kill -9 $$")), 137);
+
+        let (exit_code, said) = told(stage.run(&limited, "touch ran"));
+        assert!(
+            exit_code == 80 && said.contains("limit of starts (2)"),
+            "{said}"
+        );
+        assert!(!stage.path("ran").exists() && stage.is_free());
+        assert_eq!(state(), json!([2, 2, true]));
+        let table = printed(stage.tool(["jobs"]));
+        let expected = "  failed (signal 9), no starts left (2 used)  ";
+        assert!(table.contains(expected), "{table}");
+        assert!(!printed(stage.tool(["list"])).contains("starts"));
+
+        assert_eq!(code(stage.run(&unlimited, "true")), 0);
+        assert_eq!(told(stage.run(&limited, "exit 3")), (0, String::new()));
+        assert_eq!(state(), json!([2, 2, false]));
+    }
+}
+
+#[test]
+fn a_run_that_is_stopped_gives_its_start_back_unless_it_is_killed() {
+    let stage = Stage::new();
+    let limited = format!("{} --max-starts 1", daily());
+    for (name, trap, exit_code) in [
+        ("ends", "-", 143),
+        ("fails", "'exit 1'", 1),
+        ("killed", "'kill -9 $$'", 137),
+    ] {
+        let script = format!("trap {trap} TERM; echo > {name}; while :; do sleep 0.1; done");
+        let job = Tool::start(stage.run(&limited, &script));
+        stage.read(name);
+        job.signal(Signal::TERM);
+        assert_eq!(job.code(), exit_code);
+    }
+    assert_eq!(code(stage.run(&limited, "true")), 80);
+}
+
+#[test]
+fn the_limit_needs_a_migrated_table_on_postgresql() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    server.sql(TABLE);
+    let limited = format!("{} --max-starts 1 --url {}", daily(), server.url());
+    let (exit_code, said) = told(stage.run(&limited, "exit 3"));
+    assert!(exit_code == 64 && said.contains("fencelock init"), "{said}");
+    assert_eq!(code(stage.tool(["init", "--url", &server.url()])), 0);
+    assert_eq!(code(stage.run(&limited, "exit 3")), 3);
+    assert_eq!(code(stage.run(&limited, "exit 3")), 80);
+}
