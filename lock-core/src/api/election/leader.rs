@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Election;
-use crate::engine::client::{Refusal, needs_slot};
+use crate::engine::client::{Refusal, needs_permit};
 use crate::policy::ResolvedOptions;
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
@@ -157,7 +157,7 @@ impl LeaderWatch {
                 Duration::ZERO
             };
             let answer = lock.inspect(true, time_to_spare).await;
-            is_slow = needs_slot(start.elapsed(), timeouts);
+            is_slow = needs_permit(start.elapsed(), timeouts);
             match answer {
                 Ok(holder) => {
                     refusal = Refusal::default();

@@ -14,7 +14,7 @@ use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
 use super::pause::{Situation, WakeReason};
 use super::sleep::Sleeper;
 use crate::backend::WaitKind;
-use crate::engine::client::{Refusal, RequestPermit, StoreClient, needs_slot};
+use crate::engine::client::{Refusal, RequestPermit, StoreClient, needs_permit};
 use crate::engine::lease::{QueueHead, QueuedWaiter};
 use crate::engine::queue::{AttemptFailure, QueueCheck};
 use crate::policy::{Delays, MIN_DELAY};
@@ -191,7 +191,7 @@ impl<'a> RetryLoop<'a> {
         }
         self.report(&failure);
         let queued = std::mem::take(&mut head.session.get_or_insert_default().queued);
-        let is_slow = needs_slot(
+        let is_slow = needs_permit(
             latency.saturating_add(queued),
             self.acquirer.resolved.timeouts(),
         );

@@ -50,7 +50,7 @@ pub(crate) use refusal::Refusal;
 pub(crate) use requests::{Budget, ReadBudget};
 use slowness::Slowness;
 use window::Window;
-pub(crate) use window::{RequestPermit, needs_slot};
+pub(crate) use window::{RequestPermit, needs_permit};
 
 /// How long a shutdown waits for the waiters that it has woken to leave the store's queue. The wait
 /// needs a limit, because the application may never poll their futures again.
@@ -139,7 +139,7 @@ impl StoreClient {
         }
     }
 
-    /// Waits for a permit from the window, for a caller that [needs one](needs_slot). Returns
+    /// Waits for a permit from the window, for a caller that [needs one](needs_permit). Returns
     /// `None` if the caller must continue without a permit, for example after a shutdown.
     pub(crate) async fn request_permit(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.unless_closed(pin!(self.window.enter(timeouts)))

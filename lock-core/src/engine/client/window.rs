@@ -70,7 +70,7 @@ pub(crate) struct RequestPermit(OwnedSemaphorePermit);
 ///
 /// `took` includes the wait for the last permit. The window itself keeps responses fast, so without
 /// that time all callers would stop using it at the same moment.
-pub(crate) fn needs_slot(took: Duration, timeouts: Timeouts) -> bool {
+pub(crate) fn needs_permit(took: Duration, timeouts: Timeouts) -> bool {
     took >= divide(timeouts.usual, 4)
 }
 

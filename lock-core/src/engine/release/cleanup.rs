@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::backend::Ownership;
-use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient, needs_slot};
+use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient, needs_permit};
 use crate::engine::release::limiter::ReleaseLimiter;
 use crate::policy::{MAX_EXTENDED_TIMEOUT, Timeouts};
 use crate::runtime::clock::{Deadline, Moment};
@@ -199,7 +199,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             // `watch_for_entry`. That phase must not delay the exit of the process.
             return;
         }
-        let was_slow = needs_slot(self.took, self.timeouts);
+        let was_slow = needs_permit(self.took, self.timeouts);
         let mut last = match delay {
             Some(_) => self.release_before_exit().await,
             None => self.release().await,
@@ -323,7 +323,7 @@ impl<T> BackgroundRelease<T> {
         let mut request_permit = None;
         // The attempt may have failed because the store is overloaded. Its release must not add to
         // the overload.
-        if self.may_appear_later && needs_slot(self.took, self.timeouts) {
+        if self.may_appear_later && needs_permit(self.took, self.timeouts) {
             // Limit the wait, and count a timeout as a failed release. The task then notices when
             // its attempt has dropped out of `AbandonedAttempts`, which bounds the number of these
             // tasks in a long outage.
