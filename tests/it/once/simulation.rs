@@ -19,6 +19,7 @@ fn options(job: OncePer, window: Window) -> OncePer {
     job.with_offset(window.opens)
         .with_latest_start(window.closes)
         .with_max_starts(MAX_STARTS)
+        .with_jitter(MINUTE / 2)
 }
 
 /// When the job may start, from the beginning of a period.
