@@ -58,6 +58,7 @@ pub async fn run(locks: Locks, metrics: PrometheusHandle) -> Result<(), Box<dyn 
     let daily = locks
         .lock("report")
         .once_per(Per::Day)
+        .with_max_starts(3) // a report that crashes its process must not stop all replicas
         .with_metric_label("report");
     let job = daily.spawn(async |guard| send_report(guard.period().name()).await);
     // Each part returns after the signal. An error in one of them ends the other two.
