@@ -175,9 +175,9 @@ impl LockOptions {
         self
     }
 
-    /// Whether the key is logged at level `info` when the lock is lost, and in the warnings of a
-    /// recurring job. Default: `false`, because keys can be personal data. They then appear only at
-    /// the levels `debug` and `trace`.
+    /// Whether the key is logged at level `info` when the lock is lost, and in the reports of a
+    /// recurring job, a candidate or an outage. Default: `false`, because keys can be personal
+    /// data. They then appear only at the levels `debug` and `trace`.
     #[must_use]
     pub const fn with_key_in_logs(mut self, allowed: bool) -> Self {
         self.names_key = allowed;
