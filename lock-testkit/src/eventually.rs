@@ -30,7 +30,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// # }
 /// ```
 pub async fn eventually(what: &str, is_done: impl AsyncFnMut() -> bool) {
-    poll(TIMEOUT, MAX_PAUSE, what, is_done).await;
+    let has_happened = poll(TIMEOUT, MAX_PAUSE, is_done).await;
+    assert!(has_happened, "did not happen within {TIMEOUT:?}: {what}");
 }
 
 /// Like [`eventually()`], but blocks the thread and uses real time.
@@ -54,29 +55,26 @@ pub fn eventually_blocking(what: &str, mut is_done: impl FnMut() -> bool) {
     }
 }
 
-/// Like [`eventually()`], with another time limit and a fixed pause.
-pub(crate) async fn eventually_within(
-    bound: Duration,
-    what: &str,
-    is_done: impl AsyncFnMut() -> bool,
-) {
-    poll(bound, MIN_PAUSE, what, is_done).await;
+/// Like [`eventually()`], with another time limit and a fixed pause. Returns `false` at the limit.
+pub(crate) async fn happens_within(bound: Duration, is_done: impl AsyncFnMut() -> bool) -> bool {
+    poll(bound, MIN_PAUSE, is_done).await
 }
 
 /// The last call begins after `bound`, so that a process that has stalled asks once more.
 async fn poll(
     bound: Duration,
     max_pause: Duration,
-    what: &str,
     mut is_done: impl AsyncFnMut() -> bool,
-) {
+) -> bool {
     let start = tokio::time::Instant::now();
     loop {
         let waited = start.elapsed();
         if is_done().await {
-            return;
+            return true;
         }
-        assert!(waited < bound, "did not happen within {bound:?}: {what}");
+        if waited >= bound {
+            return false;
+        }
         tokio::time::sleep(pause_after(start.elapsed() - waited, max_pause)).await;
     }
 }

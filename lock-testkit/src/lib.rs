@@ -229,6 +229,7 @@ pub mod stall;
 mod strict;
 mod sweep;
 pub mod tcp_proxy;
+mod timeouts;
 pub mod wrong_clocks;
 
 pub use ability::Ability;

@@ -17,6 +17,7 @@ use crate::load;
 use crate::progress::Progress;
 use crate::skip::{not_applicable_as, skip_as};
 use crate::strict::is_strict;
+use crate::timeouts::{StallWatch, time_out};
 
 impl Case {
     /// Runs this case with a fixture of type `F`, like [`run_case`] with the function of this case.
@@ -94,20 +95,28 @@ pub(crate) fn block_on(
     builder.worker_threads(2).enable_all().start_paused(paused);
     let progress = Progress::default();
     progress.attach_thread();
-    let of_workers = progress.clone();
-    builder.on_thread_start(move || of_workers.attach_thread());
+    // No stall of the machine moves virtual time.
+    let watch = (!paused).then(StallWatch::start).unwrap_or_default();
+    let (progress_of_workers, watch_of_workers) = (progress.clone(), watch.clone());
+    builder.on_thread_start(move || {
+        progress_of_workers.attach_thread();
+        watch_of_workers.attach_thread();
+    });
     let runtime = builder.build().expect("a runtime can be started");
-    runtime.block_on(async {
+    let limited = async {
         let limit = case_timeout();
         tokio::select! {
             biased;
             () = run => {}
-            () = sleep(limit), if !is_strict() => panic!("{case} did not finish within {limit:?}"),
+            () = sleep(limit), if !is_strict() => {
+                time_out(format_args!("{case} did not finish within {limit:?}"));
+            }
             () = progress.stops_for(limit), if is_strict() => {
-                panic!("{case} did not finish within {limit:?} of its last progress");
+                time_out(format_args!("{case} did not finish within {limit:?} of its last progress"));
             }
         }
-    });
+    };
+    watch.run(|| runtime.block_on(limited));
 }
 
 /// Like [`Case::run`], for the test with this path, which ends with the name of the case. Cases

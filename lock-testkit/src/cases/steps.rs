@@ -13,7 +13,7 @@ use lock_core::{
 };
 use tokio::time::{sleep, timeout};
 
-pub(crate) use crate::eventually::eventually_within;
+use crate::eventually::happens_within;
 use crate::faulty::Faulty;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
@@ -21,6 +21,7 @@ pub(crate) use crate::progress::{is_out_of_time, report_progress};
 use crate::skip::skip;
 use crate::strict::is_strict;
 use crate::sweep::cancel_sweep;
+use crate::timeouts::time_out;
 
 /// A ttl that does not end during a case.
 pub(crate) const HOLD: Duration = Duration::from_secs(30);
@@ -228,7 +229,11 @@ pub(crate) fn is_late(released: &Result<Released, LockError>, asked: Moment) -> 
 /// Acquires a lock that must be granted. Failures that a busy machine can cause are retried.
 pub(crate) async fn hold(lock: &DistributedLock) -> LockGuard {
     let guard = lock.acquire().await;
-    guard.unwrap_or_else(|error| panic!("{} should be granted: {error}", lock.key()))
+    guard.unwrap_or_else(|error| {
+        let failure = format!("{} should be granted: {error}", lock.key());
+        assert!(error.is_retryable(), "{failure}");
+        time_out(failure)
+    })
 }
 
 /// Checks that the entry of `guard` does not end before the guard's deadline.
@@ -499,4 +504,11 @@ pub(crate) async fn comes_free(backend: &impl LockBackend, key: &LockKey) {
 /// Calls `ask` until it returns true, for at most [`BOUND`].
 pub(crate) async fn eventually(what: &str, ask: impl AsyncFnMut() -> bool) {
     eventually_within(BOUND, what, ask).await;
+}
+
+/// Like [`eventually()`], with another time limit.
+pub(crate) async fn eventually_within(bound: Duration, what: &str, ask: impl AsyncFnMut() -> bool) {
+    if !happens_within(bound, ask).await {
+        time_out(format_args!("did not happen within {bound:?}: {what}"));
+    }
 }
