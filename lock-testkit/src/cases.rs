@@ -395,7 +395,7 @@ macro_rules! list {
 for_each_case! { [list] }
 
 /// The function of a case, compiled for fixtures of any type.
-type Function = fn(Erased) -> Pin<Box<dyn Future<Output = ()>>>;
+pub(crate) type Function = fn(Erased) -> Pin<Box<dyn Future<Output = ()>>>;
 
 #[cfg(not(test))]
 macro_rules! functions {

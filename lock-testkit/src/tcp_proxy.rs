@@ -18,6 +18,7 @@ mod late_copy;
 mod queue;
 
 use connection::Network;
+pub(crate) use late_copy::Interception;
 pub use late_copy::LateCopy;
 
 /// A proxy in front of a TCP server, on its own port of 127.0.0.1.
@@ -166,16 +167,18 @@ impl TcpProxy {
     /// for their data in the order of the calls.
     #[must_use = "dropping the late copy cancels the fault"]
     pub fn keep_next(&self, needle: impl AsRef<[u8]>) -> LateCopy {
-        let (trap, copy) = late_copy::new(needle.as_ref());
-        self.network.traps().push(trap);
-        copy
+        self.intercept(needle.as_ref(), 0, Interception::Cut)
     }
 
     /// Like [`keep_next`](Self::keep_next), but the client's connection stays open and silent.
     #[must_use = "dropping the late copy cancels the fault"]
     pub fn stall_next(&self, needle: impl AsRef<[u8]>) -> LateCopy {
-        let (mut trap, copy) = late_copy::new(needle.as_ref());
-        trap.cuts = false;
+        self.intercept(needle.as_ref(), 0, Interception::Stall)
+    }
+
+    /// Lets `skips` reads with `needle` pass, and keeps the next one.
+    pub(crate) fn intercept(&self, needle: &[u8], skips: usize, how: Interception) -> LateCopy {
+        let (trap, copy) = late_copy::new(needle, skips, how);
         self.network.traps().push(trap);
         copy
     }

@@ -123,6 +123,12 @@ macro_rules! __deployment_topic {
             a_missing_permission_causes_few_logins
         }
     };
+    ([$($callback:tt)+] interruptions) => {
+        $($callback)+! { interruptions:
+            a_lost_reply_is_not_reported_as_not_applied
+            a_delayed_request_leaves_the_next_holder_alone
+        }
+    };
     ([$($callback:tt)+] $other:ident) => {
         compile_error!(concat!(
             "`", stringify!($other), "` is not a topic: see `lock_testkit::deployment`"
@@ -181,13 +187,14 @@ static NAMED_TOPICS: &[&[Case]] = &[
     __deployment_topic!([list] restore),
     __deployment_topic!([list] misconfiguration),
     __deployment_topic!([list] users),
+    __deployment_topic!([list] interruptions),
 ];
 
 /// One deployment case. It prints itself as `topic::name`.
 #[derive(Debug, Clone, Copy)]
 pub struct Case {
     name: &'static str,
-    function: fn(Servers) -> Pin<Box<dyn Future<Output = ()>>>,
+    pub(crate) function: fn(Servers) -> Pin<Box<dyn Future<Output = ()>>>,
 }
 
 impl Case {

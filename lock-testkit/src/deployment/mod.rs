@@ -2,8 +2,10 @@
 //! that are dead, a change of the primary, a broken node, a restored backup, a new password, a
 //! wrong setting, late copies, distance, slow answers, and limited capacity.
 //!
-//! These cases are optional. Write a [`Deployment`] that starts your server and connects to a port,
-//! and name the topics in [`deployment_cases!`](crate::deployment_cases):
+//! [`backend_tests!`](crate::backend_tests) runs the topics that need only a server and a client.
+//! For the others, or with a [`Fixture`](crate::Fixture) of your own, write a [`Deployment`] that
+//! starts your server and connects to a port, and name the topics in
+//! [`deployment_cases!`](crate::deployment_cases):
 //!
 //! ```
 //! # use lock_core::BackendError;
@@ -42,7 +44,7 @@
 //!
 //! | Topic | The deployment needs |
 //! |---|---|
-//! | [`connections`], [`distance`], [`slowness`], [`silence`] | a client that sends all requests to the ports that it is given |
+//! | [`connections`], [`interruptions`], [`distance`], [`slowness`], [`silence`] | a client that sends all requests to the ports that it is given |
 //! | [`capacity`] | the same, and [`Deployment::WRITES_PER_RENEWAL`] if a renewal is not one write |
 //! | [`latency`] | the same, and renewals that take one round trip on a connection that is open |
 //! | [`late_copies`] | the same, and requests in which keys and owners are plain text or hex: no TLS |
@@ -73,6 +75,7 @@ pub mod connections;
 pub mod demotion;
 pub mod distance;
 pub mod failover;
+pub mod interruptions;
 pub mod late_copies;
 pub mod latency;
 mod list;
@@ -83,7 +86,7 @@ pub mod restore;
 mod servers;
 pub mod silence;
 pub mod slowness;
-mod steps;
+pub(crate) mod steps;
 mod time_limits;
 pub mod users;
 
@@ -100,7 +103,8 @@ pub trait Deployment: Sized + Send + Sync + 'static {
     /// The backend under test.
     type Backend: LockBackend;
 
-    /// How many round trips one operation takes, for the cases in [`slowness`]. Default: 1.
+    /// How many round trips one operation takes, for the cases in [`slowness`]. Default: 1. A
+    /// `RecordBackend` needs 4.
     const ROUND_TRIPS: u32 = 1;
 
     /// How often the client writes to its sockets to renew one lock, for the case in [`capacity`].
@@ -113,6 +117,18 @@ pub trait Deployment: Sized + Send + Sync + 'static {
     /// Whether the servers are available here, as in [`Fixture::is_here`](crate::Fixture::is_here).
     fn is_here() -> bool {
         true
+    }
+
+    /// [`ROUND_TRIPS`](Self::ROUND_TRIPS), for a deployment that measures it.
+    #[doc(hidden)]
+    fn __round_trips(&self) -> u32 {
+        Self::ROUND_TRIPS
+    }
+
+    /// [`WRITES_PER_RENEWAL`](Self::WRITES_PER_RENEWAL), for a deployment that measures it.
+    #[doc(hidden)]
+    fn __writes_per_renewal(&self) -> u32 {
+        Self::WRITES_PER_RENEWAL
     }
 
     /// Starts the servers, ready for locks. Panics if it cannot.

@@ -17,7 +17,7 @@ use crate::tcp_proxy::TcpProxy;
 pub struct Servers(pub(super) Box<dyn Hooks>);
 
 impl Servers {
-    pub(super) fn new(deployment: impl Deployment) -> Self {
+    pub(crate) fn new(deployment: impl Deployment) -> Self {
         Self(Box::new(deployment))
     }
 
@@ -130,11 +130,11 @@ impl<D: Deployment> Hooks for D {
     }
 
     fn round_trips(&self) -> u32 {
-        D::ROUND_TRIPS
+        self.__round_trips()
     }
 
     fn writes_per_renewal(&self) -> u32 {
-        D::WRITES_PER_RENEWAL
+        self.__writes_per_renewal()
     }
 
     fn tokens_outlast_a_restore(&self) -> bool {

@@ -19,7 +19,7 @@ use crate::stall::fail_unless_stalled;
 use crate::tcp_proxy::TcpProxy;
 
 /// How long a client may take to recover from a fault of its network or its server.
-pub(super) const RECOVERY: Duration = Duration::from_secs(30);
+pub(crate) const RECOVERY: Duration = Duration::from_secs(30);
 
 /// A ttl that is longer than any case.
 pub(super) const LASTING: Duration = Duration::from_secs(200);
@@ -28,7 +28,7 @@ pub(super) const LASTING: Duration = Duration::from_secs(200);
 pub(super) const IDLE: Duration = Duration::from_secs(6);
 
 /// The longest unit in which a store may count time.
-pub(super) const ROUNDING: Duration = Duration::from_secs(2);
+pub(crate) const ROUNDING: Duration = Duration::from_secs(2);
 
 /// A shorter stall of the machine excuses no loss of a lock with the default ttl. A renewal may
 /// take 9 s, and the cases use up to 7 s of that.
@@ -39,7 +39,7 @@ pub(super) const STALL_WITH_DEFAULT_TTL: Duration = Duration::from_secs(2);
 pub(super) const STALL_WITH_SHORT_TTL: Duration = Duration::from_millis(100);
 
 /// A key that no other part of the case uses.
-pub(super) fn new_key() -> LockKey {
+pub(crate) fn new_key() -> LockKey {
     LockKey::new(format!("case-{}", &owner().expose()[..12])).expect("a valid key")
 }
 

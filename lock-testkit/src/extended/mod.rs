@@ -1,6 +1,16 @@
 //! Further conformance cases. They are opt-in, so that a store that passes
 //! [`conformance!`](crate::conformance) also passes with later versions of this crate. Run them
 //! with [`extended_conformance!`](crate::extended_conformance). Each panics if the store fails it.
+//!
+//! That macro leaves out [`a_holder_from_before_a_restart_cannot_replace_the_next_one`], which only
+//! [`backend_tests!`](crate::backend_tests) runs by default. To run it on a [`Fixture`], name it in
+//! a module of its own:
+//!
+//! ```text
+//! lock_testkit::extended_conformance! { super::MyFixture:
+//!     a_holder_from_before_a_restart_cannot_replace_the_next_one [Restart]
+//! }
+//! ```
 
 mod model;
 mod steps;
@@ -13,7 +23,7 @@ use lock_core::{
 };
 
 pub use self::model::random_requests_get_the_answers_of_the_model;
-use crate::cases::steps::{HOLD, attempt, key, owner, release, take};
+use crate::cases::steps::{HOLD, attempt, eventually, key, owner, release, take};
 use crate::child_processes::{ChildContext, ChildProcesses, set_current_test};
 use crate::{Case, Fixture, Gap, run_case, skip};
 
@@ -47,6 +57,40 @@ macro_rules! extended_conformance {
     };
 }
 
+/// Passes all cases of this module to a macro, as [`for_each_case!`](crate::for_each_case) does.
+/// The list of `extended_conformance!` never grows, and this one does.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __all_extended_cases {
+    ([$($callback:tt)+]) => {
+        $($callback)+! {
+            []
+            extended {
+                random_requests_get_the_answers_of_the_model
+                a_read_sees_the_last_write_of_another_client
+                a_list_has_the_held_locks_of_its_prefix [ForceRelease]
+                a_list_of_jobs_has_each_job_of_its_prefix_once [ForceRelease]
+                a_deleted_entry_cannot_replace_the_next_one [Evict]
+                a_holder_from_before_a_restart_cannot_replace_the_next_one [Restart]
+                a_client_with_a_wrong_clock_gets_no_held_lock [Processes]
+            }
+        }
+    };
+}
+
+#[cfg(unix)]
+macro_rules! list {
+    ([] extended { $($case:ident $([$need:ident])?)* }) => {
+        /// All cases of this module, and their functions.
+        pub(crate) static ALL: &[(Case, crate::cases::Function)] = &[$((
+            Case::new("extended", stringify!($case), &[$(Gap::$need)?]),
+            |fixture| Box::pin($case(fixture)),
+        )),*];
+    };
+}
+#[cfg(unix)]
+__all_extended_cases! { [list] }
+
 #[doc(hidden)]
 pub fn __run<F: Fixture, Fut: Future<Output = ()>>(
     test: &'static str,
@@ -73,7 +117,8 @@ pub async fn a_read_sees_the_last_write_of_another_client<F: Fixture>(fixture: F
     }
 }
 
-/// A list has each held lock of its prefix, and no other one.
+/// A list has each held lock of its prefix, and no other one. It is skipped for a store that does
+/// not list locks.
 pub async fn a_list_has_the_held_locks_of_its_prefix<F: Fixture>(fixture: F) {
     let (client, me, base) = (fixture.client().await, owner(), key(&fixture, "k"));
     let keys = ["a1", "a2", "a3", "b"].map(|end| {
@@ -87,10 +132,12 @@ pub async fn a_list_has_the_held_locks_of_its_prefix<F: Fixture>(fixture: F) {
         .operator()
         .await
         .expect("the fixture has an operator");
-    let listed = operator
-        .list(&format!("{}a", base.as_str()), 9)
-        .await
-        .expect("a list");
+    let listed = match operator.list(&format!("{}a", base.as_str()), 9).await {
+        Err(error) if error.kind() == BackendErrorKind::Unsupported => {
+            return crate::not_applicable("the store does not list locks");
+        }
+        listed => listed.expect("a list"),
+    };
     let mut listed: Vec<_> = listed.iter().map(|(key, _)| key.as_str()).collect();
     listed.sort_unstable();
     let held = [keys[0].as_str(), keys[1].as_str()];
@@ -151,6 +198,37 @@ pub async fn a_deleted_entry_cannot_replace_the_next_one<F: Fixture>(fixture: F)
         matches!(answers[..], [Ok(Ownership::Taken)]),
         "a key must not have the same version twice, even after a deletion: {answers:?}"
     );
+}
+
+/// The store restarts, and another client takes the lock. The first holder's renewal fails.
+///
+/// The same writes follow each restart, so a counter that begins again gives both entries the same
+/// version, whether the store keeps its data or not.
+pub async fn a_holder_from_before_a_restart_cannot_replace_the_next_one<F: Fixture>(fixture: F) {
+    let (unused, key) = (key(&fixture, "unused"), key(&fixture, "k"));
+    let (mut client, mut holder) = (fixture.client().await, owner());
+    take(&fixture, &client, &key, &holder, 10 * HOLD).await;
+    let first_holder = holder.clone();
+    for _ in 0..2 {
+        assert!(fixture.restart().await, "{}", Gap::Restart.advice());
+        let (next_client, next_holder) = (fixture.client().await, owner());
+        // The store may come back with the newest entry, with an older one, or with none.
+        for earlier in [&holder, &first_holder] {
+            release(&next_client, &key, earlier).await;
+        }
+        take(&fixture, &next_client, &key, &next_holder, 10 * HOLD).await;
+        // After a failed renewal, the client would no longer use the version that it remembers.
+        let is_connected = async || client.inspect(&unused).await.is_ok();
+        eventually("the client is connected again", is_connected).await;
+        let renewal = RenewRequest::new(&key, &holder, 10 * HOLD, Renew::AtLeast);
+        let answers = client.renew(&[renewal]).await;
+        assert!(
+            !matches!(answers[..], [Ok(Ownership::Held)]),
+            "the old holder has replaced the entry of the next one: a key must not have the same \
+             version twice, even after a restart"
+        );
+        (client, holder) = (next_client, next_holder);
+    }
 }
 
 /// A process with a wall clock that is ten minutes ahead finds a held lock busy, and one that is as

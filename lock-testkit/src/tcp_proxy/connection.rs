@@ -10,7 +10,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Sleep, sleep};
 
-use super::late_copy::Trap;
+use super::late_copy::{Interception, Trap};
 use super::queue::WriteQueue;
 use crate::relay::Link;
 
@@ -59,7 +59,7 @@ impl Network {
     fn take_trap(&self, data: &[u8]) -> Option<Trap> {
         let mut traps = self.traps();
         traps.retain(|trap| !trap.is_cancelled());
-        let index = traps.iter().position(|trap| trap.matches(data))?;
+        let index = traps.iter_mut().position(|trap| trap.wants(data))?;
         Some(traps.remove(index))
     }
 
@@ -83,8 +83,10 @@ impl Network {
             let mut buffer = vec![0; READ_BYTES];
             while let Ok(count @ 1..) = from.read(&mut buffer).await {
                 let data = buffer[..count].to_vec();
-                if let Some(trap) = intercept(&data) {
-                    return Some((trap, data));
+                match intercept(&data) {
+                    Some(trap) if trap.interception == Interception::Pause => trap.pause().await,
+                    Some(trap) => return Some((trap, data)),
+                    None => {}
                 }
                 let _ = sender.send((arrival(), data)).await;
             }

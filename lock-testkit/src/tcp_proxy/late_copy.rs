@@ -1,5 +1,6 @@
 //! A request that reaches the server after its connection broke.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,11 +18,23 @@ pub struct LateCopy {
     deliver: Option<oneshot::Sender<()>>,
 }
 
+/// What happens to the client's connection when the proxy keeps its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Interception {
+    /// It closes.
+    Cut,
+    /// It stays open and silent, and closes when the [`LateCopy`] is dropped.
+    Stall,
+    /// It continues with the kept data when the [`LateCopy`] is dropped.
+    Pause,
+}
+
 /// The proxy's side of a [`LateCopy`].
 pub(super) struct Trap {
     needle: Vec<u8>,
-    /// Otherwise the client's connection stays open and silent.
-    pub(super) cuts: bool,
+    /// How many more reads with the needle pass first.
+    skips: usize,
+    pub(super) interception: Interception,
     stage: watch::Sender<Stage>,
     deliver: oneshot::Receiver<()>,
 }
@@ -33,12 +46,13 @@ enum Stage {
     Delivered,
 }
 
-pub(super) fn new(needle: &[u8]) -> (Trap, LateCopy) {
+pub(super) fn new(needle: &[u8], skips: usize, interception: Interception) -> (Trap, LateCopy) {
     let (stage_sender, stage) = watch::channel(Stage::Armed);
     let (deliver_sender, deliver) = oneshot::channel();
     let trap = Trap {
         needle: needle.to_vec(),
-        cuts: true,
+        skips,
+        interception,
         stage: stage_sender,
         deliver,
     };
@@ -76,6 +90,22 @@ impl LateCopy {
         self.reach(Stage::Delivered).await;
     }
 
+    /// Awaits `call`, and runs `action` concurrently as soon as the data is kept. Returns `None` if
+    /// the call ends without that.
+    pub(crate) async fn during<T, U>(
+        mut self,
+        call: impl Future<Output = T>,
+        action: impl AsyncFnOnce(Self) -> U,
+    ) -> Option<(T, U)> {
+        let mut call = pin!(call);
+        tokio::select! {
+            biased;
+            () = self.kept() => {}
+            _ = &mut call => return None,
+        }
+        Some(tokio::join!(call, action(self)))
+    }
+
     async fn reach(&mut self, wanted: Stage) {
         let reached = self.stage.wait_for(|stage| *stage >= wanted).await;
         reached.expect("the proxy must outlive its late copies");
@@ -88,7 +118,21 @@ impl Trap {
         self.stage.is_closed()
     }
 
-    pub(super) fn matches(&self, data: &[u8]) -> bool {
+    /// Whether the trap keeps `data`. Data that it skips is counted.
+    pub(super) fn wants(&mut self, data: &[u8]) -> bool {
+        let is_match = self.matches(data);
+        let is_skipped = is_match && self.skips > 0;
+        self.skips -= usize::from(is_skipped);
+        is_match && !is_skipped
+    }
+
+    /// Waits until the test lets the kept data pass.
+    pub(super) async fn pause(self) {
+        self.stage.send_replace(Stage::Kept);
+        self.stage.closed().await;
+    }
+
+    fn matches(&self, data: &[u8]) -> bool {
         let needle = self.needle.as_slice();
         let hex: String = needle.iter().map(|byte| format!("{byte:02x}")).collect();
         let contains = |needle: &[u8]| data.windows(needle.len()).any(|part| part == needle);
@@ -98,7 +142,7 @@ impl Trap {
     /// Keeps `data` until the test delivers it to `server`.
     pub(super) async fn keep(mut self, data: &[u8], client: TcpStream, mut server: TcpStream) {
         self.stage.send_replace(Stage::Kept);
-        let _client = (!self.cuts).then_some(client);
+        let _client = (self.interception == Interception::Stall).then_some(client);
         // Replies to earlier requests must not count as the answer to the copy.
         let mut ignored = [0; 4096];
         let is_wanted = loop {
@@ -109,7 +153,10 @@ impl Trap {
             }
         };
         if is_wanted && server.write_all(data).await.is_ok() {
-            let _ = tokio::time::timeout(ANSWER_TIMEOUT, server.read(&mut ignored)).await;
+            tokio::select! {
+                _ = tokio::time::timeout(ANSWER_TIMEOUT, server.read(&mut ignored)) => {}
+                () = self.stage.closed() => {}
+            }
         }
         self.stage.send_replace(Stage::Delivered);
         // The first answer can be a ping, and gRPC cancels the requests of a closed connection.

@@ -127,15 +127,7 @@ pub async fn a_late_request_to_leave_the_queue_changes_no_held_lock(servers: Ser
 /// The same process takes the lock again before the copy of its release arrives.
 pub async fn a_late_release_leaves_the_next_holder_alone(servers: Servers) {
     busy_and_idle(&servers, async |stage| {
-        let lock = new_lock(&stage.ours);
-        let guard = hold(&lock).await;
-        let (mut late, released) = stage
-            .cut_off(lock.key().as_str(), async || guard.release().await)
-            .await;
-        if let Err(error) = released {
-            let is_unknown = matches!(error, lock_core::LockError::Unknown { .. });
-            assert!(is_unknown, "the release was sent, but fails with: {error}");
-        }
+        let (lock, mut late) = stage.cut_off_release().await;
         let next = hold(&lock).await;
         late.deliver().await;
         stage.assert_holds(next).await;

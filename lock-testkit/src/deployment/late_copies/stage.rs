@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use lock_core::backend::UNLIMITED;
-use lock_core::{DistributedLock, LockBackend as _, LockGuard, Locks, Released};
+use lock_core::{DistributedLock, LockBackend as _, LockError, LockGuard, Locks, Released};
 use tokio::time::{sleep, timeout};
 
-use crate::cases::steps::{BOUND, SECOND, hold, with_all};
+use crate::cases::steps::{BOUND, SECOND, eventually_within, hold, with_all};
 use crate::deployment::Servers;
 use crate::deployment::servers::Network;
 use crate::deployment::steps::*;
 use crate::erased::Client;
-use crate::tcp_proxy::LateCopy;
+use crate::tcp_proxy::{Interception, LateCopy};
+use crate::timeouts::time_out;
 
 /// The label of our owners. All requests about our entries contain it.
 pub(super) const LABEL: &str = "late-owner";
@@ -111,11 +112,39 @@ impl Stage {
         (late, answers.into_iter().flatten().collect())
     }
 
+    /// Takes a new lock, and cuts off the request that releases it.
+    ///
+    /// A client may read before it writes, and a release that fails at its read was not applied.
+    /// This then cuts off each later request in turn, with another lock, until it finds the write.
+    pub(super) async fn cut_off_release(&self) -> (DistributedLock, LateCopy) {
+        let mut lock = new_lock(&self.ours);
+        let guard = hold(&lock).await;
+        let release = async || guard.release().await;
+        let (mut late, mut released) = self.cut_off(lock.key().as_str(), release).await;
+        for skips in 1.. {
+            let error = match released {
+                Ok(_) | Err(LockError::Unknown { .. }) => break,
+                Err(error) => error,
+            };
+            // The failed release is retried in the background, and the proxy must not count that.
+            let is_free = async || remaining(&self.their_client, lock.key()).await.is_none();
+            eventually_within(RECOVERY, "the release is retried", is_free).await;
+            lock = new_lock(&self.ours);
+            let guard = hold(&lock).await;
+            late = (self.network.first()).intercept(b"", skips, Interception::Cut);
+            released = guard.release().await;
+            let is_cut_off = late.is_kept();
+            assert!(is_cut_off, "the release was sent, but fails with: {error}");
+            remaining(&self.our_client, &new_key()).await;
+        }
+        (lock, late)
+    }
+
     /// Checks that `guard` has its entry for as long as it believes, and releases it.
     pub(super) async fn assert_holds(&self, guard: LockGuard) {
         assert_entry_outlives(&self.their_client, &guard).await;
         let other = self.theirs.lock(guard.key().name()).try_acquire().await;
-        let is_busy = other.as_ref().is_err_and(lock_core::LockError::is_busy);
+        let is_busy = other.as_ref().is_err_and(LockError::is_busy);
         assert!(is_busy, "a held lock is not busy: {other:?}");
         let released = guard.release().await.expect("a release is answered");
         assert_eq!(
@@ -128,6 +157,7 @@ impl Stage {
 
 /// Waits until the proxy has the request.
 pub(super) async fn is_kept(late: &mut LateCopy) {
-    let kept = timeout(RECOVERY, late.kept()).await;
-    kept.expect("the request goes to the first port, with its key and its owner in plain text");
+    if timeout(RECOVERY, late.kept()).await.is_err() {
+        time_out("no request goes to the first port, with its key and its owner in plain text");
+    }
 }

@@ -79,7 +79,8 @@ impl LockBackend for Client {
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
         let text = format!("release {key} {}", owner.expose());
         let (key, owner) = (key.clone(), owner.clone());
-        self.call(text, false, move |backend| {
+        let is_repeated = self.flaw == ClientFlaw::RepeatsReleases;
+        self.call(text, is_repeated, move |backend| {
             let (key, owner) = (key.clone(), owner.clone());
             async move { backend.release(&key, &owner).await }
         })

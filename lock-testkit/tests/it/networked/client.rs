@@ -45,6 +45,8 @@ pub(super) enum ClientFlaw {
     TrustsRestoredTokens,
     CallsAWrongPasswordTransient,
     LogsInForEachCall,
+    /// It does not declare `resends`.
+    RepeatsReleases,
 }
 use ClientFlaw::*;
 

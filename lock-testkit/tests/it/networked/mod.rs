@@ -102,7 +102,7 @@ mod no_flaw {
     lock_testkit::deployment_cases!(
         super::Tiny: connections, addresses, failover, passwords, late_copies, distance, slowness,
         refusals, capacity, silence, latency, demotion, broken_node, restore, misconfiguration,
-        users
+        users, interruptions
     );
 }
 
@@ -223,4 +223,12 @@ rejections! {
         "users::a_holder_and_a_candidate_outlast_three_dropped_users", "the lock is renewed";
     a_login_after_each_refusal: Nothing LogsInForEachCall,
         "users::a_missing_permission_causes_few_logins", "logins in";
+    a_lost_reply_as_a_transient_error: Nothing CallsUnansweredRequestsUnapplied,
+        "interruptions::a_lost_reply_is_not_reported_as_not_applied", "says that it has not";
+    a_lost_reply_as_a_lost_lock: Nothing RepeatsReleases,
+        "interruptions::a_lost_reply_is_not_reported_as_not_applied", "a busy or lost lock";
+    a_delayed_release_for_any_owner: DeletesWithoutComparing Nothing,
+        "interruptions::a_delayed_request_leaves_the_next_holder_alone", "a second holder";
+    a_release_that_denies_its_request: Nothing CallsUnansweredRequestsUnapplied,
+        "late_copies::a_late_release_leaves_the_next_holder_alone", "the release was sent";
 }
