@@ -20,11 +20,13 @@ use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, W
 ///    ([`BackendErrorKind`]). So a write that fails after a retry is unknown. No error contains
 ///    the text of a record, because an owner in it is enough to release its lock.
 /// 5. The future of a method may be dropped at any point.
-/// 6. A key never has the same version twice, not even after its record was deleted. Otherwise an
-///    old write could replace the entry of a new holder.
+/// 6. A key never has the same version twice, not even after its record was deleted or the server
+///    has restarted. Otherwise an old write could replace the entry of a new holder.
 ///
-/// [`RecordBackend::check`](crate::RecordBackend::check) tests the first two, and a part of the
-/// third. A key has up to [`MAX_KEY_BYTES`](lock_core::backend::MAX_KEY_BYTES) bytes.
+/// The third rule applies only to a store with a [clock](Self::now). `backend_tests!` of
+/// `lock-testkit` tests all of them, and
+/// [`RecordBackend::check_contract`](crate::RecordBackend::check_contract) the first three. A key
+/// has up to [`MAX_KEY_BYTES`](lock_core::backend::MAX_KEY_BYTES) bytes.
 #[async_trait]
 pub trait RecordStore: Debug + Send + Sync + 'static {
     /// What the store compares, such as an ETag or a revision. It may be a hash of the text,

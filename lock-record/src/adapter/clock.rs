@@ -28,7 +28,7 @@ impl Span {
 }
 
 /// The least that another clock counts while this one counts `time`.
-fn at_slowest(time: Duration) -> Duration {
+pub(crate) fn at_slowest(time: Duration) -> Duration {
     time.mul_f64(0.99)
 }
 

@@ -25,8 +25,8 @@ use crate::not_applied;
 use crate::rules::{LockState, Now, Step};
 use crate::store::RecordStore;
 use cache::Cache;
-pub(crate) use clock::at_fastest;
 use clock::{Span, StoreClock};
+pub(crate) use clock::{at_fastest, at_slowest};
 use steps::ReadySteps;
 use swap::{Purpose, record_of};
 use view::View;
@@ -36,7 +36,9 @@ const DEFAULT_MARGIN: Duration = Duration::from_secs(2);
 /// Makes a [`LockBackend`] of a [`RecordStore`], with fencing tokens, readers, semaphores,
 /// hand-overs and [`ForceRelease`]. It keeps no queue of waiters.
 ///
-/// The [crate documentation](crate) has an example, and says when an entry ends.
+/// The [crate documentation](crate) has an example.
+///
+#[doc = include_str!("backend.md")]
 pub struct RecordBackend<S: RecordStore> {
     store: S,
     /// `None` if timestamps do not end entries.
@@ -139,6 +141,44 @@ impl<S: RecordStore> RecordBackend<S> {
     pub async fn check_extended(&self, prefix: &str) -> Result<(), CheckError> {
         self.check(prefix).await?;
         check::run_extended(&self.store, prefix, self.margin).await
+    }
+
+    /// All checks of the contract: [`check_extended`](Self::check_extended), and also that records
+    /// do not expire with their locks and that no timestamp is too early. It takes 3 s longer, and
+    /// a later version may add checks. `backend_tests!` of `lock-testkit` calls it.
+    ///
+    /// # Errors
+    ///
+    /// The first rule that the store breaks, or its error. See [`CheckError::usual_cause`].
+    ///
+    /// # Cancel safety
+    ///
+    /// It touches no record but its own.
+    pub async fn check_contract(&self, prefix: &str) -> Result<(), CheckError> {
+        self.check_extended(prefix).await?;
+        check::over_time::run(&self.store, prefix, self.margin).await
+    }
+
+    /// For `backend_tests!`, whose crate does not know this one's types: the failure of
+    /// [`check_contract`](Self::check_contract), and its usual cause.
+    #[doc(hidden)]
+    pub async fn __contract_violation(&self) -> Option<String> {
+        let error = self.check_contract("").await.err()?;
+        Some(format!(
+            "the contract of `RecordStore` is broken: {error}.\nUsual cause: {}.",
+            error.usual_cause()
+        ))
+    }
+
+    /// For `backend_tests!`: how much later than its ttl an entry may end by the store's clock, if
+    /// that is used, and whether the store reports certain rejections.
+    #[doc(hidden)]
+    pub async fn __record_facts(&self) -> Result<Option<(Option<Duration>, bool)>, BackendError> {
+        let clock = self.store.now().await?.zip(self.margin);
+        let lateness =
+            clock.map(|(now, margin)| now.resolution.saturating_mul(2).saturating_add(margin));
+        let has_certain_rejections = check::has_certain_rejections(&self.store).await?;
+        Ok(Some((lateness, has_certain_rejections)))
     }
 
     fn state(&self, view: &View<S::Version>, moment: Moment) -> LockState<Notes> {

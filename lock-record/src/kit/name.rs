@@ -5,9 +5,21 @@ use lock_core::LockKey;
 const READABLE_CHARACTERS: usize = 30;
 const HASH_DIGITS: usize = 40;
 
-/// The beginning of `key` in small letters, digits and dashes, and the SHA-1 of the whole key.
+/// Returns a name for the record of `key` that nearly any store accepts.
+///
+/// A key has up to 512 bytes of any text, and keys that differ only in case or in a trailing space
+/// are different locks. The name has at most 71 lowercase ASCII letters, digits and dashes: the
+/// first 30 characters of the key, and the SHA-1 of the whole key. It is a stored format, and never
+/// changes.
 ///
 /// A record contains its key, so two keys with the same hash get a conflict and not the same lock.
+///
+/// ```
+/// let key = lock_core::LockKey::new("Invoice:7")?;
+/// let name = lock_record::hashed_name(&key);
+/// assert_eq!(name, "invoice-7-b92e57c827fe7101bbb34979ab0f9e28f5da1fdf");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[must_use]
 pub fn hashed_name(key: &LockKey) -> String {
     let beginning = key.as_str().chars().take(READABLE_CHARACTERS);

@@ -63,6 +63,25 @@ async fn the_extended_check_finds_a_hidden_resolution_at_any_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_the_whole_contract_check_finds_a_clock_that_stands_still() {
+    let flaw = Some(Flaw::CachesTime);
+    let backend = Sim::new(Config { flaw, ..USUAL }, 1).backend(0);
+    let backend = backend.with_margin(Duration::ZERO);
+    backend.check_extended("").await.unwrap();
+    let found = backend.check_contract("").await;
+    assert!(matches!(found, Err(CheckError::LaggingClock)), "{found:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn honest_clocks_pass_the_whole_contract_check() {
+    for (skew, seed) in [Duration::ZERO, 2 * SECOND].iter().cycle().zip(0..20) {
+        let skew = *skew;
+        let backend = Sim::new(Config { skew, ..USUAL }, seed).backend(3600);
+        backend.with_margin(skew).check_contract("").await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_clock_that_jumps_during_the_check_is_found() {
     let sim = Sim::new(USUAL, 1);
     let backend = sim.backend(0).with_margin(Duration::ZERO);

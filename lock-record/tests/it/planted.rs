@@ -1,17 +1,20 @@
 //! The kit finds the faults of a careless store, and names the rule. `check.rs` has further ones.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
-use lock_core::{BackendError, ForceRelease, LockKey, Locks};
-use lock_record::{Draft, RecordBackend, RecordStore, Stored};
+use lock_core::{BackendError, BackendErrorKind, ForceRelease, LockKey, Locks};
+use lock_record::{CheckError, Draft, RecordBackend, RecordStore, Stored};
 use lock_testkit::{Fixture, extended};
 
 /// Its versions begin at 1 for each row, and its list is empty. `fault` names one more fault.
 #[derive(Debug, Clone, Default)]
 struct Careless {
     rows: Arc<Mutex<HashMap<String, Stored<u64>>>>,
+    /// The last version of any row. It begins again after a restart.
+    counter: Arc<AtomicU64>,
     fault: &'static str,
     first_read: OnceLock<Option<Stored<u64>>>,
     has_written: OnceLock<()>,
@@ -69,7 +72,19 @@ impl RecordStore for Careless {
             "limit" => draft.text.replace("\"at_most\":2", "\"at_most\":3"),
             _ => draft.text.into(),
         };
-        let version = expected.unwrap_or(&0) + 1;
+        let version = match self.fault {
+            "counter" | "counter and disk" => self.counter.fetch_add(1, Ordering::Relaxed),
+            "random" => lock_record::random_version()?,
+            _ => expected.unwrap_or(&0) + 1,
+        };
+        if self.fault == "expiry" && draft.holder.is_some() {
+            let (rows, name) = (Arc::clone(&self.rows), self.name(key));
+            let expiry = tokio::time::sleep(draft.lasts());
+            tokio::runtime::Handle::current().spawn(async move {
+                expiry.await;
+                rows.lock().unwrap().remove(&name);
+            });
+        }
         self.rows
             .lock()
             .unwrap()
@@ -78,7 +93,10 @@ impl RecordStore for Careless {
     }
 
     async fn list(&self, _: &str) -> Result<Vec<Stored<u64>>, BackendError> {
-        Ok(Vec::new())
+        match self.fault {
+            "no list" => Err(BackendError::new(BackendErrorKind::Unsupported, "lists")),
+            _ => Ok(Vec::new()),
+        }
     }
 }
 
@@ -96,6 +114,14 @@ impl Fixture for Careless {
 
     async fn evict(&self, key: &LockKey) -> bool {
         self.rows.lock().unwrap().remove(key.as_str()).is_some()
+    }
+
+    async fn restart(&self) -> bool {
+        self.counter.store(0, Ordering::Relaxed);
+        if self.fault != "counter and disk" {
+            self.rows.lock().unwrap().clear();
+        }
+        true
     }
 
     async fn operator(&self) -> Option<Arc<dyn ForceRelease>> {
@@ -137,6 +163,38 @@ async fn a_failed_read_is_no_unknown_outcome() {
 #[should_panic = "the same version twice"]
 async fn a_version_that_begins_again_is_found() {
     extended::a_deleted_entry_cannot_replace_the_next_one(with("")).await;
+}
+
+#[tokio::test]
+#[should_panic = "even after a restart"]
+async fn a_version_that_begins_again_after_a_restart_is_found() {
+    extended::a_holder_from_before_a_restart_cannot_replace_the_next_one(with("counter")).await;
+}
+
+#[tokio::test]
+#[should_panic = "even after a restart"]
+async fn a_version_that_begins_again_is_found_in_a_store_that_keeps_its_data() {
+    let store = with("counter and disk");
+    extended::a_holder_from_before_a_restart_cannot_replace_the_next_one(store).await;
+}
+
+#[tokio::test]
+async fn random_versions_pass_a_restart() {
+    extended::a_holder_from_before_a_restart_cannot_replace_the_next_one(with("random")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_expires_with_its_lock_is_found() {
+    let found = with("expiry").client().await.check_contract("").await;
+    assert!(
+        matches!(found, Err(CheckError::ExpiresRecords)),
+        "{found:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_store_without_a_list_does_not_fail() {
+    extended::a_list_has_the_held_locks_of_its_prefix(with("no list")).await;
 }
 
 #[tokio::test]

@@ -30,6 +30,8 @@ pub(crate) enum Flaw {
     StampsOnlyOnce,
     /// Stamps are rounded down to seconds, and claim to be exact.
     HidesResolution,
+    /// The clock advances only once a minute, and claims to count seconds.
+    CachesTime,
     /// `now` returns the wall clock of the client.
     ClientClock,
     /// All writes of an entry get the same id.
@@ -163,8 +165,9 @@ impl Sim {
 
     fn stamp(&self, state: &State) -> Option<Stamp> {
         let time = self.true_time() + state.jump + self.config.skew.mul_f64(self.random().round());
+        let step = if self.has(Flaw::CachesTime) { 60 } else { 1 };
         self.config.has_clock.then(|| Stamp {
-            since_epoch: Duration::from_secs(time.as_secs()),
+            since_epoch: Duration::from_secs(time.as_secs() / step * step),
             resolution: SECOND * u32::from(!self.has(Flaw::HidesResolution)),
         })
     }

@@ -1,58 +1,23 @@
 //! The check that a store keeps the contract of `RecordStore`.
 
+mod error;
+pub(crate) mod over_time;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::MAX_KEY_BYTES;
-use lock_core::{BackendError, BackendErrorKind, LockKey, Moment};
+use lock_core::{BackendError, BackendErrorKind, Holder, LockKey, Moment};
 use tokio::time::sleep;
 
 use crate::adapter::at_fastest;
 use crate::format::Record;
 use crate::random_id;
-use crate::store::{Draft, RecordStore, Stamp, Stored};
+use crate::store::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
+pub use error::CheckError;
 
 const RACES: usize = 4;
 const WRITERS: usize = 8;
-
-/// The rule that a store breaks. Returned by [`RecordBackend::check`](crate::RecordBackend::check).
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum CheckError {
-    /// A request failed, so the check could not end.
-    #[error(transparent)]
-    Store(#[from] BackendError),
-    /// A write with the right version is refused, or a read does not return it.
-    #[error("the store does not keep a write with the right version, or its reads are stale")]
-    LosesWrite,
-    /// A write without a version replaces a record.
-    #[error("the store creates a record that exists already")]
-    CreatesTwice,
-    /// A write with an old version replaces a record.
-    #[error("the store accepts a write with an old version")]
-    IgnoresVersion,
-    /// A write with a version creates a record. A renewal could then undo a deletion.
-    #[error("the store accepts a write with a version for a record that does not exist")]
-    SwapsMissing,
-    /// Several simultaneous writes with the same version are accepted.
-    #[error("the store accepts several simultaneous writes with the same version")]
-    NotAtomic,
-    /// The store has a clock, and a write has no timestamp or one from another time.
-    #[error("the stamp of a write is not the store's time during that write")]
-    WrongStamp,
-    /// The store's clock runs faster than that of this machine, or is coarser than it says.
-    #[error("the store's clock runs too fast, or its resolution is coarser than declared")]
-    FastClock,
-    /// Several simultaneous writes create the same record.
-    #[error("the store lets several simultaneous writes create one record")]
-    CreatesNotAtomically,
-    /// Two keys have one record.
-    #[error("the store mixes up keys that differ in {0}: compare whole keys, as bytes")]
-    MixesKeys(&'static str),
-    /// A record of about 100 holders does not come back as it was written.
-    #[error("the store cuts or changes a record of 16,000 bytes")]
-    CutsRecords,
-}
 
 /// Without a `margin`, timestamps decide nothing and are not checked.
 pub(crate) async fn run(
@@ -61,7 +26,7 @@ pub(crate) async fn run(
     margin: Option<Duration>,
 ) -> Result<(), CheckError> {
     let (probe, missing) = (Probe::new(store, prefix)?, Probe::new(store, prefix)?);
-    let first = probe.put(None).await?.ok_or(CheckError::LosesWrite)?;
+    let first = probe.create().await?;
     let again = probe.put(None).await?;
     ensure(again.is_none(), CheckError::CreatesTwice)?;
     let mut current = probe.replace(&first).await?;
@@ -124,6 +89,15 @@ pub(crate) async fn run_extended(
     ensure(found == Some(text), CheckError::CutsRecords)
 }
 
+/// Whether the store implements [`RecordStore::write_with_outcome`]. It creates a record twice.
+pub(crate) async fn has_certain_rejections(store: &impl RecordStore) -> Result<bool, BackendError> {
+    let probe = Probe::new(store, "")?;
+    probe.write(None).await?;
+    let text = probe.new_text()?;
+    let second = store.write_with_outcome(&probe.key, None, Draft::new(&text, None));
+    Ok(matches!(second.await, Ok(WriteOutcome::Rejected)))
+}
+
 /// Samples the clock for more than a second, so that a clock of whole seconds must jump.
 async fn check_resolution(store: &impl RecordStore, margin: Duration) -> Result<(), CheckError> {
     let mut last: Option<(Moment, Stamp)> = None;
@@ -164,6 +138,7 @@ struct Probe<'a, S> {
     store: &'a S,
     key: LockKey,
     padding: usize,
+    holder: Option<Holder>,
 }
 
 impl<'a, S: RecordStore> Probe<'a, S> {
@@ -179,18 +154,32 @@ impl<'a, S: RecordStore> Probe<'a, S> {
             store,
             key,
             padding: 0,
+            holder: None,
         })
     }
 
-    /// Writes a new text. Returns it, and whether the store has accepted it.
-    async fn write(&self, expected: Option<&S::Version>) -> Result<(String, bool), BackendError> {
+    /// Another record with the same holder.
+    fn sibling(&self, prefix: &str) -> Result<Self, BackendError> {
+        Ok(Self {
+            holder: self.holder.clone(),
+            ..Self::new(self.store, prefix)?
+        })
+    }
+
+    /// A text that no other write has.
+    fn new_text(&self) -> Result<String, BackendError> {
         let record = Record {
             key: self.key.as_str().to_owned(),
             writes: vec![random_id()? + &"0".repeat(self.padding)],
             ..Record::default()
         };
-        let text = record.to_text();
-        let draft = Draft::new(&text, None);
+        Ok(record.to_text())
+    }
+
+    /// Writes a new text. Returns it, and whether the store has accepted it.
+    async fn write(&self, expected: Option<&S::Version>) -> Result<(String, bool), BackendError> {
+        let text = self.new_text()?;
+        let draft = Draft::new(&text, self.holder.as_ref());
         let version = self.store.write(&self.key, expected, draft).await?;
         Ok((text, version.is_some()))
     }
@@ -206,6 +195,10 @@ impl<'a, S: RecordStore> Probe<'a, S> {
         let stored = stored.filter(|stored| stored.text.as_ref() == Some(&text));
         ensure(stored.is_some() || !is_accepted, CheckError::LosesWrite)?;
         Ok(stored)
+    }
+
+    async fn create(&self) -> Result<Stored<S::Version>, CheckError> {
+        self.put(None).await?.ok_or(CheckError::LosesWrite)
     }
 
     async fn replace(&self, old: &Stored<S::Version>) -> Result<Stored<S::Version>, CheckError> {
