@@ -23,7 +23,8 @@ use crate::gap::Gap;
 /// If nothing is shared, declare [`Gap::Restart`], as well as [`Gap::Stop`], [`Gap::Stall`] and
 /// [`Gap::CutConnections`]: there is no connection that could break.
 ///
-/// The [crate documentation](crate) has an example.
+/// The [crate documentation](crate) has an example. For a server on a TCP port, `TcpFixture` is
+/// much shorter.
 pub trait Fixture: Sized + Send + Sync + 'static {
     /// The backend under test.
     type Backend: LockBackend;
@@ -37,6 +38,15 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// It then has [`Gap::Order`] and [`Gap::Expire`] besides its [`GAPS`](Self::GAPS). By default,
     /// it also has [`Gap::Wakeups`], a resolution of 500 ms, and all [abilities](Self::ALSO) except
     /// [`Ability::PastLoss`].
+    ///
+    /// | Item | What a record store sets |
+    /// |---|---|
+    /// | [`ALSO`](Self::ALSO) | all five abilities, if it implements `write_with_outcome` |
+    /// | [`GAPS`](Self::GAPS) | [`Gap::Clock`] among them, if it does not timestamp its writes |
+    /// | [`RESOLUTION`](Self::RESOLUTION) | twice the resolution of its timestamps, if that is more than 250 ms |
+    /// | [`client`](Self::client) | a margin of zero. In [paused](Self::PAUSED) time, also `with_wall_clock` with a clock that follows that time |
+    ///
+    /// Also call the backend's `check_contract` in a test.
     const RECORD_STORE: bool = false;
 
     /// What the store cannot do, and which hooks are missing. Default: nothing.
@@ -194,6 +204,16 @@ pub struct Constants {
 impl Constants {
     pub(crate) fn has_gap(&self, gap: &Gap) -> bool {
         self.gaps.contains(gap) || self.is_record_store && matches!(gap, Gap::Order | Gap::Expire)
+    }
+
+    /// Those of `F`, with gaps and a resolution that are known only at run time.
+    #[cfg(unix)]
+    pub(crate) const fn measured<F: Fixture>(gaps: &'static [Gap], resolution: Duration) -> Self {
+        Self {
+            gaps,
+            resolution,
+            ..Self::of::<F>()
+        }
     }
 
     pub(crate) const fn of<F: Fixture>() -> Self {

@@ -4,7 +4,12 @@
 //!
 //! # Test a backend
 //!
-//! Write a [`Fixture`] that starts your store, and call [`conformance!`] in `tests/conformance.rs`:
+//! Begin with "Write a backend", the crate documentation of `lock-record`. It also lists what the
+//! kit cannot find. For a server on a TCP port, implement [`TcpFixture`] and call
+//! [`backend_tests!`], which runs every suite that applies.
+//!
+//! For any other store, write a [`Fixture`] that starts it. Call [`conformance!`] and
+//! [`extended_conformance!`] in `tests/conformance.rs`:
 //!
 //! ```
 //! use lock_core::Capabilities;
@@ -57,6 +62,9 @@
 //! Run an inconclusive test once more, alone, with `cargo test -- --exact NAME`, and take that
 //! result as final. A second holder is a plain failure in both modes.
 //!
+//! The test harness counts a case that does not run as passed. Subtract the lines on stderr that
+//! begin with `NOT APPLICABLE` or `SKIPPED`.
+//!
 //! # Parts
 //!
 //! - [`Fixture`] starts the store and creates its clients. Its optional hooks do what a client
@@ -85,6 +93,7 @@
 //! | Also here | Purpose |
 //! |---|---|
 //! | [`History`] | records holds of many tasks and processes, and checks that they do not overlap |
+//! | [`HeldLocks`] | holds many locks, and reports those that are lost |
 //! | [`cancel_sweep`] | drops a future at each of its await points in turn |
 //! | [`LeakCheck`] | checks that no task was left behind |
 //! | [`skip()`], [`not_applicable`] | mark a test that does not run, so that it is not counted as passed |
@@ -93,14 +102,12 @@
 //! | [`seed()`] | makes random tests repeatable |
 //! | [`Honest`], [`HonestStore`] | a reference model of a store, as plain data and as a backend |
 //!
-//! # Write a backend
+//! # Implement `LockBackend`
 //!
-//! Begin with `RecordStore` in the crate `lock-record`. A store that can read a record, replace it
-//! if it is unchanged, and timestamp the write needs only these three methods. The documentation of
-//! that crate has a complete store and its fixture. Then go on with step 5.
-//!
-//! A store with atomic operations of its own implements the rules of a lock itself. Five steps lead
-//! from an empty file to passing tests, and a sixth tests the network.
+//! A store with compare-and-swap needs only the two methods of `RecordStore` in `lock-record`. A
+//! store with scripts or leases can instead implement the rules of a lock itself, in the following
+//! steps. With a [`TcpFixture`], [`backend_tests!`] replaces the last two, and the declarations of
+//! gaps and abilities. [`lock_core::backend::kit`] has parts for connections, logins and wake-ups.
 //!
 //! **Step 1: check the store.** It needs an atomic step that reads and writes: a script, a
 //! transaction, a compare-and-swap or a file lock. It also needs a clock that all clients share:
@@ -185,6 +192,16 @@
 //! [`Faulty`], and cause failures of the network and of the store itself. Let several processes
 //! take locks meanwhile, record them in a [`History`] and [check](History::check) it. Then break
 //! each command of your backend on purpose, and make sure that a case fails.
+//!
+//! # Finding your way in the code
+//!
+//! | Folder | Job |
+//! |---|---|
+//! | `src/cases/` | the conformance cases, one file for each promise |
+//! | `src/deployment/` | the deployment cases, one module for each topic |
+//! | `src/suite/` | `TcpFixture` and its macro |
+//! | `tests/it/broken/` | stores that break one rule each. `table/` lists the cases that find each of them |
+//! | `tests/it/networked/` | the stores that fail the deployment cases |
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -227,6 +244,8 @@ pub mod server;
 mod skip;
 pub mod stall;
 mod strict;
+#[cfg(unix)]
+mod suite;
 mod sweep;
 pub mod tcp_proxy;
 mod timeouts;
@@ -249,4 +268,13 @@ pub use run::{__run_test, run_case};
 pub use scripted::Scripted;
 pub use seed::seed;
 pub use skip::{not_applicable, skip};
+#[cfg(unix)]
+pub use suite::TcpFixture;
 pub use sweep::cancel_sweep;
+
+/// What the expansion of [`backend_tests!`] uses.
+#[cfg(unix)]
+#[doc(hidden)]
+pub mod __suite {
+    pub use crate::suite::{Concrete, NoOperator, NoRecordBackend, Store, Suite};
+}

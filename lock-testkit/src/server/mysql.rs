@@ -1,6 +1,6 @@
 //! A server of MariaDB or MySQL.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use super::{Directory, Port, Process};
@@ -29,11 +29,29 @@ impl MysqlServer {
     #[must_use]
     pub fn start_with(arguments: &[&str]) -> Self {
         let (directory, port) = (Directory::new(), Port::free());
+        let mut command = Self::install(port.number(), directory.path());
+        command.args(arguments);
+        let mut server = Self {
+            process: None,
+            command,
+            port,
+            directory,
+        };
+        server.restart();
+        server.sql("CREATE DATABASE shop; CREATE USER app IDENTIFIED BY 'secret'");
+        server.sql("GRANT ALL ON shop.* TO app");
+        server
+    }
+
+    /// Creates the files of an empty server in `directory`, and returns the command that runs it
+    /// on `port`, as [`TcpFixture::command`](crate::TcpFixture::command) does.
+    #[must_use]
+    pub fn install(port: u16, directory: &Path) -> Command {
         let mysql =
             std::env::var_os("FENCELOCK_MYSQL_BIN").map(|it| PathBuf::from(it).join("mysqld"));
         let command = |mariadb: &str| {
             let mut command = Command::new(mysql.as_deref().unwrap_or(mariadb.as_ref()));
-            let path = directory.path().display();
+            let path = directory.display();
             command.args([
                 "--no-defaults",
                 &format!("--datadir={path}/data"),
@@ -59,20 +77,9 @@ impl MysqlServer {
             "--max-connections=900",
         ]);
         command.args(["--loose-mysqlx=OFF", "--performance-schema=OFF"]);
-        command.arg(format!("--socket={}/socket", directory.path().display()));
+        command.arg(format!("--socket={}/socket", directory.display()));
+        command.arg(format!("--port={port}"));
         command
-            .arg(format!("--port={}", port.number()))
-            .args(arguments);
-        let mut server = Self {
-            process: None,
-            command,
-            port,
-            directory,
-        };
-        server.restart();
-        server.sql("CREATE DATABASE shop; CREATE USER app IDENTIFIED BY 'secret'");
-        server.sql("GRANT ALL ON shop.* TO app");
-        server
     }
 
     /// The port on 127.0.0.1.

@@ -1,0 +1,179 @@
+//! The rule that each group of tests checks, and the usual cause of a failure.
+
+use std::thread;
+
+/// Prints the advice for a test if it is dropped during a panic.
+pub(super) struct OnFailure(Option<String>);
+
+impl OnFailure {
+    pub(super) fn new(path: &str, is_record_store: bool) -> Self {
+        Self(advice(path, is_record_store))
+    }
+}
+
+impl Drop for OnFailure {
+    fn drop(&mut self) {
+        if let Some(advice) = self.0.as_ref().filter(|_| thread::panicking()) {
+            eprintln!("{advice}");
+        }
+    }
+}
+
+/// A `RecordBackend` brings the rules of a lock, so its store can only break the contract or
+/// mishandle connections. The test `contract` has the advice in its message.
+fn advice(path: &str, is_record_store: bool) -> Option<String> {
+    let (rule, cause) = rule_and_cause(path)?;
+    let cause = match (is_record_store, record_cause(path)) {
+        (true, Some(cause)) => cause,
+        _ => cause,
+    };
+    Some(format!(
+        "Rule: {rule}.\nUsual cause: {cause}.\nA timeout can also come from an overloaded machine: \
+         run this test alone to find out."
+    ))
+}
+
+/// The cause for a record store, unless it is the same as for any store.
+fn record_cause(path: &str) -> Option<&'static str> {
+    Some(match path.split_once("::")? {
+        ("interruptions", name) if name.starts_with("a_delayed") => {
+            "`write` reads the new version after the write, `read` fetches the text and the version \
+             in two requests, or the client compares the version and then writes or deletes"
+        }
+        ("extended", name) if name.contains("wrong_clock") => {
+            "`now` or `Stored::written` comes from the client's clock"
+        }
+        ("extended", name) if !name.starts_with("random") => return None,
+        ("expiry" | "renewal" | "processes", _) => {
+            "the record has an expiry, or its timestamp is too early. If a test in `contract`, \
+             `interruptions` or `extended` fails too, fix that first"
+        }
+        (
+            "interruptions" | "connections" | "distance" | "slowness" | "capacity" | "silence"
+            | "outages" | "names" | "errors" | "cancellation",
+            _,
+        ) => return None,
+        _ => {
+            "the store breaks the contract of `RecordStore`. Fix the failed tests in `contract`, \
+             `interruptions` and `extended` first, because they name the fault. If they pass, look \
+             for a connection that is reused after its request was dropped, or for a stale read"
+        }
+    })
+}
+
+fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
+    Some(match path.split_once("::")? {
+        ("extended", name) if name.starts_with("a_read") => (
+            "a read returns the newest version",
+            "a cache in the client, or a read from a replica",
+        ),
+        ("extended", name) if name.starts_with("a_list") => (
+            "a list has all held locks of its prefix",
+            "the prefix is compared with hashed names, or the list stops after one page",
+        ),
+        ("extended", name) if name.contains("cannot_replace") => (
+            "a key never has the same version twice, even after a deletion or a restart",
+            "the version is a counter that begins again. Use a hash of the text, or a random number",
+        ),
+        ("extended", name) if name.contains("wrong_clock") => (
+            "entries begin and end by the store's clock",
+            "the client computes the end of an entry from its own wall clock",
+        ),
+        ("extended", _) => (
+            "each request gets the response that the contract of `LockBackend` describes",
+            "a case of that contract is missing. The last step of the printed sequence shows which",
+        ),
+        ("interruptions", name) if name.starts_with("a_lost") => (
+            "an error says whether the request may have been applied",
+            "a timeout or a closed connection after a write is reported as transient, or as a \
+             rejection. Return `BackendError::unknown`",
+        ),
+        ("exclusion" | "processes" | "interruptions" | "scale", _) => (
+            "a lock never has two holders",
+            "the check and the write are two steps",
+        ),
+        ("expiry", _) => (
+            "an entry lasts for its ttl, and then ends",
+            "the ttl is rounded down or set in a second step, or `RESOLUTION` is too small",
+        ),
+        ("guards", _) => (
+            "a guard keeps its lock while it lives, and releases it when it ends",
+            "a batch of renewals fails as a whole, or a connection is used on another runtime",
+        ),
+        ("ownership" | "release", _) => (
+            "a release removes only the entry of its owner",
+            "the deletion does not compare the whole owner in the same step",
+        ),
+        ("renewal" | "loss" | "past_loss", _) => (
+            "a renewal extends only the live entry of its owner, and a loss is reported",
+            "the renewal creates an entry, ignores the owner, or confuses `Absent` and `Taken`",
+        ),
+        ("fencing", _) => (
+            "each grant has a greater fencing token",
+            "the counter is deleted with the entry",
+        ),
+        ("waiting", _) => (
+            "each waiter gets the lock after a release",
+            "`subscribe` returns before the subscription is active, or a dead waiter stays queued",
+        ),
+        ("shared" | "counted", _) => (
+            "a lock has at most as many holders as each of them allows",
+            "the holders share one ttl, or entries that have ended still count",
+        ),
+        ("force" | "mending" | "each_holder", _) => (
+            "an operator sees and removes exactly the chosen holders",
+            "the forced release is not one step, or resets the fencing token",
+        ),
+        ("hand_over", _) => (
+            "a ticket moves a held lock exactly once",
+            "the attempt ignores `from`, or takes a free lock with it",
+        ),
+        ("cancellation", _) => (
+            "a call may be dropped at any await point",
+            "a connection is reused after its request was dropped, so a call reads another's reply",
+        ),
+        ("faults" | "late_copies" | "lifecycle", _) => (
+            "a request that is repeated, dropped or late changes no other holder's entry",
+            "a repeated attempt sets the ttl again, or a dropped call leaves its connection in use",
+        ),
+        ("names", _) => (
+            "different keys never share an entry, and a key has up to 512 bytes of any text",
+            "names are truncated, compared without case, or not escaped. Use `hashed_name`",
+        ),
+        ("errors", _) => (
+            "a failure is never reported as a busy or free lock, and no owner is printed",
+            "an error is mapped to `None` or to a rejection, or `Debug` prints stored data",
+        ),
+        ("outages" | "connections" | "silence", _) => (
+            "the client replaces a closed or silent connection, and knows what it has sent",
+            "a request has no timeout, a broken connection returns to the pool, a failed connect is \
+             not `BackendError::transient`, or a failure after a write is not `BackendError::unknown`",
+        ),
+        ("distance" | "slowness" | "capacity", _) => (
+            "a slow store costs no lock",
+            "the timeout of a request is below 10 s, or all calls wait for one connection",
+        ),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{CASES, Case, extended};
+
+    #[test]
+    fn each_case_has_advice() {
+        let extended = extended::ALL.iter().map(|(case, _)| case);
+        let mut paths: Vec<_> = CASES.iter().chain(extended).map(Case::path).collect();
+        macro_rules! add {
+            ($topic:ident: $($case:ident)+) => {
+                paths.extend([$(format!("{}::{}", stringify!($topic), stringify!($case))),+]);
+            };
+        }
+        crate::__suite_topics! { [add] }
+        for path in paths {
+            assert!(advice(&path, true).is_some(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Runs the tests of [`backend_tests!`](crate::backend_tests).
+
+use std::io::Write as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::pin::Pin;
+use std::process::Command;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use lock_core::{BackendError, ForceRelease, LockBackend, LockKey};
+
+use super::fixture::{Deployed, Served};
+use super::profile::{Profile, RecordFacts};
+use super::server::Server;
+use super::{TcpFixture, advice, untested};
+use crate::case::Case;
+use crate::cases::{CASES, Function, function_of};
+use crate::child_processes::{ChildContext, set_current_test};
+use crate::deployment::{self, Servers};
+use crate::erased::Erased;
+use crate::extended;
+use crate::gap::Gap;
+use crate::run::block_on;
+use crate::skip::not_applicable_as;
+
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// Connects to a port, and returns something of that client.
+type WithClient<T> = fn(u16) -> Boxed<'static, Result<T, BackendError>>;
+
+/// The items of a [`TcpFixture`] as plain functions, so that the cases are compiled only once.
+#[derive(Debug)]
+pub struct Store {
+    pub(super) resolution: Duration,
+    pub(super) command: fn(u16, &Path) -> Command,
+    pub(super) connect: WithClient<Arc<dyn LockBackend>>,
+    pub(super) hook: fn(Gap, u16, &LockKey) -> Boxed<'_, bool>,
+    pub(super) operator: WithClient<Option<Arc<dyn ForceRelease>>>,
+    pub(super) record_facts: WithClient<Option<RecordFacts>>,
+    contract_violation: WithClient<Option<String>>,
+}
+
+impl Store {
+    /// The arguments are the functions that need the concrete type of the backend.
+    #[must_use]
+    pub const fn new<F: TcpFixture>(
+        operator: WithClient<Option<Arc<dyn ForceRelease>>>,
+        record_facts: WithClient<Option<RecordFacts>>,
+        contract_violation: WithClient<Option<String>>,
+    ) -> Self {
+        Self {
+            resolution: F::RESOLUTION,
+            command: F::command,
+            connect: |port| Box::pin(async move { Ok(Arc::new(F::connect(port).await?) as _) }),
+            hook: |hook, port, key| match hook {
+                Gap::Evict => Box::pin(F::evict(port, key)),
+                Gap::Expire => Box::pin(F::expire(port, key)),
+                Gap::Obstruct => Box::pin(F::obstruct(port, key)),
+                _ => unreachable!("the kit derives {hook:?}"),
+            },
+            operator,
+            record_facts,
+            contract_violation,
+        }
+    }
+}
+
+/// One test of the suite.
+#[derive(Clone, Copy)]
+pub(super) enum Test {
+    Contract,
+    Conformance(Case, Function),
+    Deployment(deployment::Case),
+}
+
+impl Test {
+    pub(super) fn all() -> Vec<Self> {
+        let mut all = vec![Self::Contract];
+        let conformance = CASES.iter().map(|case| (*case, function_of(*case)));
+        let cases = conformance.chain(extended::ALL.iter().copied());
+        all.extend(cases.map(|(case, function)| Self::Conformance(case, function)));
+        macro_rules! add {
+            ($topic:ident: $($case:ident)+) => {
+                all.extend(
+                    [$(concat!(stringify!($topic), "::", stringify!($case))),+]
+                        .map(|name| Self::Deployment(deployment::Case::named(name))),
+                );
+            };
+        }
+        crate::__suite_topics! { [add] }
+        all
+    }
+
+    /// `group::name`, as the macro names the test.
+    pub(super) fn path(&self) -> String {
+        match self {
+            Self::Contract => "contract::the_record_store_keeps_its_contract".to_owned(),
+            Self::Conformance(case, _) => case.path(),
+            Self::Deployment(case) => case.to_string(),
+        }
+    }
+}
+
+/// What the tests of one store share.
+#[derive(Debug)]
+pub struct Suite {
+    store: Store,
+    /// An error is kept, so that a server that does not work costs only one timeout.
+    shared: OnceLock<Result<(Server, Profile), String>>,
+    /// Each running test holds a read lock.
+    running: RwLock<()>,
+}
+
+impl Suite {
+    /// Starts nothing yet.
+    #[must_use]
+    pub const fn new(store: Store) -> Self {
+        Self {
+            store,
+            shared: OnceLock::new(),
+            running: RwLock::new(()),
+        }
+    }
+
+    /// Runs the test with this full path, if it applies to the store.
+    ///
+    /// # Panics
+    ///
+    /// If the store fails the test.
+    pub fn run(&'static self, full_path: &'static str) {
+        let _running = self.running.read().unwrap_or_else(PoisonError::into_inner);
+        set_current_test(full_path);
+        let is_named = |test: &Test| full_path.ends_with(&format!("::{}", test.path()));
+        let test = Test::all().into_iter().find(is_named);
+        let test = test.unwrap_or_else(|| panic!("there is no case for {full_path}"));
+        let (store, path) = (&self.store, test.path());
+        if let (Some(child), Test::Conformance(_, function)) = (ChildContext::from_env(), test) {
+            let fixture = Served::in_child_process(store, &child.address());
+            return block_on(&path, false, function(Erased::new(fixture)));
+        }
+        let (server, profile) = self.shared();
+        if let Some(lack) = untested::lack(profile, &test) {
+            return not_applicable_as(path, format_args!("there is no {}", lack.what));
+        }
+        let port = server.port();
+        let run = async {
+            match test {
+                Test::Contract => {
+                    let violation = (store.contract_violation)(port).await;
+                    if let Some(violation) = violation.expect("a client connects") {
+                        panic!("{violation}");
+                    }
+                }
+                Test::Conformance(case, function) => {
+                    let fixture = Served::for_case(store, profile, port, &case).await;
+                    function(Erased::new(fixture)).await;
+                }
+                Test::Deployment(case) => {
+                    let deployed = Deployed::new(store, profile, port);
+                    (case.function)(Servers::new(deployed)).await;
+                }
+            }
+        };
+        let _advice = advice::OnFailure::new(&path, profile.is_record_store);
+        block_on(&path, false, Box::pin(run));
+    }
+
+    /// Prints each test, and why it does not apply.
+    pub fn print_report(&'static self) {
+        let (_, profile) = self.shared();
+        println!("| Test | |\n|---|---|");
+        for test in Test::all() {
+            match untested::lack(profile, &test) {
+                None => println!("| `{}` | tested |", test.path()),
+                Some(lack) => println!("| `{}` | **skipped**: no {} |", test.path(), lack.what),
+            }
+        }
+    }
+
+    /// What was not tested, and what to add for it.
+    #[must_use]
+    pub fn untested(&'static self) -> String {
+        untested::summary(&self.shared().1)
+    }
+
+    /// Prints [`untested`](Self::untested) after the running tests, past the harness's capture.
+    pub fn print_untested(&'static self) {
+        let summary = self.untested();
+        drop(self.running.write());
+        let _ = std::io::stderr().write_all(summary.as_bytes());
+    }
+
+    /// Starts the shared server and measures the store, once per process.
+    fn shared(&'static self) -> &'static (Server, Profile) {
+        let shared = self.shared.get_or_init(|| {
+            let mut shared = None;
+            let start = async {
+                let server = Server::start(&self.store).await;
+                let profile = Profile::measure(&self.store, server.port()).await;
+                shared = Some((server, profile));
+            };
+            let start = AssertUnwindSafe(|| block_on(&"the start", false, Box::pin(start)));
+            let message = catch_unwind(start).err();
+            let message = message.and_then(|payload| payload.downcast::<String>().ok());
+            shared.ok_or_else(|| message.map_or("see the first test".to_owned(), |text| *text))
+        });
+        let shared = shared.as_ref();
+        shared.unwrap_or_else(|message| panic!("the store cannot be tested: {message}"))
+    }
+}

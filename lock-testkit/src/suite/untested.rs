@@ -1,0 +1,146 @@
+//! Which tests do not apply to a store, and what its author can add so that they do.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::process::Command;
+
+use super::profile::Profile;
+use super::runner::Test;
+use crate::ability::Ability;
+use crate::gap::Gap;
+
+/// Why a test does not apply.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lack {
+    /// It follows the word "no".
+    pub(super) what: String,
+    remedy: &'static str,
+}
+
+const NOT_FOR_RECORDS: &str = "nothing to add: a `RecordBackend` does not have it";
+
+/// The first thing that `test` needs and the store lacks.
+pub(super) fn lack(profile: &Profile, test: &Test) -> Option<Lack> {
+    let lack_of_gap = |gap: &Gap| {
+        profile.gaps.contains(gap).then(|| Lack {
+            what: gap.to_string(),
+            remedy: remedy_for_gap(*gap, profile.is_record_store),
+        })
+    };
+    if let Test::Conformance(case, _) = test {
+        if let Some(lack) = case.needs.iter().find_map(lack_of_gap) {
+            return Some(lack);
+        }
+        let is_missing = |ability: &Ability| !profile.abilities.contains(ability);
+        if let Some(ability) = case.ability().filter(is_missing) {
+            return Some(lack_of_ability(ability));
+        }
+    }
+    let path = test.path();
+    let (what, remedy) = match path.split_once("::")? {
+        ("contract", _) if !profile.is_record_store => (
+            "`RecordBackend`",
+            "if your backend wraps one, call its `check_contract` in a test",
+        ),
+        ("extended", name) if name.starts_with("a_list_") && !profile.lists => {
+            ("list of locks", "implement `list`")
+        }
+        (_, "a_lock_stays_held_while_its_holder_computes") if !profile.works_on_any_runtime => (
+            "client that works on any runtime",
+            "declare `Capabilities::any_runtime`, if no connection belongs to one runtime",
+        ),
+        (_, "wakeups_arrive_again_after_a_silent_connection") => return lack_of_gap(&Gap::Wakeups),
+        (
+            _,
+            "a_distant_waiter_is_served_in_its_turn"
+            | "a_late_request_to_leave_the_queue_changes_no_held_lock",
+        ) if profile.gaps.contains(&Gap::Order) => return lack_of_gap(&Gap::Order),
+        ("late_copies", _) if !profile.traffic.is_readable => (
+            "protocol with keys and owners in plain text",
+            "connect without TLS or compression, if the store allows that",
+        ),
+        _ => return None,
+    };
+    Some(Lack {
+        what: what.to_owned(),
+        remedy,
+    })
+}
+
+const fn remedy_for_gap(gap: Gap, is_record_store: bool) -> &'static str {
+    match gap {
+        Gap::Order | Gap::Expire if is_record_store => NOT_FOR_RECORDS,
+        Gap::Wakeups if is_record_store => {
+            "implement `RecordStore::wakeups`. Waiters poll until then"
+        }
+        Gap::Clock => {
+            "implement `RecordStore::now` and `Stored::written`, without `without_stamps`"
+        }
+        Gap::Fencing => "implement and declare `Capabilities::fencing`",
+        Gap::Wakeups => "implement and declare `Capabilities::wakeups`",
+        Gap::Order => "implement and declare `Capabilities::order`",
+        Gap::HandOver => "implement and declare `Capabilities::hand_over`",
+        Gap::AnyTtl => "implement and declare `Capabilities::any_ttl`",
+        Gap::SurvivesRestart => {
+            "declare `Capabilities::survives_restart`, if the store keeps its data"
+        }
+        Gap::SendsOnce => "nothing to add: the client declares `Capabilities::resends`",
+        Gap::Evict => "implement `TcpFixture::evict`",
+        Gap::Expire => "implement `TcpFixture::expire`",
+        Gap::Obstruct => "implement `TcpFixture::obstruct`",
+        Gap::ForceRelease => "implement `ForceRelease`",
+        Gap::Restart
+        | Gap::Stop
+        | Gap::Stall
+        | Gap::CutConnections
+        | Gap::Processes
+        | Gap::Signals => "nothing to add: the kit derives it",
+    }
+}
+
+fn lack_of_ability(ability: Ability) -> Lack {
+    let (what, remedy) = match ability {
+        Ability::Shared => (
+            "shared lock",
+            "implement and declare `Capabilities::shared`",
+        ),
+        Ability::Counted => ("semaphore", "implement and declare `Capabilities::counted`"),
+        Ability::Mending => (
+            "forced release with a condition",
+            "implement `force_release_if` and `details` of `ForceRelease`",
+        ),
+        Ability::EachHolder => (
+            "forced release of one holder of a semaphore",
+            "implement semaphores, and `force_release_if` and `details` of `ForceRelease`",
+        ),
+        Ability::PastLoss => (
+            "certain rejection of a write",
+            "implement `RecordStore::write_with_outcome`, if the client never retries a write",
+        ),
+    };
+    Lack {
+        what: what.to_owned(),
+        remedy,
+    }
+}
+
+/// A line for each thing that the store lacks.
+pub(super) fn summary(profile: &Profile) -> String {
+    let (all, mut counts) = (Test::all(), BTreeMap::<Lack, usize>::new());
+    for lack in all.iter().filter_map(|test| lack(profile, test)) {
+        *counts.entry(lack).or_default() += 1;
+    }
+    let untested: usize = counts.values().sum();
+    let mut text = format!(
+        "\nNot tested: {untested} of {} cases do not apply, although they count as passed.\n",
+        all.len()
+    );
+    for (Lack { what, remedy }, count) in counts {
+        let _ = writeln!(text, "{count:>4}  no {what}: {remedy}");
+    }
+    if Command::new("faketime").output().is_err() {
+        text += "Not tested: a client with a wrong clock. Install `faketime`.\n";
+    }
+    text + "Not tested: failovers, several addresses, backups, credentials and extreme latency. \
+            For these, implement `lock_testkit::deployment::Deployment`.\n"
+}
