@@ -1,124 +1,87 @@
-//! The conformance suite. Cases share a server, except for those that stop it.
+//! The suites of lock-testkit that need only a server and a client.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use lock_core::{ForceRelease, LockKey};
+use lock_core::{BackendError, LockKey};
 use lock_mysql::MysqlBackend;
+use lock_testkit::TcpFixture;
 use lock_testkit::server::MysqlServer;
-use lock_testkit::tcp_proxy::TcpProxy;
-use lock_testkit::{Ability, Case, Fixture, Gap};
 use tokio::task::block_in_place;
 
-use crate::support::{SHARED, start, url};
+use crate::support::url;
 
-lock_testkit::conformance!(Mysql);
-lock_testkit::extended_conformance!(Mysql);
+lock_testkit::backend_tests!(Mysql);
 
-struct Mysql {
-    url: String,
-    own: Option<Mutex<MysqlServer>>,
-    proxy: Option<TcpProxy>,
-}
-
-impl Mysql {
-    fn new(own: Option<MysqlServer>, has_proxy: bool) -> Self {
-        let port = own
-            .as_ref()
-            .map_or_else(|| SHARED.port(), MysqlServer::port);
-        let proxy = has_proxy.then(|| TcpProxy::start(port));
-        Self {
-            url: url(proxy.as_ref().map_or(port, TcpProxy::port)),
-            own: own.map(Mutex::new),
-            proxy,
-        }
-    }
-
-    fn own(&self) -> MutexGuard<'_, MysqlServer> {
-        self.own.as_ref().unwrap().lock().unwrap()
-    }
-
-    fn sql(&self, text: &str, key: &LockKey) -> bool {
-        let text = text.replace('?', &format!("'{}'", key.as_str()));
-        block_in_place(|| match self.own {
-            Some(_) => self.own().sql(&text),
-            None => SHARED.sql(&text),
-        });
-        true
-    }
-}
-
-impl Fixture for Mysql {
-    type Backend = MysqlBackend;
-    const RECORD_STORE: bool = true;
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
+/// The kit derives the gaps, so a lost capability would only make tests inapplicable.
+#[test]
+fn only_the_known_gaps_are_not_tested() {
+    let untested = SUITE.untested();
+    let reasons = untested.lines().filter_map(|line| line.split_once("  no "));
+    let lacks: Vec<_> = reasons
+        .filter_map(|(_, why)| why.split(':').next())
+        .collect();
+    let known = [
+        "`RecordBackend`",
+        "order among waiters",
+        "way to end an entry early",
     ];
-    const GAPS: &[Gap] = &[];
+    assert_eq!(lacks, known, "{untested}");
+}
 
-    async fn start() -> Self {
-        Self::new(Some(start()), true)
+/// The server runs these statements at each start. The hooks log in as `admin`.
+const SETUP: &str = "\
+    CREATE DATABASE IF NOT EXISTS shop;
+    CREATE USER IF NOT EXISTS app IDENTIFIED BY 'secret';
+    CREATE USER IF NOT EXISTS admin;
+    GRANT ALL ON shop.* TO app, admin;
+    USE shop;";
+
+struct Mysql;
+
+impl TcpFixture for Mysql {
+    type Backend = MysqlBackend;
+    // That of a `RecordBackend`, which this backend wraps.
+    const RESOLUTION: Duration = Duration::from_millis(500);
+
+    fn command(port: u16, directory: &Path) -> Command {
+        let setup = directory.join("setup.sql");
+        std::fs::write(&setup, format!("{SETUP}\n{};\n", MysqlBackend::TABLE)).unwrap();
+        let mut command = MysqlServer::install(port, directory);
+        command.arg(format!("--init-file={}", setup.display()));
+        command
     }
 
-    async fn start_for(case: &Case) -> Self {
-        let needs = |gap| case.needs.contains(&gap);
-        let is_stopped = needs(Gap::Restart) || needs(Gap::Stop) || needs(Gap::Stall);
-        Self::new(is_stopped.then(start), needs(Gap::CutConnections))
+    async fn connect(port: u16) -> Result<MysqlBackend, BackendError> {
+        let builder = MysqlBackend::builder(url(port)).with_margin(Duration::ZERO);
+        builder.connect().await
     }
 
-    async fn client(&self) -> MysqlBackend {
-        MysqlBackend::builder(&self.url)
-            .with_margin(Duration::ZERO)
-            .connect()
-            .await
-            .unwrap()
+    async fn evict(port: u16, key: &LockKey) -> bool {
+        sql(port, "DELETE FROM shop.fencelock WHERE name = ?", key)
     }
 
-    async fn evict(&self, key: &LockKey) -> bool {
-        self.sql("DELETE FROM shop.fencelock WHERE name = ?", key)
+    async fn obstruct(port: u16, key: &LockKey) -> bool {
+        sql(
+            port,
+            "REPLACE shop.fencelock VALUES (?, 1, 0, 4e15, 'data')",
+            key,
+        )
     }
+}
 
-    async fn obstruct(&self, key: &LockKey) -> bool {
-        self.sql("REPLACE shop.fencelock VALUES (?, 1, 0, 4e15, 'data')", key)
-    }
-
-    async fn restart(&self) -> bool {
-        block_in_place(|| self.own().restart());
-        true
-    }
-
-    async fn stop(&self) -> bool {
-        self.own().stop();
-        true
-    }
-
-    async fn stall(&self, stalled: bool) -> bool {
-        self.own().set_paused(stalled);
-        true
-    }
-
-    async fn cut_connections(&self) -> bool {
-        self.proxy.as_ref().unwrap().cut();
-        true
-    }
-
-    async fn operator(&self) -> Option<Arc<dyn ForceRelease>> {
-        Some(Arc::new(self.client().await))
-    }
-
-    fn address(&self) -> Option<String> {
-        Some(self.url.clone())
-    }
-
-    async fn join(url: String) -> Option<Self> {
-        Some(Self {
-            url,
-            own: None,
-            proxy: None,
-        })
-    }
+fn sql(port: u16, text: &str, key: &LockKey) -> bool {
+    let text = text.replace('?', &format!("'{}'", key.as_str()));
+    let mut client = Command::new("mariadb");
+    client.args([
+        "--no-defaults",
+        "--skip-ssl",
+        "--user=admin",
+        "--host=127.0.0.1",
+    ]);
+    client.args([&format!("--port={port}"), "-e", &text]);
+    let output = block_in_place(|| client.output()).unwrap();
+    assert!(output.status.success(), "{output:?}");
+    true
 }

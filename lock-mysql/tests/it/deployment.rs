@@ -1,4 +1,4 @@
-//! The deployment cases of lock-testkit.
+//! The deployment cases that need more than a server and a client. `conformance` has the others.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -14,17 +14,13 @@ use lock_testkit::tcp_proxy::TcpProxy;
 
 use crate::support::{SHARED, start, url};
 
-deployment_cases!(
-    OneServer: connections, late_copies, distance, slowness, passwords, refusals, capacity, silence,
-    broken_node, misconfiguration, users
-);
+deployment_cases!(OneServer: passwords, refusals, broken_node, misconfiguration, users);
 
 /// The shared server, and the name of a user for this case.
 struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = MysqlBackend;
-    const ROUND_TRIPS: u32 = 4;
 
     async fn start() -> Self {
         Self(Owner::fresh(None).unwrap().expose()[..12].to_owned())
