@@ -132,7 +132,7 @@ other_packages() {
 
 # The alert rules, on the series that the example `service` exports.
 alerts() {
-    install_promtool
+    want_without_service promtool prometheus
     scripts/test --gate --only=fencelock --test full alerts::
 }
 

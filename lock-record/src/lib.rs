@@ -1,9 +1,19 @@
+//! Locks on a store that keeps one record for each lock.
+//!
+//! [the example]: #the-example
+//! [a table with a clock]: #a-table-with-a-clock
+//!
+// The guide links to files. The labels above come first, so rustdoc uses them.
 #![doc = include_str!("guide.md")]
 //!
-//! # A complete store
+//! # The example
 //!
-//! This is `examples/table_store.rs`. Its fixture for the conformance suite is
-//! `tests/it/example.rs`.
+//! ```no_run
+#![doc = include_str!("../examples/memcached.rs")]
+//! # fn main() {}
+//! ```
+//!
+//! # A table with a clock
 //!
 //! ```
 #![doc = include_str!("../examples/table_store.rs")]
@@ -25,7 +35,7 @@
 //! | `renewals.rs` | a batch of renewals, as single requests |
 //! | `detached.rs` | requests that outlast their callers |
 //! | `feed.rs` | wake-ups from a stream of changes |
-//! | `check.rs` | the check of a store |
+//! | `check/` | the check of a store |
 //! | `kit/` | names, URLs, files and requests, for the stores that speak HTTP |
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
 
@@ -47,7 +57,7 @@ pub use check::CheckError;
 pub use detached::DetachedRequests;
 pub use feed::{ChangeFeed, FeedWakeups};
 #[doc(inline)]
-pub use kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
+pub use kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE, hashed_name, send_over};
 pub use lock_core;
 pub use renewals::renew_each;
 pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};

@@ -21,7 +21,6 @@ mod processes;
 mod promises;
 #[cfg(unix)]
 mod proxy;
-mod readme;
 mod scripted;
 #[cfg(unix)]
 mod server;
