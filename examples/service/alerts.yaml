@@ -6,7 +6,7 @@ groups:
       # After a crash, nobody leads for about one ttl. `for` must be longer than that.
       - alert: FencelockNoLeader
         expr: sum by (job, name) (fencelock_election_leader) == 0
-        for: 1m
+        for: 45s
         labels: {severity: critical}
         annotations:
           summary: "No replica of {{ $labels.job }} leads the election {{ $labels.name }}"
