@@ -11,11 +11,11 @@ use tokio::time::timeout;
 
 use crate::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
 
-/// Runs each request in a task that goes on without its caller, at most [`REQUESTS_AT_ONCE`] at a
-/// time. Dropping this ends the tasks.
+/// Runs each request in a task that continues if its caller is cancelled, at most
+/// [`REQUESTS_AT_ONCE`] at a time. Dropping this value cancels the tasks.
 ///
-/// Keep it beside the client, in the connection of [`send_over`](crate::send_over). That replaces a
-/// silent client, and so ends the requests that would hang for ever.
+/// Store it next to the client, in the connection of [`send_over`](crate::send_over). That function
+/// replaces an unresponsive client, which cancels the requests that would hang forever.
 #[derive(Debug)]
 pub struct DetachedRequests {
     permits: Arc<Semaphore>,
@@ -42,7 +42,7 @@ impl DetachedRequests {
     ///
     /// # Cancel safety
     ///
-    /// A request that has begun goes on. One that still waits for its turn is never sent.
+    /// A request that has started continues. A request that still waits for a permit is never sent.
     pub async fn run<T: Send + 'static>(
         &self,
         request: impl Future<Output = T> + Send + 'static,

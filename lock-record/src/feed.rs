@@ -1,4 +1,4 @@
-//! Wake-ups from one stream that names the keys of all writes.
+//! Wake-ups from a single stream that reports the key of every write.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::kit::REQUEST_LIMIT;
 
-/// A stream for more keys has no filter.
+/// With more keys than this, the stream is not filtered.
 const MAX_FILTER: usize = 1000;
 
 /// A store's stream of changes, for [`FeedWakeups`].
@@ -27,7 +27,8 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
     /// then be dropped. Default: `false`.
     const FILTERS: bool = false;
 
-    /// Opens a stream that reports every later write. This needs a time limit of its own.
+    /// Opens a stream that reports every later write. The implementation must apply its own
+    /// timeout.
     fn open(&self) -> impl Future<Output = Result<Self::Stream, BackendError>> + Send;
 
     /// Like [`open`](Self::open), for a stream that needs to report only the writes of `keys`.
@@ -40,7 +41,7 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
     }
 
     /// Returns the key of the next write, or `None` after a few seconds without one. Fails if the
-    /// stream has ended or is silent.
+    /// stream has ended or is unresponsive.
     fn next(
         &self,
         stream: &mut Self::Stream,
@@ -54,8 +55,8 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
 /// after each failure and when the next stream is open, because they may have missed a write.
 ///
 /// If the feed [filters](ChangeFeed::FILTERS), the task narrows its stream to the keys in use once
-/// in each [`REQUEST_LIMIT`]. A subscription to another key starts a stream without a filter. So
-/// any number of short waits causes at most two new streams in that time.
+/// per [`REQUEST_LIMIT`]. A subscription to another key starts a stream without a filter. So any
+/// number of short waits causes at most two new streams in that time.
 #[derive(Debug)]
 pub struct FeedWakeups<F>(Arc<Shared<F>>);
 
@@ -78,7 +79,7 @@ struct Task {
     filter: Option<BTreeSet<String>>,
 }
 
-/// Whether a stream is open, or why not. `None` until the attempt to open it has ended.
+/// Whether a stream is open, or why not. `None` until the attempt to open it has finished.
 type Status = Option<Result<(), BackendError>>;
 
 impl<F: ChangeFeed> FeedWakeups<F> {
@@ -127,7 +128,7 @@ impl<F: ChangeFeed> Wakeups for FeedWakeups<F> {
         key: &LockKey,
         _: Option<&Place>,
     ) -> Result<Box<dyn Wakeup>, BackendError> {
-        // First, so that the task cannot end in between.
+        // Subscribe before joining the task, so that the task cannot exit in between.
         let subscription = self.0.subscribers.subscribe([key.as_str()], ());
         let mut status = self.status(key.as_str());
         let opened = status.wait_for(Option::is_some).await;
@@ -191,7 +192,7 @@ impl<F: ChangeFeed> Shared<F> {
         })
     }
 
-    /// Whether the task goes on. If not, the next subscription starts another one.
+    /// Whether the task should keep running. If not, the next subscription starts a new one.
     fn is_needed(self: &Arc<Self>) -> bool {
         let mut task = lock(&self.task);
         let has_backend = Arc::strong_count(self) > 1;

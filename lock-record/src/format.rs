@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 const FORMAT: u64 = 1;
 
-/// How many ids of writes a record keeps.
+/// How many write IDs a record keeps.
 pub(crate) const WRITES_KEPT: usize = 4;
 
 /// The fields that this version does not know. It writes them back unchanged.
@@ -17,7 +17,7 @@ type OtherFields = Map<String, Value>;
 pub(crate) struct Record {
     pub(crate) key: String,
     pub(crate) tokens: Option<FencingRange>,
-    /// The ids of the last writes, newest first.
+    /// The IDs of the last writes, newest first.
     pub(crate) writes: Vec<String>,
     pub(crate) entries: Vec<StoredEntry>,
     pub(crate) other: OtherFields,
@@ -58,7 +58,7 @@ impl Record {
         Value::Object(fields).to_string()
     }
 
-    /// The errors never repeat a part of `text`.
+    /// Errors never quote any part of `text`.
     pub(crate) fn parse(text: &str) -> Result<Self, BackendError> {
         let mut fields: OtherFields = serde_json::from_str(text).unwrap_or_default();
         match fields.remove("fencelock").as_ref().and_then(Value::as_u64) {

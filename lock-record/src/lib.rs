@@ -28,12 +28,12 @@
 //! | `format.rs` | the text of a record |
 //! | `adapter/mod.rs` | the `LockBackend` |
 //! | `adapter/steps.rs` | combines the steps that are ready for one key |
-//! | `adapter/swap.rs` | reads, applies a rule, writes, and repeats that if the write is refused |
-//! | `adapter/view.rs` | decides when an entry has ended |
+//! | `adapter/swap.rs` | reads, applies a rule, writes, and retries if the write is rejected |
+//! | `adapter/view.rs` | decides when an entry has expired |
 //! | `adapter/clock.rs` | samples of the store's clock |
 //! | `adapter/cache.rs` | the last view of each key |
 //! | `renewals.rs` | a batch of renewals, as single requests |
-//! | `detached.rs` | requests that outlast their callers |
+//! | `detached.rs` | requests that outlive their callers |
 //! | `feed.rs` | wake-ups from a stream of changes |
 //! | `check/` | the check of a store |
 //! | `kit/` | names, URLs, files and requests, for the stores that speak HTTP |
@@ -62,15 +62,15 @@ pub use lock_core;
 pub use renewals::renew_each;
 pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
 
-/// 64 random bits, for a store that has no versions of its own. A key then never has a version
-/// twice, not even after its record was deleted.
+/// Returns 64 random bits, for a store that has no versions of its own. A key then never has the
+/// same version twice, not even after its record was deleted.
 ///
 /// They come from the operating system, because a seeded generator or a forked process would repeat
 /// them.
 ///
 /// # Errors
 ///
-/// If the system gives no random numbers.
+/// If the operating system cannot provide random numbers.
 pub fn random_version() -> Result<u64, BackendError> {
     getrandom::u64().map_err(|error| {
         BackendError::transient(format!("the system gives no random numbers: {error}"))
@@ -82,7 +82,7 @@ fn random_id() -> Result<String, BackendError> {
     Ok(format!("{:016x}", random_version()?))
 }
 
-/// The error of a request that changes nothing, so that its outcome cannot be unknown.
+/// Maps the error of a read-only request. Its outcome cannot be unknown, so it becomes transient.
 fn not_applied(error: BackendError) -> BackendError {
     match error.kind() {
         BackendErrorKind::Unknown => error.with_kind(BackendErrorKind::Transient),

@@ -7,18 +7,18 @@ use futures_util::stream::FuturesUnordered;
 use lock_core::backend::kit::await_renewals;
 use lock_core::{BackendError, Ownership, RenewRequest};
 
-/// How many renewals are under way at the same time.
+/// How many renewals are in flight at the same time.
 pub(crate) const AT_ONCE: usize = 32;
 
 /// Implements [`LockBackend::renew`](lock_core::LockBackend::renew) with a function for one
 /// renewal, which it runs for 32 locks at a time.
 ///
-/// A slow key does not cost the others their answers: this returns with them before the caller's
-/// [patience](RenewRequest::patience) ends, as [`await_renewals`] describes.
+/// A slow key does not make the other renewals fail: this function returns their results before the
+/// caller's [timeout](RenewRequest::patience) expires, as [`await_renewals`] describes.
 ///
 /// # Errors
 ///
-/// Each renewal has its own result. One without an answer in time is unknown.
+/// Each renewal has its own result. A renewal that gets no response in time has an unknown error.
 ///
 /// # Cancel safety
 ///

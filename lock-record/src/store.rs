@@ -9,7 +9,7 @@ use lock_core::backend::force::Finding;
 use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, Wakeups};
 
 /// A store that keeps one record for each key, and replaces it only if it is unchanged.
-/// [`RecordBackend`](crate::RecordBackend) makes a full store of locks of it.
+/// [`RecordBackend`](crate::RecordBackend) builds a complete lock backend on it.
 ///
 /// # Contract
 ///
@@ -17,8 +17,8 @@ use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, W
 /// 2. A write compares the version and replaces the record in one atomic step.
 /// 3. The store timestamps each write with its own clock, no earlier than the call.
 /// 4. An error says whether any copy of a write may be applied, now or later
-///    ([`BackendErrorKind`]). So a write that fails after a retry is unknown. No error contains
-///    the text of a record, because an owner in it is enough to release its lock.
+///    ([`BackendErrorKind`]). So a write that fails after a retry has an unknown outcome. No error
+///    contains the text of a record, because an owner in it is enough to release its lock.
 /// 5. The future of a method may be dropped at any point.
 /// 6. A key never has the same version twice, not even after its record was deleted or the server
 ///    has restarted. Otherwise an old write could replace the entry of a new holder.
@@ -39,8 +39,8 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// Writes the record of `key` if it has the version `expected`, and returns the new version.
     /// With `None`, the record must not exist.
     ///
-    /// Returns `Ok(None)` if the store refuses. A client that repeats requests may also answer so
-    /// after its first copy was applied, and so may a batch that was applied in part.
+    /// Returns `Ok(None)` if the store rejects the write. A client that retries requests may also
+    /// return this after its first copy was applied, and so may a batch that was partly applied.
     async fn write(
         &self,
         key: &LockKey,
@@ -53,9 +53,9 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// rejection as [`InDoubt`](WriteOutcome::InDoubt).
     ///
     /// Implement it if the client knows that it has sent a write only once. A record keeps the IDs
-    /// of only its last four writes. With the default, a holder that lost its lock before these
-    /// cannot tell that from its own release: `run` then logs a warning, and does not return
-    /// [`Lost`](lock_core::LockError::Lost).
+    /// of only its last four writes. With the default, a holder that lost its lock before those
+    /// writes cannot distinguish the loss from its own release: `run` then logs a warning, and does
+    /// not return [`Lost`](lock_core::LockError::Lost).
     async fn write_with_outcome(
         &self,
         key: &LockKey,
@@ -66,7 +66,7 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         Ok(version.map_or(WriteOutcome::InDoubt, WriteOutcome::Applied))
     }
 
-    /// Returns a timestamp that the store makes during this call, by the clock of
+    /// Returns a timestamp that the store generates during this call, by the clock of
     /// [`Stored::written`].
     ///
     /// The default is `None`, for a store without a clock. A client then has to watch an entry for
@@ -75,8 +75,8 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns the records with a key that starts with `prefix`, for operators. Further records do
-    /// no harm, and those that have [ended](Draft::lasts) may be left out. The default is an
+    /// Returns the records with a key that starts with `prefix`, for operators. Extra records are
+    /// harmless, and those that have [expired](Draft::lasts) may be left out. The default is an
     /// [`Unsupported`](BackendErrorKind::Unsupported) error.
     async fn list(&self, prefix: &str) -> Result<Vec<Stored<Self::Version>>, BackendError> {
         let _ = prefix;
@@ -98,8 +98,8 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         None
     }
 
-    /// For a store with a queue of its own: whether a waiter had the turn when the store returned
-    /// `version`. An attempt is then granted only if it has a
+    /// For a store with a queue of its own: whether the lock was reserved for a waiter when the
+    /// store returned `version`. An attempt is then granted only if it has a
     /// [`place`](lock_core::AcquireRequest::place). The default is `false`.
     ///
     /// For the version of a write, `true` only makes the next attempt read the record.
@@ -111,8 +111,8 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// The capabilities that depend on the store: `survives_restart`, `any_runtime`, `one_machine`,
     /// `pause` and `merged_renewals`. The backend decides the others. The default declares none.
     ///
-    /// With `merged_renewals`, the backend starts all writes of a call at once, and the store must
-    /// send them together. Otherwise 32 are under way at a time.
+    /// With `merged_renewals`, the backend starts all writes of a call concurrently, and the store
+    /// must send them together. Otherwise 32 are in flight at a time.
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
     }
@@ -189,7 +189,7 @@ impl<V> Stored<V> {
         }
     }
 
-    /// Sets what another lock library has written.
+    /// Sets the write that another lock library has made.
     #[must_use]
     pub fn with_foreign(mut self, foreign: Option<ForeignWrite>) -> Self {
         self.foreign = foreign;
@@ -221,22 +221,23 @@ pub struct ForeignWrite {
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Draft<'a> {
-    /// One line of JSON, which the store keeps unchanged. It grows by about 160 bytes, and the
-    /// label, with each holder.
+    /// One line of JSON, which the store must keep unchanged. Each holder adds about 160 bytes plus
+    /// its label.
     pub text: &'a str,
     /// The holder that lasts longest, for a store that shows it to people or to other libraries.
     pub holder: Option<&'a Holder>,
 }
 
 impl<'a> Draft<'a> {
-    /// A draft of these parts.
+    /// Creates a draft.
     #[must_use]
     pub const fn new(text: &'a str, holder: Option<&'a Holder>) -> Self {
         Self { text, holder }
     }
 
-    /// The time after this write at which all its entries have ended. A store may delete the record
-    /// a day after that, if it is unchanged. Cleaning by age alone would end a long `keep_for`.
+    /// The time after this write at which all its entries have expired. A store may delete the
+    /// record a day after that, if it is unchanged. Deleting by age alone would cut a long
+    /// `keep_for` short.
     #[must_use]
     pub fn lasts(&self) -> Duration {
         self.holder.and_then(|it| it.remaining).unwrap_or_default()

@@ -8,8 +8,8 @@ use lock_core::LockKey;
 /// A value stays until at least this many other keys were used.
 const GENERATION: usize = 8192;
 
-/// A map that forgets the keys that were not set for longest. Forgetting a view is safe: the client
-/// reads the record again, and takes its entries for younger.
+/// A map that evicts the keys that were set least recently. Evicting a view is safe: the client
+/// reads the record again, and can only underestimate the age of its entries.
 pub(super) struct Cache<T> {
     recent: HashMap<LockKey, T>,
     older: HashMap<LockKey, T>,

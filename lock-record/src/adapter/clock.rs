@@ -12,7 +12,7 @@ use crate::store::{RecordStore, Stamp};
 /// How long a sample is used before the next one is taken.
 pub(super) const SAMPLE_LASTS: Duration = Duration::from_secs(60);
 
-/// The time in which the store has handled a request.
+/// The interval within which the store handled a request.
 #[derive(Clone, Copy)]
 pub(super) struct Span {
     pub(super) asked: Moment,
@@ -20,7 +20,7 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// The span of a request that is answered now.
+    /// The span of a request whose response has just arrived.
     pub(super) fn since(asked: Moment) -> Self {
         let answered = Moment::now();
         Self { asked, answered }
@@ -53,7 +53,7 @@ pub(super) struct StoreClock {
 }
 
 impl StoreClock {
-    /// Takes a sample, unless there is a recent one that was not asked for before `since`.
+    /// Takes a sample, unless a recent one exists that was requested at or after `since`.
     pub(super) async fn refresh(
         &self,
         store: &impl RecordStore,

@@ -33,15 +33,15 @@ use view::View;
 
 const DEFAULT_MARGIN: Duration = Duration::from_secs(2);
 
-/// Makes a [`LockBackend`] of a [`RecordStore`], with fencing tokens, readers, semaphores,
-/// hand-overs and [`ForceRelease`]. It keeps no queue of waiters.
+/// Implements [`LockBackend`] on top of a [`RecordStore`], with fencing tokens, readers,
+/// semaphores, hand-overs and [`ForceRelease`]. It keeps no queue of waiters.
 ///
 /// The [crate documentation](crate) has an example.
 ///
 #[doc = include_str!("backend.md")]
 pub struct RecordBackend<S: RecordStore> {
     store: S,
-    /// `None` if timestamps do not end entries.
+    /// The tolerated clock skew. `None` if timestamps are not used to expire entries.
     margin: Option<Duration>,
     wall_clock: Box<dyn Fn() -> Duration + Send + Sync>,
     clock: StoreClock,
@@ -71,9 +71,9 @@ impl<S: RecordStore> RecordBackend<S> {
         self
     }
 
-    /// Ends an entry only after this client has watched it for its whole ttl, for a store with a
-    /// clock that may jump. A single attempt then never gets the lock of a holder that died, nor
-    /// one that was kept for a period.
+    /// Treats an entry as expired only after this client has watched it for its whole ttl. Use this
+    /// for a store whose clock may jump. A single attempt then never gets the lock of a holder that
+    /// died, nor one that was kept for a period.
     #[must_use]
     pub const fn without_stamps(mut self) -> Self {
         self.margin = None;
@@ -97,7 +97,7 @@ impl<S: RecordStore> RecordBackend<S> {
         &mut self.store
     }
 
-    /// Asks for the store's time now, so that the first attempt needs fewer requests.
+    /// Reads the store's clock in advance, so that the first attempt needs fewer requests.
     ///
     /// # Errors
     ///
@@ -110,8 +110,8 @@ impl<S: RecordStore> RecordBackend<S> {
         self.clock.refresh(&self.store, None).await
     }
 
-    /// Checks that the store keeps the contract of [`RecordStore`]: it refuses three kinds of
-    /// writes, lets one of several simultaneous writers win, and timestamps each write.
+    /// Checks that the store meets the contract of [`RecordStore`]: it rejects three kinds of
+    /// invalid writes, lets one of several concurrent writers win, and timestamps each write.
     ///
     /// This leaves the records of up to two free locks, with random names after `prefix`. On a
     /// store with a clock, it takes a little more than the margin and twice the resolution. It
@@ -128,8 +128,9 @@ impl<S: RecordStore> RecordBackend<S> {
         check::run(&self.store, prefix, self.margin).await
     }
 
-    /// [`check`](Self::check), and also simultaneous creations, similar keys, a long record and the
-    /// clock's resolution. For the tests of a store: it leaves the records of about ten free locks.
+    /// Runs [`check`](Self::check), and also tests concurrent creation, similar keys, a long record
+    /// and the clock's resolution. It is meant for a store's tests, because it leaves the records
+    /// of about ten free locks.
     ///
     /// # Errors
     ///
@@ -143,9 +144,9 @@ impl<S: RecordStore> RecordBackend<S> {
         check::run_extended(&self.store, prefix, self.margin).await
     }
 
-    /// All checks of the contract: [`check_extended`](Self::check_extended), and also that records
-    /// do not expire with their locks and that no timestamp is too early. It takes 3 s longer, and
-    /// a later version may add checks. `backend_tests!` of `lock-testkit` calls it.
+    /// Runs all checks of the contract: [`check_extended`](Self::check_extended), and also checks
+    /// that records do not expire with their locks and that no timestamp is too early. It takes 3 s
+    /// longer, and a later version may add checks. `backend_tests!` of `lock-testkit` calls it.
     ///
     /// # Errors
     ///
@@ -159,8 +160,8 @@ impl<S: RecordStore> RecordBackend<S> {
         check::over_time::run(&self.store, prefix, self.margin).await
     }
 
-    /// For `backend_tests!`, whose crate does not know this one's types: the failure of
-    /// [`check_contract`](Self::check_contract), and its usual cause.
+    /// For `backend_tests!`, whose crate does not know this crate's types. Returns the error of
+    /// [`check_contract`](Self::check_contract) and its usual cause, as text.
     #[doc(hidden)]
     pub async fn __contract_violation(&self) -> Option<String> {
         let error = self.check_contract("").await.err()?;
@@ -170,8 +171,8 @@ impl<S: RecordStore> RecordBackend<S> {
         ))
     }
 
-    /// For `backend_tests!`: how much later than its ttl an entry may end by the store's clock, if
-    /// that is used, and whether the store reports certain rejections.
+    /// For `backend_tests!`: how much later than its ttl an entry may expire by the store's clock,
+    /// if that is used, and whether the store can report that a write was definitely rejected.
     #[doc(hidden)]
     pub async fn __record_facts(&self) -> Result<Option<(Option<Duration>, bool)>, BackendError> {
         let clock = self.store.now().await?.zip(self.margin);
@@ -185,15 +186,16 @@ impl<S: RecordStore> RecordBackend<S> {
         view.state(moment, self.earliest(view, moment))
     }
 
-    /// None of the store's clocks is before this time at `moment`.
+    /// A lower bound of the clocks of all the store's servers at `moment`.
     fn earliest(&self, view: &View<S::Version>, moment: Moment) -> Option<Duration> {
         let store_time = self.clock.at(moment).zip(self.margin);
         let earliest = store_time.map(|(time, margin)| time.earliest.saturating_sub(margin));
         earliest.max(*lock(&view.judged_at))
     }
 
-    /// Tokens follow the store's clock. For a new record, the wall clock chooses a point between
-    /// the bounds of that clock, which are too coarse to follow a record that was just deleted.
+    /// Fencing tokens are based on the store's clock. Its bounds are too coarse to guarantee a
+    /// greater token than that of a record that was just deleted. So a new record uses the wall
+    /// clock, clamped to those bounds.
     fn now(&self, is_new_record: bool) -> Now {
         let wall = (self.wall_clock)();
         let token_floor = match self.clock.at(Moment::now()) {

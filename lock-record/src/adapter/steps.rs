@@ -1,4 +1,4 @@
-//! The steps that the tasks of one client have ready for a key share one swap.
+//! Combines the pending steps of one client's tasks for a key into one compare-and-swap.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -111,7 +111,7 @@ impl<S: RecordStore> RecordBackend<S> {
                 continue;
             };
             requests.push(async move {
-                // Boxed, because thousands of these wait.
+                // Boxed, because thousands of these futures can be pending.
                 match Box::pin(self.renew_key(key, renewals, patience)).await {
                     Ok(all) => answers
                         .into_iter()
@@ -170,8 +170,8 @@ impl Try {
             return Ok(Step::unchanged(Attempt::Busy(busy)));
         }
         let mut step = state.attempt(&request, now, || None)?;
-        // The answer names the entry that lasts longest. A semaphore has room when the first one
-        // ends, and no wake-up tells of that.
+        // The response describes the entry that lasts longest. But a semaphore has a free permit
+        // when the first entry expires, and an expiry sends no wake-up.
         if let (Attempt::Busy(busy), 2..) = (&mut step.answer, self.at_most) {
             busy.recheck = state.entries.iter().map(|entry| entry.remaining.most).min();
         }
@@ -179,7 +179,7 @@ impl Try {
     }
 }
 
-/// Makes one step of several.
+/// Combines several steps into one.
 fn join<T>(steps: impl IntoIterator<Item = Step<T>>) -> Step<Vec<T>> {
     let mut all = Step::unchanged(Vec::new());
     for step in steps {

@@ -1,4 +1,5 @@
-//! One request: read the record, take a step, write the record, and repeat that if it is refused.
+//! One request: read the record, apply a step, write the record, and retry if the store rejects the
+//! write.
 
 use std::collections::HashSet;
 use std::iter::once;
@@ -17,13 +18,13 @@ use crate::rules::{LockState, Now, Step, stranger};
 use crate::store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
 use crate::{not_applied, random_id};
 
-/// After so many refused writes, a request fails.
+/// A request fails after this many rejected writes.
 const MAX_ROUNDS: u32 = 100;
 
-/// The longest pause after a refused write, as a multiple of the time of a round.
+/// The longest backoff after a rejected write, as a multiple of the duration of a round.
 const MAX_PAUSE_ROUNDS: u32 = 8;
 
-/// What the loop must know of a request.
+/// The kind of request, as far as the retry loop depends on it.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose<'a> {
     Attempt,
@@ -34,8 +35,8 @@ pub(super) enum Purpose<'a> {
     Force,
 }
 
-/// The writes of one request, and the answer that each stands for. A refused write may have been
-/// applied as an earlier copy.
+/// The writes of one request, each with the response to return if it was applied. The store may
+/// have applied an earlier copy of a write that it rejected.
 struct Sent<T> {
     writes: Vec<OwnWrite>,
     answers: Vec<T>,
@@ -88,14 +89,15 @@ impl<S: RecordStore> RecordBackend<S> {
             if let Some(index) = refused.writes.iter().position(|own| ids.contains(&own.id)) {
                 return Ok(refused.answers.swap_remove(index));
             }
-            // Later writes can push an id out of the record. A repeated force would then hit the
-            // next holder, and a repeated release would report a loss. Neither was applied if an
-            // entry that it removes is still there. The other requests take their step again.
+            // Later writes can push an ID out of the record. Retrying a forced release would then
+            // remove the next holder, and retrying a release would report a loss. Neither was
+            // applied if an entry that it removes is still there. Other requests can safely apply
+            // their step again.
             let may_be_applied = doubted_base.as_ref().is_some_and(|id| !ids.contains(id))
                 && !view.owners().any(|owner| removed.contains(owner));
             match purpose {
                 Purpose::Force if may_be_applied => break,
-                // With fewer ids, none was pushed out: the record was deleted, and the lock lost.
+                // With fewer IDs, none was pushed out: the record was deleted and the lock lost.
                 Purpose::Releases(_) if may_be_applied && ids.len() >= WRITES_KEPT => {
                     return Err(self.release_in_doubt());
                 }
@@ -109,14 +111,14 @@ impl<S: RecordStore> RecordBackend<S> {
             if is_new || !is_own && self.margin.is_some_and(|margin| view.needs_clock(margin)) {
                 self.clock.refresh(&self.store, None).await?;
             } else if matches!(purpose, Purpose::Attempt) {
-                // The record may be from a backup, so the token needs the clock too. A user who may
-                // not read the clock still gets a free lock.
+                // The record may have been restored from a backup, so the token needs the clock
+                // too. A user without permission to read the clock still gets a free lock.
                 match self.clock.refresh(&self.store, None).await {
                     Err(error) if error.kind() == BackendErrorKind::Permanent => {}
                     sampled => sampled?,
                 }
             }
-            // An answer without a write is true for the time of the read.
+            // A response that needs no write describes the lock at the time of the read.
             let moment = if is_guess {
                 Moment::now()
             } else {
@@ -125,7 +127,7 @@ impl<S: RecordStore> RecordBackend<S> {
             let mut state = self.state(&view, moment);
             let by_watching = view.state(moment, None);
             if state.entries.len() < by_watching.entries.len() {
-                // An entry has ended by its timestamp alone. If the store's clock was set back, a
+                // An entry has expired by its timestamp alone. If the store's clock was set back, a
                 // sample from before that write would make it look old.
                 state = if is_own {
                     by_watching
@@ -148,7 +150,8 @@ impl<S: RecordStore> RecordBackend<S> {
                 removed.remove(&entry.owner);
             }
             if !step.is_changed {
-                // Only the store can tell whether a guess is right, and it checks only writes.
+                // The cached view may be stale, and without a write the store cannot detect that.
+                // So read the record.
                 if is_guess {
                     continue;
                 }
@@ -159,13 +162,13 @@ impl<S: RecordStore> RecordBackend<S> {
             };
             refused.writes.push(rejection.write);
             refused.answers.push(step.answer);
-            // A certain rejection says nothing about an earlier write against the same version. A
-            // late copy of that one may have caused it.
+            // A definite rejection says nothing about an earlier write against the same version. A
+            // late copy of that write may have caused the rejection.
             let is_in_doubt = !rejection.is_certain || doubted_base.as_ref() == ids.first();
             doubted_base = ids.first().filter(|_| is_in_doubt).cloned();
             lost = lost.saturating_add(u32::from(!is_guess));
             if lost > 1 {
-                // Without a pause, the holders of a shared lock would all collide again.
+                // Without a random delay, the holders of a shared lock would all collide again.
                 let round = view.span.asked.elapsed().max(Duration::from_millis(1));
                 let longest = round.saturating_mul(lost.min(MAX_PAUSE_ROUNDS));
                 sleep(longest.mul_f64(fastrand::f64())).await;
@@ -275,7 +278,7 @@ pub(super) fn record_of<V>(stored: &Stored<V>) -> Result<Record, BackendError> {
         record.entries = entry.into_iter().collect();
     }
     // The next write keeps this timestamp in the entry. Otherwise the renewals of other readers
-    // would keep the entry of a dead one young for ever.
+    // would keep a dead reader's entry from ever expiring.
     let written = stored.written.map(Stamp::rounded_up);
     for entry in &mut record.entries {
         entry.notes.since = entry.notes.since.or(written);
@@ -283,7 +286,7 @@ pub(super) fn record_of<V>(stored: &Stored<V>) -> Result<Record, BackendError> {
     Ok(record)
 }
 
-/// The record that follows `old`, by the write `id`.
+/// The record that the write `id` replaces `old` with.
 fn next_record(key: &LockKey, old: &Record, state: LockState<Notes>, id: &str) -> Record {
     let entries = state.entries.into_iter().map(|entry| {
         let mut notes = entry.notes;

@@ -1,12 +1,13 @@
-//! What a client knows of a record, and the rule that decides when an entry has ended.
+//! What a client knows of a record, and the rule that decides when an entry has expired.
 //!
-//! An entry has ended when one of two lower bounds of its age reaches its ttl:
+//! An entry has expired when one of two lower bounds of its age reaches its ttl:
 //!
 //! - the time for which this client has seen the same write of the entry
-//! - the store's time minus the timestamp of that write, less the margin
+//! - the store's time minus the timestamp of that write, minus the margin
 //!
 //! The holder counts its deadline from before its request, so both bounds reach the ttl later. A
-//! takeover is a swap against the version that was judged, so it fails after a renewal.
+//! takeover is a compare-and-swap against the version in which the entry has expired, so it fails
+//! after a renewal.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, OnceLock};
@@ -25,17 +26,18 @@ pub(super) struct View<V> {
     /// `None` if there is no record.
     pub(super) version: Option<V>,
     pub(super) span: Span,
-    /// For each entry of the record.
+    /// The time of the last write, for each entry of the record.
     writes: Vec<WriteTime>,
-    /// A write against this version. Without an answer it may have been applied, and a slow store
-    /// has no time for a refused write, a read and another write.
+    /// A write that was sent against this version. If it got no response, it may have been applied.
+    /// The next request then reads first, because on a slow store a rejected write, a read and
+    /// another write would take too long.
     pub(super) next_write: OnceLock<OwnWrite>,
-    /// A time of the store at which an entry has ended. A later sample of the clock can be less
-    /// exact, and must not bring the entry back.
+    /// A time on the store's clock at which an entry was found to have expired. A later sample of
+    /// the clock can be less precise, and must not revive the entry.
     pub(super) judged_at: Mutex<Option<Duration>>,
 }
 
-/// When the last write of an entry has happened, on the clock of this client.
+/// Bounds of the time of an entry's last write, on this client's clock.
 #[derive(Clone, Copy)]
 struct WriteTime {
     after: Option<Moment>,
@@ -59,7 +61,7 @@ impl<V> View<V> {
         previous: Option<&Self>,
         own_writes: &[OwnWrite],
     ) -> Self {
-        // Of two requests at the same time, either may have seen the newer version.
+        // Of two concurrent requests, either may have seen the newer version.
         let earlier = previous.filter(|view| span.asked.until(&view.span.answered).is_zero());
         let known_times: HashMap<_, _> = previous
             .into_iter()
@@ -131,7 +133,7 @@ impl<V> View<V> {
     }
 
     /// Whether the store's clock could show that an entry is older than this client knows. It
-    /// cannot if the client knows the time of the write within the `margin`.
+    /// cannot if the client knows the time of the write to within `margin`.
     pub(super) fn needs_clock(&self, margin: Duration) -> bool {
         let mut of_others = self.entries().filter(|(_, time)| !time.is_own);
         of_others.any(|(entry, time)| {
@@ -140,7 +142,8 @@ impl<V> View<V> {
         })
     }
 
-    /// The state of the lock at `moment`. None of the store's clocks is before `store_time` then.
+    /// The state of the lock at `moment`. `store_time` is a lower bound of the store's clocks at
+    /// that moment.
     pub(super) fn state(&self, moment: Moment, store_time: Option<Duration>) -> LockState<Notes> {
         let entries = self.entries().map(|(entry, time)| {
             let remaining = time.remaining(&entry.notes, moment, store_time);
@@ -157,7 +160,7 @@ impl WriteTime {
         let greatest_age = self.after.map(|after| after.until(&moment));
         let stamped = store_time.zip(entry.since);
         let stamped = stamped.map(|(now, since)| now.saturating_sub(since));
-        // A client that has seen the write happen does not believe a clock that says otherwise.
+        // Ignore the timestamp if it makes the write older than this client knows it can be.
         let stamped = stamped.filter(|age| greatest_age.is_none_or(|greatest| *age <= greatest));
         let least_age = watched.max(stamped.unwrap_or_default());
         let greatest_age = greatest_age.filter(|_| self.is_own).map(at_fastest);

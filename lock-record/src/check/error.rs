@@ -6,10 +6,10 @@ use lock_core::BackendError;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckError {
-    /// A request failed, so the check could not end.
+    /// A request failed, so the check could not finish.
     #[error(transparent)]
     Store(#[from] BackendError),
-    /// A write with the right version is refused, or a read does not return it.
+    /// A write with the right version is rejected, or a read does not return it.
     #[error("the store does not keep a write with the right version, or its reads are stale")]
     LosesWrite,
     /// A write without a version replaces a record.
@@ -21,28 +21,30 @@ pub enum CheckError {
     /// A write with a version creates a record. A renewal could then undo a deletion.
     #[error("the store accepts a write with a version for a record that does not exist")]
     SwapsMissing,
-    /// Several simultaneous writes with the same version are accepted.
+    /// Several concurrent writes with the same version are accepted.
     #[error("the store accepts several simultaneous writes with the same version")]
     NotAtomic,
-    /// The store has a clock, and a write has no timestamp or one from another time.
+    /// The store has a clock, but a write has no timestamp, or one that is not from the time of the
+    /// write.
     #[error("the stamp of a write is not the store's time during that write")]
     WrongStamp,
-    /// The store's clock runs faster than that of this machine, or is coarser than it says.
+    /// The store's clock runs faster than that of this machine, or is coarser than its declared
+    /// resolution.
     #[error("the store's clock runs too fast, or its resolution is coarser than declared")]
     FastClock,
-    /// Several simultaneous writes create the same record.
+    /// Several concurrent writes create the same record.
     #[error("the store lets several simultaneous writes create one record")]
     CreatesNotAtomically,
-    /// Two keys have one record.
+    /// Two different keys map to the same record.
     #[error("the store mixes up keys that differ in {0}: compare whole keys, as bytes")]
     MixesKeys(&'static str),
-    /// A record of about 100 holders does not come back as it was written.
+    /// A record with about 100 holders is truncated or changed by the store.
     #[error("the store cuts or changes a record of 16,000 bytes")]
     CutsRecords,
-    /// A record is gone seconds after its write. It must stay for a day after its entries end.
+    /// A record is gone seconds after its write. It must stay for a day after its entries expire.
     #[error("the store deletes a record within seconds, and must keep it for a day after its lock")]
     ExpiresRecords,
-    /// A timestamp is earlier than its call, by more than its resolution.
+    /// A timestamp is earlier than the call that produced it, by more than its resolution.
     #[error("a timestamp is too early: the store's clock lags by more than its resolution")]
     LaggingClock,
 }

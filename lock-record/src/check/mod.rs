@@ -1,4 +1,4 @@
-//! The check that a store keeps the contract of `RecordStore`.
+//! Checks that a store meets the contract of `RecordStore`.
 
 mod error;
 pub(crate) mod over_time;
@@ -19,7 +19,7 @@ pub use error::CheckError;
 const RACES: usize = 4;
 const WRITERS: usize = 8;
 
-/// Without a `margin`, timestamps decide nothing and are not checked.
+/// Without a `margin`, timestamps are not used to expire entries, and are not checked.
 pub(crate) async fn run(
     store: &impl RecordStore,
     prefix: &str,
@@ -114,7 +114,8 @@ async fn check_resolution(store: &impl RecordStore, margin: Duration) -> Result<
     Ok(())
 }
 
-/// The store's clock has counted no more than the time since `first` was `asked` for.
+/// Checks that the store's clock has not advanced by more than the time since `asked`, when `first`
+/// was requested.
 fn ensure_in_step(
     asked: Moment,
     first: Stamp,
@@ -185,7 +186,7 @@ impl<'a, S: RecordStore> Probe<'a, S> {
     }
 
     /// Writes, and returns the new version if the write was applied. The read decides that, because
-    /// a store may refuse the second copy of a write.
+    /// a store may reject the second copy of a write.
     async fn put(
         &self,
         expected: Option<&S::Version>,
@@ -231,7 +232,8 @@ impl<'a, S: RecordStore> Probe<'a, S> {
         let Some(first) = self.store.now().await? else {
             return Ok(());
         };
-        // After this time, the timestamp of an earlier write cannot pass for that of the next one.
+        // After this delay, the timestamp of an earlier write cannot be mistaken for that of the
+        // next.
         let tolerance = first.resolution.saturating_mul(2).saturating_add(margin);
         sleep(tolerance.saturating_add(Duration::from_millis(50))).await;
         let before = self.store.now().await?;

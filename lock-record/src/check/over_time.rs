@@ -1,4 +1,4 @@
-//! The checks that watch the store for some seconds: records stay, and the clock keeps up.
+//! The checks that watch the store for a few seconds: records persist, and the clock does not lag.
 
 use std::time::Duration;
 

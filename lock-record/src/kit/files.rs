@@ -4,13 +4,14 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
 use std::path::Path;
 
-/// A kubeconfig file with thousands of clusters has a tenth of this.
+/// A kubeconfig file with thousands of clusters is about a tenth of this size.
 const MAX_BYTES: u64 = 64 << 20;
 
 /// Rejects a huge file, or an endless device such as `/dev/zero`. It blocks.
 ///
-/// A pipe or a terminal always passes, because reading it would take its content from the client
-/// library. So does a file that cannot be read, which that library reports if it needs the file.
+/// A pipe or a terminal always passes, because reading it would consume the input that the client
+/// library needs. So does a file that cannot be read, which that library reports if it needs the
+/// file.
 ///
 /// # Errors
 ///
@@ -23,7 +24,7 @@ pub fn check_file_size(path: impl AsRef<Path>) -> io::Result<()> {
     Ok(())
 }
 
-/// The size of a file. That of a device is counted up to just beyond the limit.
+/// The size of a file. A device is read to measure it, up to just beyond the limit.
 fn size(path: &Path) -> io::Result<u64> {
     let metadata = fs::metadata(path)?;
     if !is_device(&metadata) {

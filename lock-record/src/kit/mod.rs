@@ -1,4 +1,4 @@
-//! What `lock-kubernetes` and `lock-object-store` share.
+//! Code that `lock-kubernetes` and `lock-object-store` share.
 
 mod files;
 mod forward;

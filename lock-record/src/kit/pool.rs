@@ -11,21 +11,24 @@ use lock_core::{BackendError, BackendErrorKind, Moment};
 /// How many requests a backend sends at the same time. Each needs a connection of its own.
 pub const REQUESTS_AT_ONCE: usize = 32;
 
-/// How long a request may take if no operation timeout ends it earlier.
+/// The timeout of a request, unless an operation timeout cancels it earlier.
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
-/// Runs `request` with the client of `pool`, on `runtime`, so that it goes on while the caller's
-/// runtime is blocked. If requests get no answer or an unknown error, the client is replaced with
-/// all its connections. Otherwise each silent connection would cost an operation timeout. It is
-/// also replaced after an error with the cause [`Permission`], because its user may be dropped.
+/// Runs `request` with the client of `pool`. It runs on `runtime`, so that it continues while the
+/// caller's runtime is blocked.
+///
+/// If requests get no response or an unknown error, the client is replaced with all its
+/// connections. Otherwise each unresponsive connection would cost an operation timeout. The client
+/// is also replaced after an error with the cause [`Permission`], because its user may have been
+/// deleted.
 ///
 /// # Errors
 ///
-/// Those of connecting, and those of `request`.
+/// If connecting fails, or if `request` fails.
 ///
 /// # Cancel safety
 ///
-/// Dropping the future ends the request, which may or may not have been applied.
+/// Dropping the future cancels the request, which may or may not have been applied.
 pub async fn send_over<C: Connect, T: Send + 'static, R>(
     pool: &Reconnecting<C>,
     runtime: &SharedRuntime,
@@ -44,7 +47,7 @@ where
         .await?
         .unwrap_or_else(panicked);
     match &answer {
-        // The end of the request's own time limit is no reply.
+        // The request's own timeout does not count as a reply.
         Err(_) if sent.elapsed() >= REQUEST_LIMIT => drop(pending),
         Err(error) if error.kind() != BackendErrorKind::Permanent => pending.fail(),
         Err(error) if error.known_cause() == Some(Permission) => pending.deny(),

@@ -11,11 +11,11 @@ use lock_core::backend::kit::{UrlParts, invalid_url, misplaced_password};
 /// contain a secret.
 #[derive(Clone)]
 pub struct Url {
-    /// In small letters.
+    /// The scheme, in lowercase.
     pub scheme: String,
-    /// What other URLs have as their host.
+    /// The part in the position of the host.
     pub name: String,
-    /// Without slashes at its ends.
+    /// The path, without leading and trailing slashes.
     pub path: String,
     /// The option `margin`: see [`RecordBackend::with_margin`](crate::RecordBackend::with_margin).
     pub margin: Option<Duration>,
@@ -27,7 +27,8 @@ impl Url {
     ///
     /// # Errors
     ///
-    /// If it has another form. No error repeats a part of the URL, which may be a misplaced secret.
+    /// If the URL has another form. Errors never quote the URL, which may contain a misplaced
+    /// secret.
     pub fn parse(url: &str, allowed: &[&str]) -> Result<Self, BackendError> {
         let parts = UrlParts::split(url);
         if !parts.has_authority || parts.scheme.is_empty() {
@@ -53,7 +54,7 @@ impl Url {
         }
         let margin = options
             .get("margin")
-            // humantime panics at one sum of several parts, which needs more characters.
+            // humantime panics on one particular sum of several parts, which is longer than this.
             .map(|it| humantime::parse_duration(if it.len() > 20 { "" } else { it }));
         let no_duration = |_| invalid_url("margin is a duration, such as 5s");
         Ok(Self {

@@ -1,6 +1,6 @@
 //! The rules of a lock, without I/O and without a clock.
 //!
-//! Each request is one pure step on a [`LockState`]. A store reads the state, takes the step, and
+//! Each request is one pure step on a [`LockState`]. A store reads the state, applies the step, and
 //! writes the state if it has changed, all of it atomically.
 //! [`RecordBackend`](crate::RecordBackend) does that with a compare-and-swap, and `lock-files`
 //! under a file lock.
@@ -36,13 +36,13 @@ pub use state::{Entry, LockState, Remaining, Waiter, stranger};
 /// Fencing tokens stay below 2^53, so that every JSON parser can represent them.
 const TOKENS_END: u64 = 1 << 53;
 
-/// How often a waiter with a place tries again.
+/// How often a queued waiter retries.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The time of a step, since 1970. It never decides whether an entry has ended.
+/// The time of a step, since 1970. It never decides whether an entry has expired.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
-    /// The time that is noted for a grant.
+    /// The time that is recorded for a grant.
     pub wall: Duration,
     /// New fencing tokens are at least this time in microseconds, so they also grow if the state
     /// is lost.
@@ -65,11 +65,11 @@ impl Now {
 #[non_exhaustive]
 #[must_use]
 pub struct Step<T> {
-    /// The answer to the request. It counts only after a changed state is written.
+    /// The response to the request. If the state has changed, it is valid only after the write.
     pub answer: T,
     /// Whether the store must write the state.
     pub is_changed: bool,
-    /// Whether an entry was released, which subscribers without a place are told.
+    /// Whether an entry was released. Subscribers outside the queue must then be woken.
     pub is_release: bool,
     /// The waiters to wake.
     pub wake: Vec<Place>,
@@ -96,7 +96,7 @@ impl<T> Step<T> {
 }
 
 impl<N: Default> LockState<N> {
-    /// One attempt, or a hand-over.
+    /// Applies one attempt, or a hand-over.
     ///
     /// A store with a queue returns a place from `new_place` that sorts after the earlier ones. The
     /// waiter enters the queue with its next attempt, when it has subscribed.
@@ -119,7 +119,7 @@ impl<N: Default> LockState<N> {
             None if self.admits(request) => None,
             None => return Ok(self.refuse(request, new_place)),
         };
-        // Holders at the same time share their tokens.
+        // Concurrent holders share their fencing tokens.
         if self.entries.len() == usize::from(replaced.is_some()) {
             self.reserve(request.tokens, now)?;
         }
@@ -227,7 +227,7 @@ impl<N: Default> LockState<N> {
         } else if request.waits {
             busy.place = new_place();
         }
-        // No wake-up tells of an entry or a waiter that ends by itself.
+        // No wake-up is sent when an entry or a waiter expires.
         let entries = self.entries.iter().map(|entry| entry.remaining.most);
         let waiters = self.ahead_of(request.place).map(|waiter| waiter.remaining);
         let next_end = entries.chain(waiters).fold(RECHECK, Duration::min);
@@ -263,7 +263,7 @@ impl<N: Default> LockState<N> {
         Busy::new(self.holder().unwrap_or_default())
     }
 
-    /// The answer to an owner without an entry.
+    /// The response for an owner that has no entry.
     fn missing(&self) -> Ownership {
         if self.entries.is_empty() {
             Ownership::Absent

@@ -1,4 +1,4 @@
-//! The steps of an operator: seeing all holders and waiters, and ending some of the holders.
+//! The steps for operators: listing all holders and waiters, and removing selected holders.
 
 use std::collections::HashSet;
 use std::time::Duration;

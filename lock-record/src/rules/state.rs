@@ -6,11 +6,12 @@ use lock_core::{FencingRange, Holder, Owner, Place};
 
 /// The entries, the waiters and the fencing tokens of one lock, at one instant.
 ///
-/// `N` is what a store notes for each entry. The rules keep it, and a new entry has the default.
+/// `N` is the store's own data for each entry. The rules preserve it, and a new entry has the
+/// default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockState<N> {
-    /// The newest block of tokens. It stays after a release.
+    /// The newest block of tokens. It is kept after a release.
     pub tokens: Option<FencingRange>,
     /// One entry for each holder.
     pub entries: Vec<Entry<N>>,
@@ -26,11 +27,11 @@ pub struct LockState<N> {
 pub struct Entry<N> {
     /// The owner.
     pub owner: Owner,
-    /// The number of holders that this one tolerates, itself included.
+    /// The maximum number of holders that this holder allows, including itself.
     pub at_most: u32,
-    /// The time until the entry ends.
+    /// The time until the entry expires.
     pub remaining: Remaining,
-    /// The time of the grant, since 1970. It is for people, and decides nothing.
+    /// The time of the grant, since 1970. For information only.
     pub granted: Duration,
     /// Whether the step has set `remaining`. The store then counts it from its write.
     pub is_set: bool,
@@ -38,7 +39,7 @@ pub struct Entry<N> {
     pub notes: N,
 }
 
-/// Bounds of the time until an entry ends. The entry has ended if `most` is zero.
+/// Bounds of the time until an entry expires. The entry has expired if `most` is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Remaining {
     /// The entry lasts at least this long.
@@ -50,9 +51,9 @@ pub struct Remaining {
 /// A waiter in the store's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Waiter {
-    /// Its place.
+    /// Its place in the queue.
     pub place: Place,
-    /// The number of holders that it tolerates, itself included.
+    /// The maximum number of holders that this waiter allows, including itself.
     pub at_most: u32,
     /// The time after which it is skipped, unless it makes another attempt.
     pub remaining: Duration,
@@ -89,15 +90,15 @@ impl<N> Entry<N> {
     }
 }
 
-/// The owner of an entry that no client of this library has taken. Others see `label`. No fresh
-/// owner equals it, because those have some bits set.
+/// The owner of an entry that no client of this library has acquired. Other clients see `label`. It
+/// never equals a generated owner, because those always have some bits set.
 #[must_use]
 pub fn stranger(label: &str) -> Owner {
     Owner::from_exposed(format!("{:032}:{label}", 0))
 }
 
 impl<N> LockState<N> {
-    /// The state of a lock, without the entries and waiters that have ended.
+    /// The state of a lock, without the entries and waiters that have expired.
     #[must_use]
     pub fn new(
         tokens: Option<FencingRange>,

@@ -1,4 +1,4 @@
-//! What the conformance suite cannot see: which steps write, and which waiters they wake.
+//! Tests what the conformance suite cannot see: which steps write, and which waiters they wake.
 
 use lock_core::LockKey;
 use lock_core::backend::UNLIMITED;
