@@ -23,7 +23,8 @@ use crate::error::{conflict, stays_locked};
 use crate::file::{self, LockedFile};
 use crate::format::Content;
 
-/// How often a list tries a file that another process has locked, and the pause between the tries.
+/// How many times a listing tries a file that another process has locked, and the delay between
+/// tries.
 const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 
 /// Locks in the files of one directory, for the processes of one machine. Clones share their pipe.
@@ -53,7 +54,7 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 /// | a reboot | the wall clock tells how much time has passed since the file's last write |
 /// | a reboot, and the wall clock is behind | an entry lasts at most for the time that it had left, from the next attempt on |
 /// | a reboot, and the wall clock was set forward since the last write | an entry, such as that of `keep_for`, expires early by that time |
-/// | a power failure | entries that last more than 10 minutes survive it, because they are on the disk before the call returns. Shorter ones may be lost |
+/// | a power failure | entries that last more than 10 minutes survive it, because they are synced to disk before the call returns. Shorter ones may be lost |
 /// | no `/proc`, a sandbox with a boot id of its own, or Windows | the wall clock decides, as after a reboot. Without `/proc`, a warning says so |
 ///
 /// Fencing tokens continue from the lock's file, and start from the wall clock once that file is
@@ -71,12 +72,12 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 /// | missing permissions | an error that names the file |
 ///
 /// `fencelock list` leaves out a file that it cannot read, or that is too damaged to tell which
-/// lock it belongs to. It warns of each such file.
+/// lock it belongs to. It warns about each such file.
 ///
 /// # Other systems
 ///
-/// On macOS, the first client runs `/usr/sbin/sysctl` to get the id of the boot. On Windows,
-/// waiters poll and are served in no order, permissions and hard links are not checked, and no file
+/// On macOS, the first client runs `/usr/sbin/sysctl` to get the boot ID. On Windows, waiters poll
+/// and are served in no particular order, permissions and hard links are not checked, and no file
 /// is deleted.
 #[derive(Clone)]
 pub struct FileBackend {
@@ -92,8 +93,8 @@ impl FileBackend {
         }
     }
 
-    /// Waiters of this client are not woken, but poll. They have no place in
-    /// the queue, and come after those that have one.
+    /// Makes this client's waiters poll instead of being woken. They do not join the queue, so
+    /// queued waiters go first.
     #[must_use]
     pub const fn without_wakeups(mut self) -> Self {
         self.has_wakeups = false;
@@ -132,7 +133,8 @@ impl LockBackend for FileBackend {
             (content.state).attempt(&request, Now::at(now.wall()), new_place)
         };
         match self.client.change(request.key, if_missing, step).await? {
-            // The lock is free, and it is a waiter's turn. Waking has removed those that have died.
+            // The lock is free, but reserved for a waiter. The wake-up has removed any dead
+            // waiters, so retry once.
             Attempt::Busy(busy) if !request.waits && busy.holder == Holder::new() => {
                 self.client.change(request.key, if_missing, step).await
             }
@@ -306,7 +308,7 @@ fn list(
         match content.key.map(LockKey::new) {
             // The key is reserved for a helper.
             Some(Err(_)) => {}
-            // A copy under another name is no lock.
+            // A copy of a lock file under another name is not a lock.
             Some(Ok(key)) if client.directory.file_of(&key) != path => {}
             Some(Ok(key)) if key.as_str().starts_with(prefix) => held.push((key, holder)),
             Some(_) => {}

@@ -47,7 +47,7 @@ impl FileBackend {
     /// # Ok(()) }
     /// ```
     pub async fn open(directory: impl AsRef<Path>) -> Result<Self, BackendError> {
-        // Errors name the directory, and the URL of another store may have a password.
+        // Errors include the directory, and the URL of another store may contain a password.
         if directory.as_ref().to_string_lossy().contains("://") {
             let message = "the directory for locks is a URL: pass that to `connect` or `builder`";
             return Err(BackendError::new(BackendErrorKind::Invalid, message));
@@ -61,7 +61,7 @@ impl FileBackend {
         FileBackendBuilder { target }.connect().await
     }
 
-    /// Settings for the directory of a URL: `file:///directory[?allow_network=true]`.
+    /// Returns a builder for the directory in a URL: `file:///directory[?allow_network=true]`.
     ///
     /// ```
     /// # use lock_files::{FileBackend, lock_core::Locks};
@@ -84,8 +84,8 @@ impl FileBackendBuilder {
         self
     }
 
-    /// Creates the directory if it is missing, checks it, and deletes the files of old locks if
-    /// that is due.
+    /// Creates the directory if it is missing, checks it, and deletes the files of old locks if a
+    /// cleanup is due.
     ///
     /// # Errors
     ///
@@ -101,7 +101,7 @@ impl FileBackendBuilder {
     pub async fn connect(self) -> Result<FileBackend, BackendError> {
         let backend = self.connect_lazy()?;
         backend.client.directory.prepare()?;
-        // A short program would end before a sweep in the background does.
+        // A short-lived program would exit before a background sweep finishes.
         #[cfg(unix)]
         if let Some(sweep) = backend.client.sweep_if_due() {
             let _ = sweep.await;
@@ -115,8 +115,7 @@ impl FileBackendBuilder {
     /// # Errors
     ///
     /// [`Invalid`](BackendErrorKind::Invalid) if the URL is invalid, and
-    /// [`Transient`](BackendErrorKind::Transient) if the system does not tell the id of its boot
-    /// now.
+    /// [`Transient`](BackendErrorKind::Transient) if the boot ID cannot be read at the moment.
     pub fn connect_lazy(self) -> Result<FileBackend, BackendError> {
         let (path, allows_network) = self.target?;
         Client::new(Directory::new(path, allows_network)).map(FileBackend::new)

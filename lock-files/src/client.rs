@@ -1,4 +1,4 @@
-//! One request: lock the file, take a step, write the file, unlock it, and wake the waiters.
+//! One request: lock the file, apply a step, write the file, unlock it, and wake the waiters.
 //!
 //! These calls take microseconds in the page cache, less than a switch to another thread. So they
 //! run on the caller's thread. Only calls that wait for the disk run on a thread of the library.
@@ -24,14 +24,14 @@ use crate::{pipes, sweep};
 /// How long a request waits for the file lock.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The first and the longest pause while another process has the file lock.
+/// The initial and the maximum backoff while another process has the file lock.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(8));
 
-/// An entry that lasts longer is written to the disk before the answer. A power failure ends all
-/// holders, so only periods need that.
+/// An entry that lasts longer than this is synced to disk before the call returns. A power failure
+/// kills all holders, so only locks that are kept for a period need to survive it.
 const DURABLE_FROM: Duration = Duration::from_secs(10 * 60);
 
-/// What the clones of a backend share.
+/// The state that the clones of a backend share.
 pub(crate) struct Client {
     pub(crate) directory: Directory,
     #[cfg(unix)]
@@ -46,11 +46,12 @@ pub(crate) enum IfMissing {
     Create,
     /// The step gets an empty content, and must not change it.
     Leave,
-    /// The same, for a step that changes no content at all. An existing file is opened to read.
+    /// Like `Leave`, for a step that never changes the content. An existing file is opened
+    /// read-only.
     OnlyRead,
 }
 
-/// A step that was taken and written.
+/// A step that was applied and written.
 struct Applied<T> {
     step: Step<T>,
     /// The subscribers without a place, if they must be woken.
@@ -71,7 +72,7 @@ impl Client {
         })
     }
 
-    /// Takes `step` on the file of `key`, as one atomic change.
+    /// Applies `step` to the file of `key`, as one atomic change.
     pub(crate) async fn change<T>(
         self: &Arc<Self>,
         key: &LockKey,
@@ -142,7 +143,7 @@ impl Client {
         }
         let step = step(&mut content, &now)?;
         // After a reboot, an attempt moves the entries to the new clock. Otherwise a wall clock
-        // that is behind would keep them from ending.
+        // that is behind would keep them from expiring.
         if step.is_changed || content.is_from_other_clock && if_missing == IfMissing::Create {
             file.write(content.to_text(key.as_str(), &now))?;
         }
@@ -150,7 +151,7 @@ impl Client {
     }
 
     /// Runs `work` on a thread of the library, which no runtime of the application waits for.
-    /// Returns `None` if the system has no thread left.
+    /// Returns `None` if the thread cannot be spawned.
     pub(crate) fn in_background<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> T + Send + 'static,

@@ -8,14 +8,14 @@ use lock_core::BackendError;
 
 use crate::os;
 
-/// The id of the clock on a system that does not name its boots. The wall clock stands in for it.
+/// The clock ID on a system without boot IDs, where the wall clock is used instead.
 pub(crate) const WALL_CLOCK: u64 = 0;
 
-/// The id of the boot's clock, and how far this process sees that clock ahead.
+/// The ID of the boot clock, and the offset with which this process sees that clock.
 static BOOT: OnceLock<Option<(u64, i128)>> = OnceLock::new();
 
-/// Finds the clock of this boot, before the first reading. A passing failure, such as too many open
-/// files, is an error: otherwise the process would rely on the wall clock for ever.
+/// Finds the clock of this boot, before the first reading. A temporary failure, such as too many
+/// open files, is an error: otherwise the process would rely on the wall clock forever.
 pub(crate) fn find_boot() -> Result<(), BackendError> {
     if BOOT.get().is_some() {
         return Ok(());

@@ -32,7 +32,8 @@ impl Directory {
         }
     }
 
-    /// For a call that only looks, and must not create the directory: root would own it then.
+    /// Returns whether the directory is missing, and warns once. For calls that must not create it:
+    /// if root made the call, root would own the directory.
     pub(crate) fn warn_if_missing(&self) -> bool {
         let is_missing =
             !self.is_checked.load(Ordering::Relaxed) && matches!(self.path.try_exists(), Ok(false));
@@ -78,7 +79,7 @@ impl Directory {
         Ok(found)
     }
 
-    /// `kind` is that of the file system, if other machines may use it too.
+    /// `kind` is the type of the file system, if other machines may use it too.
     fn refuse_network(&self, kind: Option<String>) -> Result<(), BackendError> {
         let Some(kind) = kind.filter(|_| !self.allows_network) else {
             return Ok(());
@@ -102,7 +103,7 @@ impl Directory {
         self.files(40, ".lock")
     }
 
-    /// The paths with a name of so many hex digits and this ending.
+    /// The paths whose name is `digits` hex digits followed by `ending`.
     pub(crate) fn files(
         &self,
         digits: usize,
@@ -129,7 +130,7 @@ impl Directory {
         Ok(Some(file))
     }
 
-    /// Waits until the file at `path` and its name are on the disk.
+    /// Waits until the file at `path` and its name are synced to disk.
     pub(crate) fn sync(&self, path: &Path) -> Result<(), BackendError> {
         let file = os::open_options().write(true).open(path);
         let synced = file.and_then(|file| file.sync_data());

@@ -30,7 +30,7 @@ pub(crate) fn of_kind(
     BackendError::new(kind, message).with_source(error)
 }
 
-/// The error for something at `path` that is no lock.
+/// The error for something at `path` that is not a lock file.
 pub(crate) fn conflict(what: &str, path: &Path) -> BackendError {
     let message = format!("{what} ({})", path.display());
     BackendError::new(BackendErrorKind::Conflict, message)

@@ -13,10 +13,10 @@ use crate::os;
 /// The size of a file is a multiple of this. So most writes need no new space on the disk.
 const BLOCK: usize = 4096;
 
-/// The greatest size of a file, which is enough for 15,000 holders.
+/// The maximum size of a file, which is enough for 15,000 holders.
 const MAX_SIZE: usize = 8 << 20;
 
-/// How often a file lock is tried without a pause. A process has it for microseconds.
+/// How many times the file lock is tried without sleeping. A process holds it for microseconds.
 const SPINS: usize = 8;
 
 /// A file with its file lock. Dropping it unlocks it.
@@ -24,7 +24,7 @@ pub(crate) struct LockedFile<'a> {
     file: File,
     path: &'a Path,
     size: usize,
-    /// It has several names, as after a backup by hard links.
+    /// Whether the file has several hard links, as after a backup that uses them.
     pub(crate) is_linked: bool,
 }
 
@@ -98,14 +98,14 @@ impl<'a> LockedFile<'a> {
         let mut bytes = vec![0; self.size];
         let read = self.file.read_exact(&mut bytes);
         read.map_err(|error| failed("read", self.path, error))?;
-        // Only a header shows that a link does not lead to the file of another program.
+        // Without a header, a hard link might lead to another program's file.
         if self.is_linked && bytes.iter().all(|byte| matches!(byte, b' ' | 0)) {
             return Err(conflict("a blank file with several hard links", self.path));
         }
         Ok(bytes)
     }
 
-    /// Replaces the content by `text`, and fills its last block with spaces.
+    /// Replaces the content with `text`, and pads its last block with spaces.
     pub(crate) fn write(&mut self, text: String) -> Result<(), BackendError> {
         let mut bytes = text.into_bytes();
         let size = bytes.len().next_multiple_of(BLOCK);
@@ -114,7 +114,7 @@ impl<'a> LockedFile<'a> {
             let message = format!("{path} has no room for more holders and waiters");
             return Err(BackendError::transient(message));
         }
-        // The file grows first. So a full disk fails here, where no lock has changed.
+        // Grow the file first, so that a full disk causes an error before any lock has changed.
         if let Some(missing @ 1..) = size.checked_sub(self.size) {
             let grown = self.write_at(self.size, &b" ".repeat(missing));
             grown.map_err(|error| failed("write", self.path, error))?;

@@ -12,10 +12,10 @@
 //! | `builder.rs`, `url.rs` | the options, and `file://` URLs |
 //! | `backend.rs` | the traits of lock-core |
 //! | `wakeups.rs` | subscriptions |
-//! | `client.rs` | one request: lock the file, take a step, write, wake the waiters |
+//! | `client.rs` | one request: lock the file, apply a step, write, wake the waiters |
 //! | `sweep.rs`, `pipes.rs` | deleting old files; the named pipes that carry wake-ups |
 //! | `directory.rs` | the checks of the directory, and the names in it |
-//! | `format.rs`, `file.rs` | the text of a file; reading and writing it under its file lock |
+//! | `format/`, `file.rs` | the text of a file; reading and writing it under its file lock |
 //! | `clock.rs`, `error.rs`, `os/` | the clocks, the errors, and what differs between systems |
 #![cfg_attr(test, allow(clippy::arithmetic_side_effects))]
 

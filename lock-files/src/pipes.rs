@@ -40,11 +40,11 @@ struct Pipe {
 /// What a sender learns about the client of a pipe.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Receiver {
-    /// The client lives, or an error hides that it does not.
+    /// The client is alive, or an error prevents finding out.
     Alive,
     /// The pipe has no reader, so its client has died.
     Dead,
-    /// The client has ended, or could not create its pipe.
+    /// The client has exited, or could not create its pipe.
     Missing,
 }
 
@@ -76,7 +76,7 @@ impl Inbox {
         let mut pipe = lock(&self.pipe);
         let has_name = |pipe: &Pipe| pipe.writer.metadata().is_ok_and(|it| os::names(&it) > 0);
         if !pipe.as_ref().is_some_and(has_name) {
-            // The old pipe goes first, because its drop deletes the name.
+            // Drop the old pipe first, because that deletes its path.
             *pipe = None;
             let path = directory.path.join(format!("{}{ENDING}", self.client));
             let started = Pipe::start(&path, &directory.prepare()?, self.subscribers.clone());
@@ -123,7 +123,8 @@ pub(crate) fn connect(path: &Path) -> Result<File, Receiver> {
     }
 }
 
-/// The pipe of the client of `place`. A place comes from a file, so it must not choose a path.
+/// The pipe of the client of `place`. A place comes from a file, so it must not be able to select
+/// an arbitrary path.
 pub(crate) fn pipe_of(directory: &Directory, place: &Place) -> Option<PathBuf> {
     let client = place.as_str().split('.').nth(1)?;
     is_hex(client, CLIENT_DIGITS).then(|| directory.path.join(format!("{client}{ENDING}")))

@@ -21,13 +21,13 @@ const KEPT_FOR: Duration = Duration::from_secs(15 * 60);
 /// The time between two sweeps of a directory, by any of its clients.
 const INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// The time between two looks of one client at the marker.
+/// How often one client checks the marker.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The file that was last written when the last sweep began.
+/// The file whose modification time is the start of the last sweep.
 const MARKER: &str = "fencelock.swept";
 
-/// When one client has last looked whether a sweep is due.
+/// When a client last checked whether a sweep is due.
 #[derive(Default)]
 pub(crate) struct Schedule(Mutex<Option<Moment>>);
 
@@ -50,7 +50,7 @@ pub(crate) fn sweep(directory: &Directory) {
     let Some(mut marker) = lock_if_possible(&path) else {
         return;
     };
-    // On a full disk this fails, and the sweep makes room.
+    // On a full disk this fails, and the sweep frees space.
     let _ = marker.write("fencelock deletes old files here\n".to_owned());
     let is_old = |path: &PathBuf| age(path).is_some_and(|age| age >= KEPT_FOR);
     for path in directory.lock_files().into_iter().flatten().filter(is_old) {
@@ -80,7 +80,7 @@ fn delete_if_unused(directory: &Directory, path: &Path) -> Option<()> {
     (!is_used).then(|| fs::remove_file(path).ok())?
 }
 
-/// A file with a second name stays: a process that has opened it would not notice its deletion.
+/// Skips a file with several hard links: a process that has it open would not notice its deletion.
 fn lock_if_possible(path: &Path) -> Option<LockedFile<'_>> {
     LockedFile::lock(file::open(path).ok()??, path)
         .ok()?

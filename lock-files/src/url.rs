@@ -1,4 +1,4 @@
-//! `file:///directory[?allow_network=true]`. No error repeats a part of the URL.
+//! `file:///directory[?allow_network=true]`. Errors never quote the URL.
 
 use std::path::PathBuf;
 

@@ -64,7 +64,7 @@ impl Wakeup for FileWakeup {
 
 impl Drop for FileWakeup {
     fn drop(&mut self) {
-        // If this fails, the first release after the end of this client removes the line.
+        // If this fails, the first release after this client has exited removes the line.
         if let Some((key, place)) = &self.watcher {
             self.client.try_remove(key, slice::from_ref(place));
         }

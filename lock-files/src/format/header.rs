@@ -19,7 +19,7 @@ pub(super) struct Header {
     /// The clock and the wall clock at the write.
     pub(super) clock: u64,
     pub(super) wall: u64,
-    /// The end of the entry that lasts longest.
+    /// The expiry time of the entry that lasts longest.
     pub(super) latest_end: u64,
     pub(super) last_token: u64,
 }
@@ -39,7 +39,7 @@ impl Header {
         text
     }
 
-    /// The header of a file, and its body if that is whole. The error describes the file.
+    /// The header of a file, and its body if that is intact. The error describes the file.
     pub(super) fn parse(bytes: &[u8]) -> Result<(Self, Option<&str>), &'static str> {
         if bytes.starts_with(NAME_AND_FORMAT.as_bytes()) {
             return Self::parse_format_1(bytes).ok_or("a lock file with a damaged first line");
@@ -75,8 +75,8 @@ impl Header {
         self.clock_id == now.clock_id && (self.clock_id != WALL_CLOCK || self.clock <= now.clock)
     }
 
-    /// The time until `end`. On another clock, only the wall clock tells how much time has passed
-    /// since the write, and never less than none.
+    /// The time until `end`. If the file was written on another clock, the time since the write
+    /// comes from the wall clock, and is never negative.
     pub(super) const fn time_until(&self, end: u64, now: &Reading) -> Duration {
         if self.is_on_clock_of(now) {
             return Duration::from_nanos(end.saturating_sub(now.clock));

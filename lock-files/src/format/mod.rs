@@ -17,11 +17,11 @@
 //! | texts | spaces, `%`, control characters and bytes outside ASCII are written `%XX` |
 //! | `CLOCK_ID` | the checksum of the boot's id, or 0 if `CLOCK` is the wall clock |
 //! | `CLOCK`, `WALL` | the clock of the boot at this write, and the time since 1970 |
-//! | `END`, `LATEST_END` | the end of this line, and of the last entry, on that clock |
+//! | `END`, `LATEST_END` | the expiry time of this line, and of the entry that lasts longest, on that clock |
 //! | `FIRST_TOKEN`, `LAST_TOKEN` | the fencing tokens of the newest grant, or 0 |
 //! | checksums | FNV-1a with 64 bits: of the body, and of the first line up to `CHECKSUM` |
-//! | `AT_MOST` | the greatest number of holders that this one allows, itself included |
-//! | `GRANTED` | the time of the grant since 1970. It is only for people |
+//! | `AT_MOST` | the maximum number of holders that this holder allows, including itself |
+//! | `GRANTED` | the time of the grant since 1970. For information only |
 //! | `PLACE` | `TIME.CLIENT.NUMBER` in hex. Waiters are served in the order of these texts. |
 //!
 //! A wake-up is a line with a `PLACE` in the client's pipe. Each release wakes all watchers.
@@ -49,15 +49,15 @@ use header::Header;
 /// The bytes that are escaped in a field, besides those that are not ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
-/// The label of the holder that stands for all entries of a damaged file.
+/// The label of the holder that represents all entries of a damaged file.
 const DAMAGED: &str = "unknown, the lock's file is damaged";
 
-/// What a file says at one instant.
+/// The parsed content of a file at one instant.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Content {
     /// `None` if the file is empty or damaged.
     pub(crate) key: Option<String>,
-    /// The notes of an entry are the further fields of its line, which a later version has added.
+    /// An entry's notes are the extra fields that a later version has added to its line.
     pub(crate) state: LockState<String>,
     /// The subscribers without a place in the queue.
     pub(crate) watchers: Vec<Place>,
@@ -66,7 +66,7 @@ pub(crate) struct Content {
     pub(crate) is_from_other_clock: bool,
 }
 
-/// A line that a later version has added. It stays until its end.
+/// A line that a later version has added. It is kept until it expires.
 #[derive(Debug, PartialEq)]
 pub(crate) struct OtherLine {
     kind: String,
@@ -75,9 +75,10 @@ pub(crate) struct OtherLine {
 }
 
 impl Content {
-    /// The error describes a file that is no lock.
+    /// The error describes a file that is not a lock file.
     pub(crate) fn parse(bytes: &[u8], now: &Reading) -> Result<Self, &'static str> {
-        // A file that grew and got no content has spaces. After a power failure it can have zeros.
+        // A file that was extended but never written contains spaces, or zeros after a power
+        // failure.
         if bytes.iter().all(|byte| matches!(byte, b' ' | 0)) {
             return Ok(Self::default());
         }
@@ -91,7 +92,7 @@ impl Content {
         Ok(content)
     }
 
-    /// An unknown holder has the lock until all entries of the lost body have ended.
+    /// An unknown holder has the lock until all entries of the lost body have expired.
     fn damaged(header: &Header, now: &Reading) -> Self {
         let remaining = Remaining::exactly(header.time_until(header.latest_end, now));
         let entry = Entry::new(stranger(DAMAGED), 1, remaining, now.wall(), String::new());

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
 
-/// Options that follow no symbolic link, and do not wait for the other end of a pipe.
+/// Options that do not follow symbolic links, and do not wait for the other end of a pipe.
 pub(crate) fn open_options() -> OpenOptions {
     let mut options = File::options();
     options.custom_flags(O_NOFOLLOW | O_NONBLOCK).mode(0o600);
     options
 }
 
-/// The number of names that a file has.
+/// The number of hard links to a file.
 pub(crate) fn names(metadata: &Metadata) -> u64 {
     metadata.nlink()
 }
@@ -37,7 +37,7 @@ pub(crate) fn is_writable_by_all(directory: &Metadata) -> bool {
 /// whatever the umask is. No other user may read the file, because an owner is enough to release
 /// its lock.
 pub(crate) fn share_with_group(file: &File, directory: &Metadata) -> io::Result<()> {
-    // Only root can give a file away, and only a member can give it to a group.
+    // Only root can change a file's owner, and only a member of a group can assign a file to it.
     if fchown(file, Some(directory.uid()), Some(directory.gid())).is_err() {
         let _ = fchown(file, None, Some(directory.gid()));
     }
@@ -47,7 +47,7 @@ pub(crate) fn share_with_group(file: &File, directory: &Metadata) -> io::Result<
     file.set_permissions(Permissions::from_mode(0o660))
 }
 
-/// Waits until the names in the directory are on the disk.
+/// Waits until the names in the directory are synced to disk.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
@@ -60,7 +60,7 @@ pub(crate) fn path_of(bytes: Vec<u8>) -> Option<PathBuf> {
 /// The kind of the file system at `path`, if other machines may use it too.
 #[cfg(target_os = "linux")]
 pub(crate) fn network_file_system(path: &Path) -> io::Result<Option<String>> {
-    // The type of this number differs between processors. Its lower 32 bits count.
+    // The type of this number differs between processors. Only its lower 32 bits matter.
     let magic = nix::sys::statfs::statfs(path)?.filesystem_type().0 as u32;
     Ok(network_kind(magic).map(str::to_owned))
 }
@@ -91,8 +91,8 @@ pub(crate) fn network_file_system(path: &Path) -> io::Result<Option<String>> {
     Ok(KINDS.iter().any(|kind| name.contains(kind)).then_some(name))
 }
 
-/// A text that names this boot, and the nanoseconds that [`since_boot`] is ahead of the machine's
-/// clock in this process. `None` if the system does not tell.
+/// The boot ID, and the nanoseconds by which [`since_boot`] is ahead of the machine's clock in this
+/// process. `None` if the system does not provide them.
 #[cfg(target_os = "linux")]
 pub(crate) fn boot() -> io::Result<Option<(String, i128)>> {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
@@ -119,7 +119,7 @@ fn boot_offset(offsets: &str) -> Option<i128> {
     number()?.checked_mul(1_000_000_000)?.checked_add(number()?)
 }
 
-/// A text that names this boot, and an offset of zero. `None` if the system does not tell.
+/// The boot ID, and an offset of zero. `None` if the system does not provide an ID.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn boot() -> io::Result<Option<(String, i128)>> {
     // The call sysctl(3) needs unsafe code.

@@ -14,12 +14,12 @@ pub(crate) fn open_options() -> OpenOptions {
     options
 }
 
-/// The standard library does not tell this number here. So no file is ever deleted.
+/// The standard library does not expose the link count on Windows, so no file is ever deleted.
 pub(crate) fn names(_: &Metadata) -> u64 {
     1
 }
 
-/// Directories and files inherit the access rules of their parent.
+/// Directories and files inherit the permissions of their parent.
 pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)
 }
@@ -52,7 +52,7 @@ pub(crate) fn network_file_system(path: &Path) -> io::Result<Option<String>> {
     Ok(is_shared.then(|| "SMB".to_owned()))
 }
 
-/// Without unsafe code, processes share no clock here but the wall clock.
+/// Without unsafe code, the wall clock is the only clock that processes share on Windows.
 pub(crate) fn boot() -> io::Result<Option<(String, i128)>> {
     Ok(None)
 }
