@@ -40,24 +40,25 @@ use crate::url::{Mode, Url};
 /// If the server rejects a login because it has too many connections, that process closes the
 /// connections of its own waiters. Other processes keep theirs.
 ///
-/// The client leaves a server that is `read_only`, even if its account could still write there, and
-/// a server that returns an unknown error code. Each write reads `read_only`, so with
-/// `binlog_format=STATEMENT` the server logs a warning for each write. Replicas still get the same
-/// rows. `ROW` and `MIXED` cause no warning.
+/// The client disconnects from a server that is `read_only`, even if its account could still write
+/// there, and from a server that returns an unknown error code. Each write reads `read_only`, so
+/// with `binlog_format=STATEMENT` the server logs a warning for each write. Replicas still get the
+/// same rows. `ROW` and `MIXED` cause no warning.
 ///
 /// A request waits one second for a locked row or table, and then fails with a transient error.
 ///
 /// # Waiters
 ///
 /// A waiter queues in `GET_LOCK`, and writes nothing. The row still decides the holder, so a fault
-/// in the queue can delay a grant, but cannot give a second holder. The first waiter learns of a
+/// in the queue can delay a grant, but cannot cause a second holder. The first waiter learns of a
 /// release immediately, or within 250 ms.
 ///
 /// - Holders keep up to two of the connections for waiters.
 /// - A waiter can be overtaken until its connection is open.
 /// - If the server rejects `GET_LOCK`, as some versions of Galera do, waiters poll outside the
 ///   queue.
-/// - If MariaDB's `max_statement_time` ends the wait, the waiter goes to the end of the queue.
+/// - If MariaDB's `max_statement_time` interrupts the wait, the waiter goes to the end of the
+///   queue.
 /// - A waiter that is killed or frozen delays the others by at most 5 s. Attempts ignore the queue
 ///   of a lock that has been free for 10 s.
 #[derive(Debug, Clone)]
@@ -74,12 +75,12 @@ impl MysqlBackend {
     ///
     /// # Errors
     ///
-    /// If the URL is invalid, or the server refuses the login, is read-only, or does not answer
+    /// If the URL is invalid, or the server rejects the login, is read-only, or does not respond
     /// within 15 s.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost but the connection.
+    /// Dropping the future only abandons the connection.
     ///
     /// ```
     /// # use lock_mysql::{MysqlBackend, lock_core::Locks};
@@ -93,7 +94,7 @@ impl MysqlBackend {
         Self::builder(url).connect().await
     }
 
-    /// Settings for the database at `url`.
+    /// Returns a builder for the database at `url`.
     ///
     /// ```
     /// # use lock_mysql::MysqlBackend;
@@ -119,7 +120,7 @@ impl MysqlBackend {
     ///
     /// # Errors
     ///
-    /// If the table has another layout, or the server refuses to create it or does not answer.
+    /// If the table has another layout, or the server rejects the statement or does not respond.
     ///
     /// # Cancel safety
     ///
@@ -149,15 +150,15 @@ impl MysqlBackend {
 ///
 /// | Parameter | Meaning |
 /// |---|---|
-/// | `table` | another table than `fencelock`. Its name has ASCII letters, digits and `_` |
+/// | `table` | the name of the table, by default `fencelock`. It may contain ASCII letters, digits and `_` |
 /// | `socket` | the path of a Unix socket, in place of the host. It uses no TLS |
 /// | `ssl-mode` | `disabled`, `preferred` (the default), `required`, `verify_ca` or `verify_identity` |
 /// | `ssl-ca` | the CA certificates as PEM, in place of those of the system |
 /// | `ssl-cert`, `ssl-key` | the client's certificate and its private key |
-/// | `user`, `password` | in place of those before the host |
+/// | `user`, `password` | override the user and password before the host |
 ///
 /// In the URLs of other clients, the settings for pools, timeouts and character sets are ignored. A
-/// setting for TLS is obeyed, or else the URL is rejected with an error that names the setting.
+/// setting for TLS is either applied, or the URL is rejected with an error that names the setting.
 ///
 /// MariaDB's login plugin `ed25519` works. The plugin `mysql_clear_password` needs a Unix socket,
 /// or an `ssl-mode` that requires TLS.
@@ -180,8 +181,8 @@ pub struct MysqlBackendBuilder {
 }
 
 impl MysqlBackendBuilder {
-    /// Asks for user and password at each login, for rotated passwords. An empty user stands for
-    /// the one of the URL. The function's error must not contain a secret.
+    /// Calls `ask` for the user and password at each login, to support password rotation. An empty
+    /// user means the user in the URL. The callback's error must not contain a secret.
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
     where
         R: Future<Output = Result<(String, String), E>> + Send + 'static,
@@ -191,7 +192,7 @@ impl MysqlBackendBuilder {
         self
     }
 
-    /// The greatest clock skew between the servers of a failover. Default: 2 s. The lock of a dead
+    /// The maximum clock skew between the servers of a failover. Default: 2 s. The lock of a dead
     /// holder stays busy for up to this time after its ttl.
     ///
     /// The client reads the server's clock once a minute, which adds a round trip to that attempt.
@@ -200,15 +201,15 @@ impl MysqlBackendBuilder {
         self
     }
 
-    /// Connects.
+    /// Connects to the database.
     ///
     /// # Errors
     ///
-    /// Those of [`MysqlBackend::connect`].
+    /// See [`MysqlBackend::connect`].
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost but the connection.
+    /// Dropping the future only abandons the connection.
     pub async fn connect(self) -> Result<MysqlBackend, BackendError> {
         let backend = self.connect_lazy()?;
         backend.0.sample_clock().await?;

@@ -57,15 +57,15 @@ impl MysqlBackend {
         let field = |path| format!("JSON_EXTRACT(CONVERT(record USING utf8mb4), '$.{path}')");
         let number = |path| format!("CAST({} AS UNSIGNED)", field(path));
         let (first, last) = (number("tokens[0]"), number("tokens[1]"));
-        // An exclusive holder has no limit in the record. Without the limit of readers, only that
-        // of a semaphore leaves a digit.
+        // An exclusive holder has no limit in the record. So after the readers' limit is removed,
+        // any remaining digit is the limit of a semaphore.
         let limits = format!(
             "REPLACE({}, '{UNLIMITED}', '')",
             field("holders[*].at_most")
         );
         CheckStatement::new(lock, |token| {
             let token = token.get();
-            // `MAX` makes a row also if the lock has none.
+            // `MAX` returns a row even if the lock has none.
             format!(
                 "SELECT IFNULL(MAX(CASE WHEN ends <= {NOW} OR JSON_LENGTH({}) = 0 THEN 'absent' \
                  WHEN NOT IFNULL({token} BETWEEN {first} AND {last}, FALSE) THEN 'taken' \

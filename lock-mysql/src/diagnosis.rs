@@ -37,7 +37,7 @@ pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
         "table",
         format!("the table {table} exists"),
     ));
-    // The trial lock tries the other permissions.
+    // The trial lock tests the other permissions.
     let deletion = table.query(format!("DELETE FROM {table} WHERE FALSE"));
     if let Err(error) = deletion.await.map_err(BackendError::from)
         && error.kind() == BackendErrorKind::Permanent

@@ -1,5 +1,5 @@
-//! What an error means. The server's own text is left out: it can quote a record, or a password
-//! that a URL has in the wrong place.
+//! Maps error codes to errors. The server's own message is omitted: it can quote a record, or a
+//! password that is misplaced in the URL.
 
 use std::io;
 
@@ -23,7 +23,7 @@ impl Failure {
         matches!(self, Self::Refused(code) if is_read_only(*code))
     }
 
-    /// Whether the server may be broken. Its address may lead to another one by now.
+    /// Whether the server may be broken. Its address may point to another server by now.
     pub(crate) const fn is_unknown(&self) -> bool {
         matches!(self, Self::Refused(code) if matches!(meaning(*code), (Unknown, ..)))
     }
@@ -79,7 +79,7 @@ const fn is_limit(code: u16) -> bool {
     matches!(code, 1040 | 1203 | 1226)
 }
 
-/// The kind of the error with this code, its text, and advice.
+/// The kind, the message and the advice for an error code.
 const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
     match code {
         _ if is_read_only(code) => (Transient, "the server is read-only", "name the primary"),

@@ -2,14 +2,15 @@
 //!
 //! Each lock has two named locks. They decide only the order, and the row decides the holder.
 //!
-//! - The first waiter has the *turn*. The others wait for it in `GET_LOCK`, in FIFO order. While it
-//!   is in use, attempts without it find the lock busy.
+//! - The first waiter has the *turn*. The others wait for it in `GET_LOCK`, in FIFO order. While a
+//!   waiter has the turn, other attempts find the lock busy.
 //! - A holder that had to wait has the *bell*. The first waiter waits for it, and so learns of the
-//!   release at once. Its name has the fencing token, so a frozen holder delays no later one.
+//!   release immediately. The bell's name depends on the fencing token, so a frozen holder delays
+//!   no later one.
 //!
-//! The first waiter also watches the row, because other holders have no bell, and a lock can end
-//! without a release. The server ends a session that has the turn and is silent, so a frozen
-//! process is skipped.
+//! The first waiter also watches the row, because other holders have no bell, and a lock can expire
+//! without a release. The server closes an idle session that has the turn, so a frozen process is
+//! skipped.
 //!
 //! The names are a stored format. The turn is `fence:t:` and the SHA-224 of
 //! `<database>/<table>/<key>`. The bell is `fence:b:` and the SHA-224 of the turn's name and the
@@ -28,19 +29,19 @@ use crate::pool::{FURTHER_LASTS, REPLY_TIMEOUT};
 use crate::watch::Watcher;
 use crate::wire::Wire;
 
-/// How often a waiter tries again, and how often the session with the turn sends a statement. The
-/// server needs as long to notice that a client in `GET_LOCK` has gone.
+/// How often a waiter retries, and how often the session with the turn sends a statement. The
+/// server needs as long to notice that a client in `GET_LOCK` has disconnected.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// A year, in seconds. MariaDB has no endless wait.
+/// A year, in seconds. MariaDB has no infinite timeout.
 const FOR_EVER: u32 = 31_536_000;
 
-/// What the waiter needs of its line. Dropping the sender ends the line.
+/// The state that a waiter sends to its `Line`. Dropping the sender stops the line.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wish {
     /// When the waiter has made its last attempt.
     pub(crate) since: Moment,
-    /// How long it keeps its place without another one.
+    /// How long the waiter keeps its place without another attempt.
     pub(crate) max_silence: Duration,
     /// The newest token of the lock that the waiter has seen.
     pub(crate) token: Option<FencingToken>,
@@ -48,13 +49,13 @@ pub(crate) struct Wish {
     pub(crate) is_holder: bool,
 }
 
-/// How far a line has come.
+/// The progress of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Connecting,
     Queued,
     First,
-    /// The turn is with the next waiter.
+    /// The turn has passed to the next waiter.
     Passed,
 }
 
@@ -97,7 +98,8 @@ impl Line {
         self.stage.send_replace(Stage::Queued);
         let gone = async {
             self.wait_over().await;
-            // In a queue that moves, the turn comes soon, and saves the next waiter a login.
+            // If the queue is moving, the turn arrives soon, and the next waiter can reuse the
+            // connection without a login.
             sleep(HEARTBEAT).await;
         };
         tokio::select! {
@@ -153,7 +155,7 @@ impl Line {
             if query(wire, &listen).await? == "held" {
                 continue;
             }
-            // Without a bell, the holder may have released it just before.
+            // If no session has the bell, the holder may have just released it.
             if heard.replace(token) != Some(token) {
                 self.wake();
             }
@@ -199,7 +201,7 @@ impl Line {
     }
 }
 
-/// Returns the text of the answer.
+/// Runs a statement, and returns the text of its result.
 async fn query(wire: &mut Wire, text: &str) -> Result<String, Ended> {
     let reply = timeout(REPLY_TIMEOUT, wire.query(text)).await;
     Ok(reply.map_err(|_| Ended::Failed)??.rows.concat().concat())

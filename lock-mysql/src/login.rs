@@ -22,12 +22,12 @@ use crate::tls::{self, Tls};
 use crate::url::{Mode, Url};
 use crate::wire::{Stream, Wire, unexpected};
 
-/// The time after which another login starts beside one that may hang.
+/// The time after which a second login starts concurrently with one that may hang.
 pub(crate) const PACE: Duration = Logins::PACE;
 
-/// The timeouts keep a write from outliving its caller, as behind a backup. A dirty read could
-/// confirm a write that is rolled back. Switching `autocommit` on commits a transaction that the
-/// server's `init_connect` has begun.
+/// The timeouts keep a write from outliving its caller, for example while a backup blocks it. A
+/// dirty read could confirm a write that is rolled back. Switching `autocommit` on commits a
+/// transaction that the server's `init_connect` has begun.
 const SESSION: [&str; 2] = [
     "SET @fencelock_server = @@global.server_id, autocommit = 0, autocommit = 1, \
      sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
@@ -36,7 +36,7 @@ const SESSION: [&str; 2] = [
     "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
 ];
 
-/// A middlebox forgets a connection that is idle for minutes.
+/// A middlebox may drop a connection that is idle for minutes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 const MAX_PACKET: u32 = 1 << 24;
@@ -45,7 +45,7 @@ const UTF8MB4: u8 = 45;
 pub(crate) struct Login {
     pub(crate) url: Url,
     pub(crate) logins: Logins,
-    /// When the server has last refused a login because of its limit of connections.
+    /// When the server last rejected a login because of its connection limit.
     pub(crate) at_limit: watch::Sender<Option<Moment>>,
     /// Whether the last statement lacked a permission. Further connections would only add logins.
     pub(crate) is_denied: AtomicBool,
@@ -127,7 +127,7 @@ impl Login {
             .tls()?
             .filter(|_| greeting.capabilities().contains(Flags::CLIENT_SSL))
         {
-            // Data from before the handshake must not pass for encrypted.
+            // Data from before the handshake must not be mistaken for encrypted data.
             Some(_) if wire.has_unread_data() => return Err(unexpected().into()),
             Some(tls) => {
                 flags |= Flags::CLIENT_SSL;
@@ -135,7 +135,7 @@ impl Login {
                     .await?;
                 let stream = tls.wrap(&self.url.server.host, wire.stream).await;
                 wire.stream = Box::new(stream.map_err(|error| {
-                    // Any other error is that of the connection.
+                    // Any other error is a connection error, not a TLS error.
                     if error.kind() != io::ErrorKind::InvalidData {
                         return BackendError::transient(format!(
                             "the TLS handshake fails: {error}"
@@ -178,7 +178,7 @@ impl Login {
         for statement in SESSION {
             wire.query(statement).await?;
         }
-        // An administrator could write to a replica all the same.
+        // Check explicitly, because `read_only` does not stop an administrator's writes.
         let modes = wire.query("SELECT @@read_only, @@innodb_read_only").await?;
         let is_writable = modes
             .rows
@@ -191,7 +191,7 @@ impl Login {
     }
 }
 
-/// What a login plugin needs.
+/// The inputs of a login plugin.
 struct Secret<'a> {
     password: &'a str,
     nonce: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Joins the records, which decide the holder of a lock, and the queue, which decides the order.
+//! Combines the records, which decide the holder of a lock, and the queue, which decides the order.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl OrderedRecords {
         let Some(key) = is_first.then(|| request.key.__helper("next")).flatten() else {
             return false;
         };
-        // After an error, the attempt reports it.
+        // Ignore an error here: the attempt itself reports it.
         let claim = self.records.inspect(&key).await.ok().flatten();
         let claim = claim.and_then(|holder| holder.fencing);
         claim.is_some_and(|claim| self.queue.awaits(request.place, claim))
@@ -75,8 +75,8 @@ impl OrderedRecords {
         Ok(ownership)
     }
 
-    /// `order` does not hold: only a few waiters of a client have places, and a waiter cannot pass
-    /// another one even if the lock has room for both.
+    /// `order` is not declared: only a few of a client's waiters are queued, and a waiter cannot
+    /// overtake another even if the lock has room for both.
     pub(crate) fn capabilities(&self) -> Capabilities {
         self.records.capabilities().with_wakeups(self.has_wakeups)
     }

@@ -1,6 +1,6 @@
 //! Up to eight connections take statements from one queue, on the connection thread. A statement
-//! runs to its end without its caller, so a timeout costs no connection. The kit replaces a silent
-//! pool as a whole.
+//! runs to completion even if its caller is cancelled, so a timeout does not close a connection.
+//! The kit replaces an unresponsive pool as a whole.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ use crate::error::Failure;
 use crate::login::{Login, PACE};
 use crate::wire::{Reply, Wire};
 
-/// The connections besides the first one, and how long each of them stays.
+/// The number of additional connections, and how long each of them stays open.
 const FURTHER: usize = 7;
 pub(crate) const FURTHER_LASTS: Duration = Duration::from_secs(30);
 
@@ -36,10 +36,10 @@ pub(crate) struct Pool {
     alive: watch::Receiver<()>,
 }
 
-/// It ends with the last connection.
+/// The statement queue. It is dropped when the last connection closes.
 struct Queue {
     requests: Mutex<mpsc::UnboundedReceiver<Request>>,
-    /// The statements that wait or run.
+    /// The number of statements that are queued or running.
     load: AtomicUsize,
     replies: AtomicUsize,
     /// How long the last successful statement took, in milliseconds.
@@ -47,8 +47,9 @@ struct Queue {
     alive: watch::Sender<()>,
 }
 
-/// A timeout is no sign of silence if the server has answered another statement meanwhile, or if no
-/// reply was due yet. Replacing a pool that is only busy would leave it with one connection.
+/// A timeout does not mark the pool as unresponsive if the server has replied to another statement
+/// meanwhile, or if no reply was due yet. Replacing a pool that is only busy would leave it with
+/// one connection.
 struct SilenceWatch<'a> {
     pending: Option<PendingReply<'a, Server>>,
     pool: &'a Pool,
@@ -144,13 +145,13 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
 }
 
 impl Pool {
-    /// Resolves when the last connection has ended.
+    /// Resolves when the last connection has closed.
     pub(crate) fn ended(&self) -> impl Future<Output = ()> + use<> {
         let mut alive = self.alive.clone();
         async move { drop(alive.changed().await) }
     }
 
-    /// `None` after the last connection has ended.
+    /// `None` after the last connection has closed.
     fn replies(&self) -> Option<usize> {
         Some(self.queue.upgrade()?.replies.load(Ordering::Relaxed))
     }
@@ -160,7 +161,7 @@ impl Pool {
         Duration::from_millis(queue.map_or(0, |it| it.latency.load(Ordering::Relaxed)))
     }
 
-    /// Logins overlap, because each takes several round trips.
+    /// Logins run concurrently, because each takes several round trips.
     fn grow(&self, login: Arc<Login>) {
         let Ok(permit) = Arc::clone(&self.further).try_acquire_owned() else {
             return;
@@ -183,7 +184,7 @@ impl Queue {
             let next = async { self.requests.lock().await.recv().await };
             let request = tokio::select! {
                 biased;
-                // An idle server only tells of the end of the connection.
+                // An idle connection becomes readable only when the server closes it.
                 _ = wire.read() => return,
                 request = timeout(lasts.saturating_sub(start.elapsed()), next) => request,
             };
@@ -206,7 +207,8 @@ impl Queue {
             }
             self.load.fetch_sub(1, Ordering::Relaxed);
             if matches!(reply, Err(Failure::Other(_))) {
-                // First, so that the caller's next statement finds the pool closed.
+                // Drop the queue before replying, so that the caller's next statement finds the
+                // pool closed.
                 drop(self);
                 return drop(caller.send(reply));
             }

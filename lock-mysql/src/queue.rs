@@ -1,10 +1,11 @@
-//! The places of this client's waiters, and the few connections on which their lines run.
+//! The queue places of this client's waiters, and the few connections on which they wait.
 //!
-//! A waiter gets a place with its first busy answer, and a line with its second. Without a free
-//! connection it gets no place. It then ignores the order, because it would starve otherwise.
+//! A waiter gets a place with its first busy response, and a `Line` (a session in the server's
+//! queue) with its second. If no connection is free, it gets no place. It then ignores the order,
+//! because it would starve otherwise.
 //!
-//! A candidate gets no place, because its `GET_LOCK` would run for months, and backup tools abort
-//! beside a long statement.
+//! An election candidate gets no place, because its `GET_LOCK` would run for months, and backup
+//! tools abort while a long statement runs.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -25,11 +26,11 @@ use crate::pool::FURTHER_LASTS;
 use crate::table::{Hex, Table};
 use crate::watch::{MAX_INTERVAL, Watcher};
 
-/// Short waits and long waits each have this many, so that neither kind can keep the other one out
-/// of the queue.
+/// Short waits and long waits each have this many connections, so that neither kind can keep the
+/// other out of the queue.
 const MAX_CONNECTIONS: usize = 5;
 
-/// The other connections stay for waiters.
+/// How many connections holders may keep for their bells. The others are reserved for waiters.
 const MAX_BELLS: usize = 2;
 
 #[derive(Clone)]
@@ -110,8 +111,8 @@ impl Queue {
         line.is_some_and(|line| *line.stage.borrow() == Stage::First)
     }
 
-    /// Whether the waiter at `place` waits for the end of this claim. It does so only for the first
-    /// one, or later claims would starve the queue.
+    /// Whether the waiter at `place` waits for this claim to be released or to expire. It does so
+    /// only for the first one, or later claims would starve the queue.
     pub(crate) fn awaits(&self, place: Option<&Place>, claim: FencingToken) -> bool {
         let state = self.state();
         let line = state.line(place);
@@ -285,7 +286,8 @@ async fn pass_turn(stage: watch::Receiver<Stage>, patience: Option<Duration>) {
     }
 }
 
-/// Waits briefly for a line to reach a stage. The caller's answer matters more than the order.
+/// Waits briefly for a line to reach a stage. Responding to the caller in time matters more than
+/// the order.
 async fn reach(mut stage: watch::Receiver<Stage>, wanted: Stage, patience: Option<Duration>) {
     let limit = patience.map_or(MAX_INTERVAL, |it| it.mul_f64(0.125).min(MAX_INTERVAL));
     let _ = timeout(limit, stage.wait_for(|stage| *stage >= wanted)).await;
@@ -302,7 +304,8 @@ impl Wakeups for Queue {
             return Ok(Box::new(self.0.waiters.subscribe([place.as_str()], ())));
         }
         let row = self.0.watcher.watch(key);
-        // The first answer is no change. If it is late, it causes one needless attempt.
+        // Consume the wake-up of the first poll, which is not a change. If it arrives late, it
+        // causes one unnecessary attempt.
         let _ = timeout(MAX_INTERVAL, row.woken()).await;
         Ok(Box::new(row))
     }
@@ -331,8 +334,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// Ends with the pool, because the next pool may be on another server. Also ends when a login
-    /// finds the server's connections used up, because renewals need them more.
+    /// Stops when the pool closes, because the next pool may be on another server. Also stops when
+    /// a login hits the server's connection limit, because renewals need the connections more.
     async fn run(self, line: Line, pool_ended: impl Future<Output = ()>) {
         let (mut line, mut at_limit) = (Some(line), self.login.at_limit.subscribe());
         let ended = tokio::select! {
@@ -349,7 +352,7 @@ impl Connection {
             waiters.wake(place.as_str());
         }
         if ended.is_err() {
-            // The session counts until the server has noticed its end.
+            // The session counts against the connection limit until the server notices the close.
             sleep(HEARTBEAT.saturating_mul(2)).await;
         }
     }
@@ -370,7 +373,7 @@ impl Connection {
             }
             *line = tokio::select! {
                 biased;
-                // An idle server only tells of the end of the connection.
+                // An idle connection becomes readable only when the server closes it.
                 _ = wire.read() => return Ok(()),
                 next = timeout(FURTHER_LASTS, next) => next.ok().and_then(Result::ok),
             };

@@ -10,7 +10,7 @@ use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
 use crate::diagnosis::diagnose;
 use crate::table::{Table, Version, Write};
 
-/// One in so many new rows starts a cleaning.
+/// On average, one in this many new rows starts a cleanup.
 const CLEANING: u64 = 64;
 
 /// A connection runs one statement at a time. At high latency the batches must grow, and not their
@@ -18,8 +18,8 @@ const CLEANING: u64 = 64;
 pub(crate) const MAX_BATCH: usize = 128;
 const BATCHES_IN_FLIGHT: usize = 2;
 
-/// A longer write goes alone, so that a batch stays below 1 MiB, a usual `max_allowed_packet`. A
-/// statement has each record once and each key three times, in hex.
+/// A longer write is sent on its own, so that a batch stays below 1 MiB, a usual
+/// `max_allowed_packet`. A statement has each record once and each key three times, in hex.
 const MAX_BATCHED_BYTES: usize = 3000;
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! The statements. Each commits by itself, and has the text of users only as hex.
+//! The SQL statements. Each is autocommitted, and contains user-supplied text only as hex.
 
 use std::collections::HashMap;
 use std::fmt::{self, Display};
@@ -15,19 +15,20 @@ use crate::pool::{Server, query};
 use crate::url::Url;
 use crate::wire::Reply;
 
-/// The start of the statement. Unlike `UNIX_TIMESTAMP`, it does not depend on the time zone.
+/// The statement's start time, in microseconds since 1970. Unlike `UNIX_TIMESTAMP`, it does not
+/// depend on the time zone.
 pub(crate) const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
 /// Zero, or an overflow error if the server is read-only. Every write adds it to its version,
 /// because `read_only` does not stop an administrator, who would grant locks on a former primary.
 ///
 /// The server evaluates it within the write, so no switchover can come between. A replica that
-/// repeats the statement is read-only too, but has another server ID than the session's login.
-/// The variable may be `NULL` there, because MySQL logs it only if the primary has read it.
+/// replays the statement is read-only too, but has another server ID than the session's login. The
+/// variable may be `NULL` there, because MySQL logs it only if the primary has read it.
 const UNLESS_DEMOTED: &str = "(~0 + (CONCAT(@@read_only) NOT IN ('0', 'OFF') \
                               AND @@global.server_id <=> @fencelock_server) - ~0)";
 
-/// How long a row stays after its end, in microseconds.
+/// How long a row is kept after it expires, in microseconds.
 const DAY: u64 = 86_400_000_000;
 
 /// A lock that has been free for this long ignores its turn, in microseconds. Otherwise many frozen
@@ -39,7 +40,7 @@ pub(crate) const DEFINITION: &str = include_str!("table.sql");
 const LAYOUT: &str = "InnoDB, PRIMARY KEY (name), ends:bigint,name:varbinary(512),\
                       record:mediumblob,version:bigint unsigned,written:bigint";
 
-/// It displays its quoted name.
+/// The lock table. `Display` prints its quoted name.
 #[derive(Debug, Clone)]
 pub(crate) struct Table {
     pub(crate) server: Reconnecting<Server>,
@@ -84,7 +85,7 @@ impl Table {
     }
 
     pub(crate) async fn create(&self) -> Result<(), BackendError> {
-        // `IF NOT EXISTS` needs the permission to create too.
+        // `IF NOT EXISTS` needs the `CREATE` permission even if the table exists.
         if self.select("WHERE FALSE".into()).await.is_err() {
             self.query(DEFINITION.replace("fencelock", &self.to_string()))
                 .await?;
@@ -154,8 +155,8 @@ impl Table {
         rows.into_iter().map(version).collect()
     }
 
-    /// From now on, reads and releases tell whether a waiter has the turn. A backend without
-    /// wake-ups never asks, so it works behind a proxy that refuses named locks.
+    /// From now on, reads and releases report whether a waiter has the turn. A backend without
+    /// wake-ups never asks, so it works behind a proxy that rejects named locks.
     pub(crate) fn ask_for_turns(&self) {
         self.asks_for_turns.store(true, Ordering::Relaxed);
     }
@@ -257,7 +258,8 @@ impl Table {
             let (name, expected) = (Hex(write.key.as_str()), write.expected?);
             Some(format!("name = {name} AND version = {expected}"))
         };
-        // The value of a column. A `CASE` costs the server a sixth of its time for a single write.
+        // The expression for a column's new value. A single write avoids `CASE`, which would take a
+        // sixth of the server's time for it.
         let by_row = |value: fn(&Write) -> String| {
             if let [write] = writes {
                 return value(write);
@@ -270,8 +272,8 @@ impl Table {
         };
         let record = by_row(|write| Hex(&write.record).to_string());
         let lasts = by_row(|write| write.lasts.as_micros().to_string());
-        // A release tells whether a waiter has the turn, so that the next attempt needs no read.
-        // The term is always zero, so a replica that repeats the statement gets the same row.
+        // A release reports whether a waiter has the turn, so that the next attempt needs no read.
+        // The term is always zero, so a replica that replays the statement gets the same row.
         let mut report = String::new();
         if writes.iter().any(|write| write.lasts.is_zero()) {
             let is_used = self.is_turn_used();
@@ -285,7 +287,8 @@ impl Table {
         )
     }
 
-    /// Deletes by name and version: a `DELETE` by the end would deadlock with attempts.
+    /// Deletes old rows by name and version. A `DELETE` by expiry time would deadlock with
+    /// attempts.
     pub(crate) async fn clean(&self) -> Result<(), BackendError> {
         let text = format!("SELECT name, version FROM {self} WHERE ends < {NOW} - {DAY} LIMIT 200");
         let mut rows = Vec::new();

@@ -18,7 +18,7 @@ const IGNORED: &str = "allowpublickeyretrieval autoreconnect cacheprepstmts char
     reconnect rewritebatchedstatements servertimezone sockettimeout statementcachecapacity \
     timeout timezone useserverprepstmts useunicode writetimeout zerodatetimebehavior";
 
-/// It has no `Debug`, because of the password. It displays the server.
+/// A parsed URL. It has no `Debug`, because of the password. `Display` prints the server.
 pub(crate) struct Url {
     pub(crate) server: HostPort,
     pub(crate) socket: Option<String>,
@@ -75,7 +75,7 @@ impl Url {
             table: "fencelock".into(),
             tls: Security::default(),
         };
-        // Of several settings for TLS, the strictest counts.
+        // If there are several TLS settings, the strictest wins.
         let mut strictest = None;
         let mut follows_password = false;
         for (name, value) in parts.parameters() {
@@ -163,7 +163,7 @@ fn mode(name: &str) -> Result<Mode, BackendError> {
     }
 }
 
-/// Reads what other clients write in place of `ssl-mode`.
+/// Parses the parameters that other clients use instead of `ssl-mode`.
 fn foreign_mode(name: &str, value: &str) -> Result<Option<Mode>, &'static str> {
     match (name, value) {
         ("requiressl", "false") => Ok(None),

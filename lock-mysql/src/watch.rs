@@ -1,4 +1,4 @@
-//! Tells subscribers when the row of a lock has changed.
+//! Wakes subscribers when the row of a lock has changed.
 //!
 //! MySQL has no notifications, so one task polls the versions of the watched rows over the pool.
 //! Rows that are due together share a statement. The interval of a row grows with the time for
@@ -23,7 +23,7 @@ use crate::table::Table;
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) const MAX_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The interval of a row is this part of the time for which it has been watched.
+/// The interval of a row is this fraction of the time for which it has been watched.
 const INTERVAL_SHARE: f64 = 1.0 / 8.0;
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub(crate) struct Watcher {
 struct Watched {
     since: Moment,
     polled: Option<Moment>,
-    /// `None` before the first answer, and `Some(None)` if the row does not exist.
+    /// `None` before the first poll result, and `Some(None)` if the row does not exist.
     version: Option<Option<u64>>,
 }
 
@@ -67,7 +67,7 @@ impl Watcher {
         })
     }
 
-    /// The first answer wakes the subscribers too, because the row may have changed before it.
+    /// The first poll wakes the subscribers too, because the row may have changed before it.
     pub(crate) fn watch(self: &Arc<Self>, key: &LockKey) -> Subscription {
         let subscription = self.subscribers.subscribe([key.as_str()], ());
         let mut rows = lock(&self.rows);
@@ -115,7 +115,7 @@ impl Watcher {
         due
     }
 
-    /// A failure loses no wake-up: the next answer is compared with the same version.
+    /// A failure loses no wake-up: the next result is compared with the same version.
     async fn poll(&self, keys: &[LockKey]) {
         let start = Moment::now();
         let Ok(versions) = self.table.versions(keys).await else {
@@ -129,7 +129,7 @@ impl Watcher {
                 self.subscribers.wake(key.as_str());
             }
         }
-        // On a slow or distant server, most of the connection's time must stay for renewals.
+        // With a slow server or high latency, leave most of the connection's time for renewals.
         sleep(start.elapsed().saturating_mul(3).min(REPLY_TIMEOUT)).await;
     }
 }
