@@ -16,8 +16,8 @@ use crate::locks::{Store, longest};
 
 /// A lock backend on etcd. Clones share their connection.
 ///
-/// The [`guide`](crate::guide) describes URLs, the permissions of the user, and what a new leader
-/// of etcd does to a lock.
+/// The [`guide`](crate::guide) describes URLs, the permissions of the user, and how an etcd leader
+/// election affects locks.
 ///
 /// ```
 /// # use lock_etcd::{EtcdBackend, lock_core::Locks};
@@ -30,17 +30,17 @@ use crate::locks::{Store, longest};
 ///
 /// # Connection
 ///
-/// A backend has one connection, to the first member that responds. It moves to another member when
-/// that one is gone, silent or without a leader, and logs in again when its login token has
-/// expired. A login may take 5 s, and more after a timeout.
+/// A backend has one connection, to the first member that responds. It switches to another member
+/// when that one is down, is unresponsive or has no leader, and logs in again when its login token
+/// has expired. A login may take 5 s, and more after a timeout.
 ///
 /// `etcd grpc-proxy` sends keep-alives twice a second. Behind it, a renewal or an attempt can take
 /// 0.5 s longer, and a contended lock changes hands about twice a second.
 ///
 /// # Requests
 ///
-/// The requests of an operation are sent one after the other, and must all fit into its timeout.
-/// Each request reads all holders of its lock.
+/// The requests of an operation are sent sequentially, and must all fit into its timeout. Each
+/// request reads all holders of its lock.
 ///
 /// | Operation | Requests | Writes |
 /// |---|---:|---:|
@@ -59,13 +59,13 @@ use crate::locks::{Store, longest};
 ///
 /// # Failures
 ///
-/// - etcd revokes at most 1,000 leases a second. So each 1,000 locks of a dead holder add at least
-///   a second until they are free.
+/// - etcd revokes at most 1,000 leases a second. So freeing a dead holder's locks takes at least
+///   one more second per 1,000 locks.
 /// - If the database is full, holders lose their locks when etcd elects a new leader. Before etcd
 ///   3.4.20 and 3.5.7 they lose them even without an election. There is no second holder.
 /// - If another program keeps data below `<folder><lock>/`, attempts fail with
 ///   `LockError::Conflict`, and the data is not changed.
-/// - Fencing tokens come from the cluster's revision, which a restore from a backup sets back.
+/// - Fencing tokens come from the cluster's revision, which a restore from a backup rolls back.
 ///
 /// # `etcdctl lock` and the Go client
 ///
@@ -77,7 +77,7 @@ use crate::locks::{Store, longest};
 /// - Their locks do not move to a new lease after an election, so an old leader of etcd that was
 ///   frozen can revoke them.
 /// - etcd's locks cover all keys below their path. So the lock `a` is busy while a lock in the
-///   folder `/locks/a/` is held: by `etcdctl lock /locks/a/b`, or by a fencelock with
+///   folder `/locks/a/` is held: by `etcdctl lock /locks/a/b`, or by a fencelock client with
 ///   `etcd://host/locks/a/`. It is also busy while a scheduled job keeps a note in that folder. A
 ///   forced release of `a` removes neither that lock nor that note.
 #[derive(Clone)]
@@ -92,11 +92,12 @@ impl EtcdBackend {
     ///
     /// # Errors
     ///
-    /// If the URL is invalid, etcd refuses the user, or no member with a leader answers within 5 s.
+    /// If the URL is invalid, etcd rejects the login, or no member with a leader responds within 5
+    /// s.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost but the connection.
+    /// Dropping the future only abandons the connection.
     ///
     /// ```
     /// # use lock_etcd::{EtcdBackend, lock_core::Locks};
@@ -110,8 +111,8 @@ impl EtcdBackend {
         Self::builder(url).connect().await
     }
 
-    /// Like [`connect`](Self::connect), but connects at the first call. For a service that starts
-    /// before etcd.
+    /// Like [`connect`](Self::connect), but connects at the first call. Use it for a service that
+    /// may start before etcd.
     ///
     /// # Errors
     ///
@@ -129,7 +130,7 @@ impl EtcdBackend {
         Self::builder(url).connect_lazy()
     }
 
-    /// Waiters poll. They use no watch, and get no place in the FIFO queue.
+    /// Makes waiters poll. They use no watch, and do not join the FIFO queue.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         self.wakeups = None;

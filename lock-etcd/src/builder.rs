@@ -22,7 +22,7 @@ use crate::watch::Watches;
 /// | Part | Meaning |
 /// |---|---|
 /// | hosts | members of one cluster. The default port is 2379 |
-/// | `/folder/` | the beginning of all keys, with both slashes. Default: none |
+/// | `/folder/` | the prefix of all keys, including both slashes. Default: none |
 /// | `?folder=locks/` | a folder that does not begin with a slash |
 /// | `etcds` | TLS, with the feature `tls`. The server's certificate is always checked |
 /// | `cacert` | the CAs as PEM, in place of those of the system |
@@ -35,7 +35,7 @@ pub struct EtcdBackendBuilder {
 }
 
 impl EtcdBackend {
-    /// Settings for the cluster at `url`: see [`connect`](Self::connect).
+    /// Returns a builder for the cluster at `url`: see [`connect`](Self::connect).
     ///
     /// ```
     /// # use lock_etcd::EtcdBackend;
@@ -58,11 +58,11 @@ impl EtcdBackend {
 }
 
 impl EtcdBackendBuilder {
-    /// Asks for user and password at each login: for passwords that are rotated. They replace those
-    /// of the URL. An empty user stands for the one of the URL.
+    /// Calls `ask` for the user and password at each login, to support password rotation. They
+    /// replace those in the URL. An empty user means the user in the URL.
     ///
-    /// The function may take up to 30 seconds. Its error becomes a part of a [`Transient`] error,
-    /// so it must not contain a secret. A refusal by etcd is transient too, because the next
+    /// The callback may take up to 30 seconds. Its error becomes part of a [`Transient`] error, so
+    /// it must not contain a secret. A login that etcd rejects is transient too, because the next
     /// credentials may be right.
     ///
     /// [`Transient`]: lock_core::BackendErrorKind::Transient
@@ -79,11 +79,11 @@ impl EtcdBackendBuilder {
     ///
     /// # Errors
     ///
-    /// Those of [`EtcdBackend::connect`].
+    /// See [`EtcdBackend::connect`].
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost but the connection.
+    /// Dropping the future only abandons the connection.
     pub async fn connect(self) -> Result<EtcdBackend, BackendError> {
         let backend = self.connect_lazy()?;
         backend.store.client.connect().await?;
@@ -94,7 +94,7 @@ impl EtcdBackendBuilder {
     ///
     /// # Errors
     ///
-    /// Those of [`EtcdBackend::connect_lazy`].
+    /// See [`EtcdBackend::connect_lazy`].
     pub fn connect_lazy(self) -> Result<EtcdBackend, BackendError> {
         let url = Url::parse(&self.url)?;
         let folder = Folder(url.folder.clone());
@@ -110,7 +110,7 @@ impl EtcdBackendBuilder {
     }
 }
 
-/// Without the URL, which may contain a password.
+/// Omits the URL, which may contain a password.
 impl fmt::Debug for EtcdBackendBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EtcdBackendBuilder").finish_non_exhaustive()

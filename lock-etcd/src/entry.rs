@@ -5,10 +5,10 @@
 //! ttl=30 term=2 tokens=1 first=0 fixed=false
 //! ```
 //!
-//! A transaction cannot look into a value, but it can check how a value begins. So the limit of
-//! holders and the owner come first. The limit counts this holder too. [`Value`] explains the other
-//! fields: `first=0` stands for 64 times the revision of this write, and `queued=true` may follow.
-//! A waiter has this value:
+//! A transaction cannot parse a value, but it can check how a value begins. So the limit of holders
+//! and the owner come first. The limit counts this holder too. [`Value`] explains the other fields:
+//! `first=0` stands for 64 times the revision of this write, and `queued=true` may follow. A waiter
+//! has this value:
 //!
 //! ```text
 //! fencelock waiter=9151314442816847872 limit=1 barrier=false
@@ -31,15 +31,15 @@ pub(crate) struct Value {
     pub(crate) owner: String,
     /// The ttl of the grant, in seconds.
     pub(crate) ttl: i64,
-    /// The lease was granted in this term of etcd, or in a later one.
+    /// The lease was granted in this Raft term, or in a later one.
     pub(crate) term: u64,
     /// The number of fencing tokens.
     pub(crate) tokens: u16,
-    /// The first token. 0 if it follows from the revision of this write.
+    /// The first token, or 0 if it is derived from the revision of this write.
     pub(crate) first: u64,
     /// No renewal may keep this lease alive: see `locks::renewals`.
     pub(crate) is_fixed: bool,
-    /// The grant has found waiters, and respected their order.
+    /// Whether the grant found waiters in the queue, and respected their order.
     pub(crate) is_queued: bool,
 }
 
@@ -98,8 +98,8 @@ fn field<T: FromStr>(line: &str, name: &str) -> Option<T> {
     value?.parse().ok()
 }
 
-/// The value of a waiter's key. That key is named after its lease, as those of etcd's Go client, so
-/// versions without the queue do not take a barrier for one of our holders.
+/// The value of a waiter's key. That key is named after its lease, like the keys of etcd's Go
+/// client, so versions without the queue do not mistake a barrier for one of our holders.
 #[derive(Clone, Copy)]
 pub(crate) struct Waiter {
     pub(crate) id: u64,
@@ -145,12 +145,13 @@ pub(crate) struct Entry {
     pub(crate) stored: KeyValue,
     /// `None` if etcd's Go client has written it, or if it is nested.
     pub(crate) value: Option<Value>,
-    /// It belongs to a lock in a folder below, and makes this one busy, as for `etcdctl lock`.
+    /// Whether the key belongs to a lock in a subfolder. It makes this lock busy, as it does for
+    /// `etcdctl lock`.
     pub(crate) is_nested: bool,
 }
 
 impl Entry {
-    /// `None` if this key is no part of a lock.
+    /// `None` if this key is not part of a lock.
     fn decode(directory: &Directory, stored: KeyValue) -> Option<Self> {
         let path = stored.key.strip_prefix(directory.as_bytes())?;
         let name = path.rsplit(|byte| *byte == b'/').next()?;
@@ -176,7 +177,7 @@ impl Entry {
         self.value.as_ref().map_or(1, |value| value.limit)
     }
 
-    /// Without the remaining time, which only its lease knows.
+    /// Describes the holder, without the remaining time, which must be read from its lease.
     pub(crate) fn holder(&self) -> Holder {
         let Some(value) = &self.value else {
             let key = String::from_utf8_lossy(&self.stored.key);
@@ -194,9 +195,9 @@ impl Entry {
 
 /// The content of a lock's directory.
 pub(crate) struct Entries {
-    /// The oldest first.
+    /// The entries, oldest first.
     pub(crate) all: Vec<Entry>,
-    /// Our waiters and their barriers, the oldest first. They are not among `all`.
+    /// Our waiters and their barriers, oldest first. They are not among `all`.
     pub(crate) waiters: Vec<(KeyValue, Waiter)>,
     has_data: bool,
 }
@@ -223,7 +224,7 @@ impl Entries {
         }
     }
 
-    /// Fails if the directory has keys that are no part of a lock.
+    /// Fails if the directory has keys that are not part of a lock.
     pub(crate) fn check(&self) -> Result<(), BackendError> {
         if self.has_data {
             let what = "a folder with keys of another program";
@@ -250,7 +251,8 @@ impl Entries {
         self.ours().find(|(_, value)| value.owner == owner.expose())
     }
 
-    /// Our entries. Without any, the oldest key of another program: its later ones wait.
+    /// Our entries or, if there are none, the oldest key of another program. Its newer keys are
+    /// waiters.
     pub(crate) fn holders(&self) -> Vec<&Entry> {
         let ours: Vec<_> = self.all.iter().filter(|it| it.value.is_some()).collect();
         if ours.is_empty() {
@@ -259,7 +261,7 @@ impl Entries {
         ours
     }
 
-    /// The answer to an owner that has no entry.
+    /// The response for an owner that has no entry.
     pub(crate) fn for_stranger(&self) -> Result<Ownership, BackendError> {
         self.check()?;
         Ok(if self.all.is_empty() {

@@ -1,20 +1,21 @@
 //! The keys of a lock in etcd. They are a stored format.
 //!
 //! As with `etcdctl lock`, each holder has one key in the directory `<folder><lock>/`. Our keys
-//! there are `fencelock-<slot>`. Those of etcd's Go client are their leases in hex. So are those of
-//! our waiters in `<folder><lock>%queue/`. In the directory they would starve older versions.
+//! there are `fencelock-<slot>`. etcd's Go client names each key after its lease ID in hex, and so
+//! do our waiters in `<folder><lock>%queue/`. In the lock's directory, their keys would starve
+//! older versions.
 
 use lock_core::LockKey;
 
-/// How the names of our keys begin.
+/// The prefix of the names of our keys.
 pub(crate) const OURS: &str = "fencelock-";
 
-/// The beginning of all keys of a backend: empty, or with a `/` at its end.
+/// The prefix of all keys of a backend. It is empty or ends with `/`.
 #[derive(Debug, Clone)]
 pub(crate) struct Folder(pub(crate) String);
 
 impl Folder {
-    /// The beginning of the keys of all locks that begin with `prefix`.
+    /// The etcd key prefix of all locks that begin with `prefix`.
     pub(crate) fn beginning(&self, prefix: &str) -> String {
         // With a plain `/`, the keys of the lock `a/b` would be in the directory of the lock `a`.
         let (slash, rest) = prefix.split_at(usize::from(prefix.starts_with('/')));
@@ -64,9 +65,9 @@ pub(crate) struct Directory {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reach {
     All,
-    /// The waiters that have entered in this revision or earlier.
+    /// The waiters that joined in this revision or earlier.
     Before(i64),
-    /// The last two: a waiter that has just entered, and the one before it.
+    /// The last two: a waiter that has just joined, and the one before it.
     Last,
     Keys(Vec<Vec<u8>>),
 }
@@ -89,12 +90,13 @@ impl Directory {
         Some((self.queue.as_ref()?.as_bytes(), &self.reach))
     }
 
-    /// The beginning of our keys.
+    /// The prefix of our holders' keys.
     pub(crate) fn ours(&self) -> Vec<u8> {
         format!("{}{OURS}", self.path).into()
     }
 
-    /// A barrier is in the directory, where it also stops clients that ignore the queue.
+    /// The key of a waiter. A barrier is in the lock's directory, so that it also blocks clients
+    /// that ignore the queue.
     pub(crate) fn waiter(&self, lease: i64, is_barrier: bool) -> Vec<u8> {
         let queue = self.queue.as_ref().filter(|_| !is_barrier);
         format!("{}{lease:x}", queue.unwrap_or(&self.path)).into()

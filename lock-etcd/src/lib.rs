@@ -1,4 +1,5 @@
-//! Locks on etcd 3.4 and later. They exclude those of `etcdctl lock` and of etcd's Go client.
+//! Locks on etcd 3.4 and later. They are mutually exclusive with the locks of `etcdctl lock` and of
+//! etcd's Go client.
 //!
 //! ```no_run
 //! use lock_etcd::EtcdBackend;
@@ -9,8 +10,8 @@
 //! # }
 //! ```
 //!
-//! The [`guide`] describes URLs, the permissions of the user, and what a new leader of etcd does to
-//! a lock.
+//! The [`guide`] describes URLs, the permissions of the user, and how an etcd leader election
+//! affects locks.
 //!
 //! # Features
 //!
@@ -18,7 +19,7 @@
 //! |---|---|
 //! | `tls` | `etcds://`, with rustls and the crypto provider that the program installs |
 //! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
-//! | `tracing` | warnings as events, and not on standard error |
+//! | `tracing` | logs warnings as events, instead of printing them to standard error |
 //!
 //! # Finding your way in the code
 //!

@@ -16,17 +16,19 @@ pub(crate) struct Line<'a> {
     ahead: Vec<&'a (KeyValue, Waiter)>,
 }
 
-/// What a waiter must read again to see that it has not moved.
+/// The keys that a waiter must read again to confirm that its position is unchanged.
 #[derive(Clone)]
 pub(crate) struct Position {
-    /// The revision in which it has entered.
+    /// The revision in which the waiter joined the queue.
     pub(crate) revision: i64,
-    /// Its own key, that of the waiter before it, and that of its predecessor if that is another.
+    /// The waiter's own key, the key just before it, and its predecessor's key if that is a
+    /// different one.
     pub(crate) keys: Vec<Vec<u8>>,
 }
 
 impl Position {
-    /// The first waiter reads all before it, which are none, so that its grant needs one read.
+    /// The first waiter reads all waiters before it (there are none), so that its grant needs only
+    /// one read.
     pub(crate) fn reach(self) -> Reach {
         match self.keys.len() {
             1 => Reach::Before(self.revision),
@@ -62,7 +64,8 @@ impl<'a> Line<'a> {
         count < limits.fold(self.limit, u32::min)
     }
 
-    /// The nearest waiter's key that must go before a release can concern the caller.
+    /// The key of the nearest earlier waiter that must leave before a release can matter to the
+    /// caller.
     pub(crate) fn predecessor(&self) -> Option<&'a KeyValue> {
         let blocks = |it: &Waiter| it.is_barrier || it.limit.min(self.limit) != UNLIMITED;
         let (nearest, _) = self.ahead.iter().rfind(|(_, it)| blocks(it))?;
@@ -83,8 +86,9 @@ impl<'a> Line<'a> {
         })
     }
 
-    /// What the first waiter writes: a barrier if a client that ignores the queue has overtaken it.
-    /// While `etcdctl lock` holds the lock, it rewrites its key once, to mark that it is next.
+    /// The value that the first waiter must write, if any. It writes a barrier if a client that
+    /// ignores the queue has overtaken it. While `etcdctl lock` holds the lock, it rewrites its own
+    /// key once, to mark that it is next.
     pub(crate) fn next_write(&self, caller: Waiter) -> Option<Waiter> {
         let own = self
             .own
@@ -99,9 +103,10 @@ impl<'a> Line<'a> {
             .then(|| caller.barrier())
     }
 
-    /// Whether `etcdctl lock` has come after the caller's barrier or mark. It waits for a barrier,
-    /// but would not wait for the newer key of our grant. After a mark, the caller has missed its
-    /// turn, and must not block the queue if it is too slow for any.
+    /// Whether the caller must move to the back of the queue, because `etcdctl lock` arrived after
+    /// the caller's barrier or mark. `etcdctl lock` waits for a barrier, but would not wait for the
+    /// newer key of our grant. After a mark, the caller has missed its turn, and must not block the
+    /// queue if it is too slow to ever use one.
     pub(crate) fn must_go_back(&self) -> bool {
         let mark = self.own.filter(|it| it.mod_revision > it.create_revision);
         let keys = self.barrier.or(mark).zip(self.entries.newest_foreign());

@@ -1,4 +1,4 @@
-//! The settings in a URL. No error repeats a part of it: a password may be in the wrong place.
+//! Parses URLs. Errors never quote the URL, because a password may be in the wrong place.
 
 use lock_core::BackendError;
 pub(crate) use lock_core::backend::kit::{HostPort as Member, invalid_url as invalid};
@@ -10,14 +10,14 @@ const DEFAULT_PORT: u16 = 2379;
 #[derive(Default)]
 pub(crate) struct Url {
     pub(crate) members: Vec<Member>,
-    /// Empty, or with a `/` at its end.
+    /// Empty, or ending with `/`.
     pub(crate) folder: String,
     pub(crate) user: String,
     pub(crate) password: Option<String>,
     pub(crate) tls: Option<TlsFiles>,
 }
 
-/// Paths, named as the options of etcdctl.
+/// File paths, named after the options of etcdctl.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct TlsFiles {
     pub(crate) cacert: Option<String>,

@@ -1,4 +1,4 @@
-//! Wakes waiters when a key of their lock is deleted: by a release, or at the end of its lease.
+//! Wakes waiters when a key of their lock is deleted: by a release, or when its lease expires.
 //!
 //! A waiter in the queue watches only its predecessor, so a release wakes only the first ones.
 
@@ -18,7 +18,7 @@ use crate::layout::{Directory, Reach};
 use crate::line::{Line, Position};
 use crate::locks::{Store, Ticket};
 
-/// A watch that lasts this long has worked, and is replaced without a long pause.
+/// A watch that lasts this long counts as healthy, so the backoff is reset when it fails.
 const STABLE: Duration = Duration::from_secs(5);
 
 /// Each subscription is a stream of the backend's connection, with a task that reads it.
@@ -50,7 +50,7 @@ impl Wakeups for Watches {
             notify: Arc::clone(&notify),
         };
         if let Some(Ticket { waiter, ttl, claim }) = ticket {
-            // A subscription that is repeated must not cost the waiter its position.
+            // Subscribing again must not make the waiter lose its position.
             if claim == 0 && self.store.waiters.position(waiter.id).is_none() {
                 let entered = self.store.enqueue(&watcher.directory, waiter, ttl, None);
                 watcher.look_at(&entered.await?);
@@ -58,7 +58,7 @@ impl Wakeups for Watches {
         }
         let events = watcher.watch(Position::reach).await?;
         if let Some(waiter) = watcher.waiter {
-            // Not earlier: only the task can wake a waiter that is no longer polled.
+            // Do this last, because only the task can wake a waiter that is no longer polled.
             self.store.waiters.subscribe(waiter.id, watcher.woken);
         }
         let _task = AbortOnDrop(self.runtime.handle().spawn(watcher.follow(events)));
@@ -94,7 +94,7 @@ impl Drop for Watcher {
     }
 }
 
-/// For a waiter that has moved, so that its old neighbours prove nothing.
+/// The part of the queue to read after the waiter has moved, when its old neighbours prove nothing.
 fn all_before(position: Position) -> Reach {
     Reach::Before(position.revision)
 }
@@ -108,7 +108,7 @@ impl Watcher {
         self.notify.notify_one();
     }
 
-    /// Wakes the waiter if it can go on. Returns whether it has the same predecessor as before.
+    /// Wakes the waiter if it can proceed. Returns whether it has the same predecessor as before.
     fn look_at(&mut self, entries: &Entries) -> bool {
         let line = self.waiter.map(|waiter| Line::new(entries, waiter));
         if line
@@ -123,8 +123,8 @@ impl Watcher {
         std::mem::replace(&mut self.predecessor, predecessor) == self.predecessor
     }
 
-    /// A watch begins at the present: earlier revisions may be compacted, and etcd takes up to
-    /// 100 ms to replay them. So a read must follow.
+    /// A watch starts at the current revision, because earlier ones may be compacted, and etcd
+    /// takes up to 100 ms to replay them. So a read must follow.
     async fn watch(&mut self, reach: fn(Position) -> Reach) -> Result<Events, BackendError> {
         loop {
             let keys = match &self.predecessor {
@@ -171,7 +171,7 @@ impl Watcher {
             }
             events = loop {
                 sleep(backoff.next_pause()).await;
-                // The time limit lets a silent connection be replaced.
+                // The timeout lets an unresponsive connection be replaced.
                 if let Ok(Ok(events)) = timeout(STABLE, self.watch(all_before)).await {
                     break events;
                 }

@@ -22,17 +22,17 @@ use tonic_prost::ProstCodec;
 use super::messages::{Call, Lease, LeaseKeepAlive};
 use crate::url::Member;
 
-/// A watch sends nothing, so only pings show that its connection is silent. etcd closes a
-/// connection with more than one ping in 5 s.
+/// A watch sends nothing, so only pings detect that its connection is unresponsive. etcd closes a
+/// connection that sends more than one ping in 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A list can meet the large values of other programs.
+/// A range scan may return large values that other applications wrote.
 const LARGEST_RESPONSE: usize = 256 << 20;
 
 pub(crate) struct Connection {
     pub(super) member: Member,
-    /// The id of the member's cluster, if it has told it.
+    /// The member's cluster ID, if the member has reported it.
     pub(super) cluster: Option<u64>,
     runtime: Handle,
     sender: Sender,
@@ -41,7 +41,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// The connection runs on the current runtime. Requests can come from any.
+    /// The connection runs on the current runtime. Requests can come from any runtime.
     pub(super) async fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         scheme: &str,
@@ -64,7 +64,8 @@ impl Connection {
             let _guard = queueing.lock();
             drop(driver);
         });
-        // A member that has no leader then refuses requests and ends watches, and does not wait.
+        // With this header, a member that has no leader rejects requests and cancels watches
+        // instead of waiting.
         let mut metadata = MetadataMap::new();
         metadata.insert("hasleader", AsciiMetadataValue::from_static("true"));
         Ok(Self {
@@ -109,7 +110,7 @@ impl Connection {
         response.ok_or_else(no_response)
     }
 
-    /// For a method that takes a stream. The stream of requests ends when the sender is dropped.
+    /// Calls a streaming method. The request stream ends when the returned sender is dropped.
     pub(super) async fn open_stream<C: Call>(
         &self,
         request: C,
@@ -141,7 +142,7 @@ fn no_response() -> Status {
 #[derive(Clone)]
 struct Sender {
     requests: SendRequest<Body>,
-    /// Held while a request is queued, and while the queue is dropped. hyper never answers a
+    /// Held while a request is queued, and while the queue is dropped. hyper never completes a
     /// request that one thread queues while another one drops the queue.
     queueing: Arc<Mutex<()>>,
 }
@@ -173,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    /// Sends requests from this thread while their connection ends on another one.
+    /// Sends requests from this thread while their connection closes on another thread.
     fn send_while_a_connection_ends() {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().build().unwrap();
@@ -200,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_request_fails_if_its_connection_ends_while_it_is_queued() {
-        // Few rounds meet the race.
+        // Only a few rounds hit the race.
         let start = Moment::now();
         while start.elapsed() < Duration::from_secs(2) {
             send_while_a_connection_ends();

@@ -27,7 +27,7 @@ use super::messages::{Authenticate, LeaseTimeToLive};
 use super::tls::{self, Tls};
 use crate::url::{Member, Url, invalid};
 
-/// The first limit of a login. It grows after a timeout.
+/// The initial login timeout. It grows after a login times out.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The next address is tried after a fifth of this. A lock with a ttl of 10 s must find another
@@ -37,16 +37,16 @@ const PACE: Duration = Duration::from_millis(2500);
 pub(crate) struct Connector {
     url: Url,
     credentials: Option<CredentialsSource>,
-    /// The index of the member that is tried first. It follows that of the last connection, which
-    /// is replaced because its member is gone, silent or without a leader.
+    /// The index of the member to try first. It is the one after the last connection's member,
+    /// because a connection is replaced when its member is down, is unresponsive or has no leader.
     preferred: AtomicUsize,
-    /// The id of the cluster of the last connection, or 0.
+    /// The cluster ID of the last connection, or 0.
     cluster: AtomicU64,
     login_timeout: LoginTimeout,
     pauses: LoginPauses,
 }
 
-/// What all attempts for one connection share.
+/// The settings that all attempts to open one connection share.
 struct Login {
     tls: Option<Tls>,
     user: Option<Authenticate>,
@@ -75,7 +75,7 @@ impl Connector {
         })
     }
 
-    /// The next connection goes to the same member, which only needs another login.
+    /// Makes the next connection go to `member` again, because only the login has to be renewed.
     pub(super) fn prefer(&self, member: &Member) {
         let index = self.url.members.iter().position(|it| it == member);
         self.preferred.store(index.unwrap_or(0), Ordering::Relaxed);
@@ -91,7 +91,7 @@ impl Connector {
         Finding::tls(self.uses_tls(), is_local, "use etcds://")
     }
 
-    /// Connects to each of several members. Servers with default settings have the same cluster id,
+    /// Connects to each of several members. Servers with default settings have the same cluster ID,
     /// so each is also asked whether it knows `lease`.
     pub(crate) async fn diagnose_hosts(&self, lease: i64) -> Vec<Finding> {
         let cluster_of = async |member| {
@@ -137,7 +137,7 @@ impl Connector {
                 name = asked.0;
             }
         }
-        // The files could be read before, so they may be in the middle of a rotation.
+        // The files were readable earlier, so a failure may mean that they are being rotated.
         let tls = self.url.tls.as_ref().map(tls::load).transpose();
         Ok(Login {
             tls: tls.map_err(|error| BackendError::transient(error.to_string()))?,
@@ -145,7 +145,7 @@ impl Connector {
         })
     }
 
-    /// Tries the addresses of one member: a name can stand for a whole cluster.
+    /// Tries the addresses of one member: a host name can resolve to a whole cluster.
     async fn open(&self, member: &Member, login: &Login) -> Result<Connection, BackendError> {
         let resolver = Resolver::default();
         let addresses = resolver.resolve(&member.host, member.port, PACE).await;
@@ -177,7 +177,7 @@ impl Connector {
                 _ => {}
             }
         }
-        // A member answers a read only after a majority has confirmed its leader. It checks the
+        // A member responds to a read only after a majority has confirmed its leader. It checks the
         // permissions after that, and a user may have them for only a part of the folder.
         let any_key = Keys::one(format!("{}\0", self.url.folder).as_bytes());
         match connection.call(any_key.range()).await {
@@ -188,7 +188,7 @@ impl Connector {
         Ok(())
     }
 
-    /// It is no error, because a cluster that is restored from a backup has a new id too.
+    /// This is only a warning, because a cluster that is restored from a backup has a new ID too.
     fn warn_of_other_cluster(&self, connection: &Connection) {
         if let Some(id) = connection.cluster
             && ![0, id].contains(&self.cluster.swap(id, Ordering::Relaxed))
@@ -250,10 +250,10 @@ async fn dial(
 }
 
 fn cannot_connect(member: &Member, error: &(dyn Error + 'static)) -> BackendError {
-    // rustls reports a certificate that either side refuses in this way.
+    // rustls uses this kind when either side rejects a certificate.
     let (kind, advice) = match error.downcast_ref::<io::Error>().map(io::Error::kind) {
         Some(io::ErrorKind::InvalidData) => (BackendErrorKind::Permanent, ""),
-        // A balancer without a member behind it does the same, so this may pass.
+        // A load balancer without a member behind it does the same, so this may be temporary.
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => (
             BackendErrorKind::Transient,
             "if this port has no TLS, write etcd:// in place of etcds://",
@@ -264,7 +264,8 @@ fn cannot_connect(member: &Member, error: &(dyn Error + 'static)) -> BackendErro
     BackendError::new(kind, text).with_advice(advice)
 }
 
-/// All members have the same users, but each has its own certificate.
+/// Whether trying other members is pointless. All members have the same users, but each has its own
+/// certificate.
 fn is_final(error: &BackendError) -> bool {
     error.kind() == BackendErrorKind::Permanent
         && error.known_cause() != Some(BackendErrorCause::Tls)

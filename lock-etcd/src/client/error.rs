@@ -1,4 +1,4 @@
-//! What an error of gRPC means for a request, and for its connection.
+//! Classifies gRPC errors: their meaning for a request, and for its connection.
 
 use std::error::Error;
 
@@ -11,13 +11,13 @@ use crate::url::Member;
 /// What a request can do to an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// It cannot change who has an entry, nor when the entry ends.
+    /// The request cannot change who has an entry, or when the entry expires.
     None,
     Changes,
 }
 
-/// Whether etcd has refused the request because the connection must log in again. A token ends
-/// after some idle minutes, and with a change of users or roles.
+/// Whether etcd has rejected the request because the connection must log in again. A token expires
+/// after a few idle minutes, and when users or roles change.
 pub(super) fn needs_login(status: &Status) -> bool {
     let reasons = [
         "invalid auth token",
@@ -29,13 +29,13 @@ pub(super) fn needs_login(status: &Status) -> bool {
     status.code() == Code::Unauthenticated || reasons.iter().any(says)
 }
 
-/// Whether another member, or another connection, may do better.
+/// Whether the connection should be replaced, because another member or connection may work.
 pub(super) fn ends_connection(status: &Status) -> bool {
     status.code() == Code::Unavailable || status.source().is_some() || needs_login(status)
 }
 
 /// Whether the code says nothing about the request, the user or the load. The member or its proxy
-/// may be broken then, while its address leads to another one by now.
+/// may be broken then, while its address points to another one by now.
 pub(super) fn is_unknown(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -52,7 +52,7 @@ pub(super) fn classify(status: &Status, effect: Effect, member: &Member) -> Back
             "add user and password, or a client certificate, to the URL",
         ),
         _ if is_refused || needs_login(status) => (BackendErrorKind::Transient, ""),
-        // A lease has ended before its key was written.
+        // A lease expired before its key was written.
         Code::NotFound => (BackendErrorKind::Transient, ""),
         Code::PermissionDenied => (
             BackendErrorKind::Permanent,
@@ -62,7 +62,7 @@ pub(super) fn classify(status: &Status, effect: Effect, member: &Member) -> Back
             (BackendErrorKind::Permanent, "")
         }
         _ if effect == Effect::None => (BackendErrorKind::Transient, ""),
-        // Also if the database is full: etcd applies the write that fills it.
+        // This includes a full database, because etcd applies the write that fills it.
         _ => (BackendErrorKind::Unknown, ""),
     };
     let cause = status.source().map_or_else(|| message.into(), root_cause);

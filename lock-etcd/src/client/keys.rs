@@ -32,7 +32,7 @@ impl Keys {
 
     /// The keys that begin with `text`, which is UTF-8.
     pub(crate) fn beginning_with(text: &[u8]) -> Self {
-        // As a key, a zero is the least one. As an end, it means that there is none.
+        // A zero byte is the smallest key. As a range end, it means that there is no upper bound.
         let (key, range_end) = match text {
             [] => (vec![0], vec![0]),
             _ => (text.to_vec(), after(text)),
@@ -52,7 +52,7 @@ impl Keys {
         self.compare_revision(LESS, revision.saturating_add(1))
     }
 
-    /// There is a key, and each value begins with `text` and is longer.
+    /// Checks that a key exists, and that each value begins with `text` and is longer.
     pub(crate) fn have_values_beginning_with(&self, text: &str) -> [Compare; 2] {
         [(GREATER, text.into()), (LESS, after(text.as_bytes()))].map(|(result, value)| Compare {
             value: Some(value),
@@ -155,7 +155,8 @@ fn get(range: Range) -> RequestOp {
     }
 }
 
-/// The first text after all that begin with `text`. No byte of UTF-8 is 255.
+/// The smallest byte string that sorts after all strings with the prefix `text`. No byte of UTF-8
+/// is 255.
 fn after(text: &[u8]) -> Vec<u8> {
     let mut after = text.to_vec();
     if let Some(last) = after.last_mut() {

@@ -1,6 +1,6 @@
 //! Sends requests over the one connection of a backend, which runs on the connection thread.
 //!
-//! A request is sent again only after etcd has refused its token, so no copy is applied twice.
+//! A request is retried only after etcd has rejected its auth token, so it is never applied twice.
 
 mod connection;
 mod connector;
@@ -23,10 +23,11 @@ pub(crate) use error::Effect;
 pub(crate) use keys::Keys;
 use messages::{Call, Lease, Watch, WatchResponse};
 
-/// The events of a watch. Dropping them ends it.
+/// The events of a watch. Dropping this value cancels the watch.
 pub(crate) struct Events {
     stream: Streaming<WatchResponse>,
-    /// Ends the stream of requests. hyper cancels no call while that is open.
+    /// Dropping this ends the request stream. hyper does not cancel a call while that stream is
+    /// open.
     _end: oneshot::Sender<()>,
 }
 
@@ -76,7 +77,7 @@ impl Client {
             let (mut stream, _end) = open.open_stream(watch.clone()).await?;
             match stream.message().await? {
                 Some(first) if !first.canceled => Ok(Events { stream, _end }),
-                // etcd 3.4 gives the same reason for an old token as for a missing permission.
+                // etcd 3.4 gives the same reason for an expired token as for a missing permission.
                 Some(first) => Err(Status::unauthenticated(first.cancel_reason)),
                 None => Err(Status::unavailable("a watch has ended")),
             }

@@ -1,4 +1,4 @@
-//! Stands for `tls.rs` in a build without TLS.
+//! Replaces `tls.rs` in a build without TLS.
 
 use std::future::{Ready, ready};
 use std::io;

@@ -8,7 +8,7 @@ use crate::url::TlsFiles;
 
 pub(super) fn load(files: &TlsFiles) -> Result<Tls, BackendError> {
     let invalid = |why: String| BackendError::new(BackendErrorKind::Invalid, why);
-    // Without the path: a key may have been given in its place.
+    // The error omits the path, because the user may have passed a private key instead.
     let read = |name: &str, path: &Option<String>| {
         let read = path.as_ref().map(read_credentials_file).transpose();
         read.map_err(|error| invalid(format!("cannot read the file of `{name}`: {error}")))

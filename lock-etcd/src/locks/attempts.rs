@@ -18,10 +18,10 @@ struct Plan {
     value: Value,
 }
 
-/// A reader raises a barrier after the holder that it wanted to join has left so many times.
+/// A reader writes a barrier after the holder that it tried to join has left this many times.
 const MISSES_BEFORE_BARRIER: u8 = 2;
 
-/// What an attempt knows, between its requests.
+/// The state of an attempt between its requests.
 struct Round {
     directory: Directory,
     entries: Entries,
@@ -32,7 +32,7 @@ struct Round {
 }
 
 impl Store {
-    /// Without `has_queue`, the caller gets no place.
+    /// Makes one attempt. Without `has_queue`, the caller does not join the queue.
     pub(crate) async fn attempt(
         &self,
         request: AcquireRequest<'_>,
@@ -74,7 +74,7 @@ impl Store {
             ticket.allow_for(start.elapsed());
         }
         if entries.newest_foreign().is_some() {
-            // `etcdctl lock` ignores the claim, which may therefore never end.
+            // `etcdctl lock` ignores the claim, which may therefore never go away.
             ticket.claim = 0;
         }
         if claim != 0 && claim == ticket.claim && entries.of(request.owner).is_none() {
@@ -185,7 +185,7 @@ impl Store {
 }
 
 /// Whether the newest holder has left, or the lock was free. If that happens in each round trip, a
-/// distant reader can only join after a barrier has stopped the nearby ones.
+/// reader with high latency can only join after a barrier has stopped the faster ones.
 fn has_other_holders(before: &Entries, now: &Entries) -> bool {
     let newest = before.ours().last();
     newest.is_none_or(|(_, newest)| now.ours().all(|(_, it)| it.owner != newest.owner))
@@ -204,7 +204,7 @@ fn new_value(request: &AcquireRequest<'_>, limit: u32, other: Option<&Value>) ->
     }
 }
 
-/// For a lock that has room. `own` is the caller's key in the queue.
+/// Plans the grant of a lock that has room. `own` is the caller's key in the queue.
 fn join(
     directory: &Directory,
     entries: &Entries,
@@ -223,7 +223,7 @@ fn join(
     if other.is_none() && entries.waiters.iter().all(|(_, it)| !it.is_barrier) {
         conditions.push(all(directory).are_absent());
     } else {
-        // `etcdctl lock` has no key here. It would not wait for our new one.
+        // Check that `etcdctl lock` has no key here, because it would not wait for our new key.
         conditions.extend(all(directory).have_values_beginning_with("fencelock "));
         conditions.extend(other.is_none().then(|| holders.are_absent()));
     }
@@ -245,7 +245,8 @@ fn join(
     })
 }
 
-/// The key stays, because a waiting `etcdctl lock` takes the lock when it is deleted.
+/// A hand-over reuses the key, because a waiting `etcdctl lock` would get the lock if it were
+/// deleted.
 fn hand_over(
     directory: &Directory,
     entries: &Entries,

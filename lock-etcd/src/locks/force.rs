@@ -1,5 +1,5 @@
-//! Takes a lock from its holders. The keys of waiters stay: an old `etcdctl lock` does not notice
-//! that its key is gone.
+//! Releases a lock by force. The keys of waiters stay: an old `etcdctl lock` does not notice that
+//! its key is gone.
 
 use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders};
 use lock_core::{BackendError, BackendErrorKind, LockKey};
@@ -9,7 +9,7 @@ use super::{Outcome, Store, has_no_new_key};
 use crate::client::{Effect, Keys};
 use crate::entry::{Entry, first_token};
 
-/// The operations that etcd allows in a transaction, by default.
+/// etcd's default limit of operations in a transaction.
 const MAX_OPERATIONS: usize = 128;
 
 impl Store {

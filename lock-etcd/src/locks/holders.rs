@@ -11,10 +11,10 @@ use super::Store;
 use crate::entry::{Entries, Entry};
 use crate::layout::Reach;
 
-/// The requests of one call that are in flight together.
+/// The maximum number of concurrent requests of one call.
 pub(super) const AT_ONCE: usize = 32;
 
-/// etcd looks for leases that have ended this often.
+/// The interval at which etcd checks for expired leases.
 const LEAST_REMAINING: Duration = Duration::from_millis(500);
 
 impl Store {
@@ -28,7 +28,7 @@ impl Store {
         Ok(longest(self.describe_all(&entries.holders()).await?))
     }
 
-    /// etcd has no clock that tells the age of a key.
+    /// The ages are unknown, because etcd does not record when a key was written.
     pub(crate) async fn details(&self, lock: &LockKey) -> Result<LockDetails, BackendError> {
         let entries = self.snapshot(lock, Some(Reach::All), None).await?.entries;
         entries.check()?;
@@ -44,7 +44,7 @@ impl Store {
         Ok(LockDetails::new(holders.collect(), Some(waiters)))
     }
 
-    /// Names only the newest holder, because waiters ask often.
+    /// Describes only the newest holder, because waiters call this often.
     pub(super) async fn busy(&self, entries: &Entries) -> Result<Busy, BackendError> {
         let holders = entries.holders();
         let Some(newest) = holders.last() else {

@@ -1,12 +1,13 @@
-//! The leases of etcd. Each entry has its own, and ends with it.
+//! etcd leases. Each entry has its own lease, and expires with it.
 //!
-//! Only the leader of etcd knows when a lease ends. A leader that was frozen goes on where it
-//! stopped: it revokes the leases that have ended by its own times, although its successor has kept
-//! them alive. So a lease is kept alive only in the *term* of the leader that granted it, and a
-//! later request must confirm that this term has lasted.
+//! Only etcd's leader knows when a lease expires. A leader that was frozen resumes where it
+//! stopped: it revokes the leases that have expired by its own records, although its successor has
+//! kept them alive. So a lease is kept alive only in the Raft *term* of the leader that granted it,
+//! and a later request must confirm that the term has not changed.
 //!
-//! We revoke no lease: a late copy of that request could end an entry. A lease without a key ends
-//! by itself, or serves the next attempt. Keeping it alive needs no disk, unlike a new one.
+//! We never revoke a lease, because a late copy of that request could delete an entry. A lease
+//! without a key expires, or is reused by the next attempt. Unlike granting a new lease, keeping
+//! one alive needs no disk write.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -20,10 +21,10 @@ use crate::client::{Client, Effect};
 
 const MAX_SPARES: usize = 256;
 
-/// etcd grants no longer lease, in seconds.
+/// The longest lease that etcd grants, in seconds.
 const LONGEST_TTL: i64 = 9_000_000_000;
 
-/// A ttl in the unit of etcd.
+/// A ttl in whole seconds, rounded up.
 pub(super) fn seconds(ttl: Duration) -> i64 {
     i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
 }
@@ -31,7 +32,7 @@ pub(super) fn seconds(ttl: Duration) -> i64 {
 #[derive(Debug)]
 pub(super) struct Leases {
     client: Client,
-    /// The newest last.
+    /// The unused leases, newest last.
     spares: Mutex<VecDeque<Spare>>,
 }
 
@@ -55,7 +56,7 @@ impl Leases {
     }
 
     /// A lease without a key, which lasts `ttl` seconds from now, and whether it is a spare. For a
-    /// spare, the caller must confirm that `term` has lasted.
+    /// spare, the caller must confirm that `term` is still the current term.
     pub(super) async fn reuse_or_grant(
         &self,
         ttl: i64,
@@ -69,7 +70,8 @@ impl Leases {
         Ok((self.grant(ttl).await?, false))
     }
 
-    /// Keeps a lease that has no key, and that no unanswered request names.
+    /// Keeps a lease for reuse. It must have no key, and every request that refers to it must have
+    /// received its response.
     pub(super) fn put_back(&self, id: i64, ttl: i64, term: u64) {
         let (since, mut spares) = (Moment::now(), self.spares());
         if spares.len() == MAX_SPARES {
@@ -83,7 +85,8 @@ impl Leases {
         });
     }
 
-    /// An older spare may have ended, and etcd takes up to half a second to say so.
+    /// Takes a spare only if it is recent. An older one may have expired, and etcd takes up to half
+    /// a second to report that.
     fn take_spare(&self, ttl: i64, term: u64) -> Option<i64> {
         let mut spares = self.spares();
         let index = spares
@@ -98,7 +101,7 @@ impl Leases {
         lock(&self.spares)
     }
 
-    /// Gives a lease its whole `ttl` again. Returns whether it still exists.
+    /// Resets a lease to its full `ttl`. Returns whether it still exists.
     pub(super) async fn keep_alive(
         &self,
         id: i64,
@@ -106,7 +109,7 @@ impl Leases {
         effect: Effect,
     ) -> Result<bool, BackendError> {
         let left = self.client.keep_alive(id, effect).await?.ttl;
-        // `etcd grpc-proxy` answers with the remaining time if its own request has failed.
+        // `etcd grpc-proxy` responds with the remaining time if its own request has failed.
         if (1..ttl).contains(&left) {
             return Err(BackendError::unknown(
                 "the proxy of etcd has not renewed the lease",
@@ -115,13 +118,13 @@ impl Leases {
         Ok(left > 0)
     }
 
-    /// The remaining seconds, rounded down. Negative if the lease has ended.
+    /// The remaining seconds, rounded down. Negative if the lease has expired.
     pub(super) async fn remaining(&self, id: i64) -> Result<i64, BackendError> {
         let lease = self
             .client
             .call(LeaseTimeToLive { id, keys: false }, Effect::None);
         match lease.await?.ttl {
-            // A leader that has just stepped down answers that no lease ends.
+            // A leader that has just stepped down reports that leases never expire.
             ttl if ttl > LONGEST_TTL => Err(BackendError::transient("etcd changes its leader")),
             ttl => Ok(ttl),
         }

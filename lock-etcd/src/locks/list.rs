@@ -12,7 +12,7 @@ use crate::client::messages::{KeyValue, Range};
 use crate::client::{Effect, Keys};
 use crate::entry::Entries;
 
-/// The keys that one request of a list reads.
+/// The number of keys that one request of a listing reads.
 const PAGE: i64 = 256;
 
 impl Store {
@@ -79,7 +79,7 @@ impl Store {
                 let entries = Entries::decode(&self.folder.directory(&lock), vec![stored]);
                 for entry in entries.all {
                     let name = lock.as_str().to_owned();
-                    // The keys of one lock follow each other.
+                    // The keys of one lock are adjacent.
                     if locks.len() == at_most && !locks.contains_key(&name) {
                         return Ok(locks);
                     }

@@ -29,7 +29,8 @@ pub(crate) struct Store {
     pub(crate) client: Client,
     pub(crate) folder: Folder,
     leases: Leases,
-    /// A late copy can give the lease of a waiter a key, so no holder may keep it alive.
+    /// Waiters have separate leases. A late copy can attach a key to a waiter's lease, so no holder
+    /// may keep that lease alive.
     pub(crate) waiters: Waiters,
     moves: Turns,
 }
@@ -45,10 +46,10 @@ impl Store {
         }
     }
 
-    /// Also returns the term of etcd's leader.
+    /// Reads the entries of a lock, and the current Raft term.
     pub(crate) async fn read(&self, directory: &Directory) -> Result<(Entries, u64), BackendError> {
         if !directory.has_queue() {
-            // Old versions of etcd refuse all transactions while the database is full.
+            // Old versions of etcd reject all transactions while the database is full.
             let found = self
                 .client
                 .call(all(directory).range(), Effect::None)

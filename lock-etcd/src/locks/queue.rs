@@ -1,10 +1,11 @@
-//! Entering the queue of a lock, staying in it, and leaving it.
+//! Joining the queue of a lock, staying in it, and leaving it.
 //!
-//! A first attempt writes nothing. The waiter enters when it subscribes, or with its next attempt.
+//! A first attempt writes nothing. The waiter joins the queue when it subscribes, or with its next
+//! attempt.
 //!
-//! Clients without the queue race with its first waiter. If one of them wins, that waiter raises a
+//! Clients without the queue race with its first waiter. If one of them wins, that waiter writes a
 //! barrier, and gets the next turn. If they keep losing, they *claim* a turn under a helper key. A
-//! waiter that finds a claim enters only after its end, so the queue drains.
+//! waiter that finds a claim joins only after the claim is gone, so the queue drains.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
@@ -23,14 +24,14 @@ use crate::line::Line;
 /// Each attempt keeps the waiter's lease alive.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// No wake-up tells of the end of a claim.
+/// No wake-up is sent when a claim is released or expires.
 const RECHECK_CLAIMED: Duration = Duration::from_millis(100);
 
-/// The round trips from the grant of a waiter's lease to its first keep-alive, beside the pause: to
-/// enter, to watch, and to read again.
+/// The round trips between the grant of a waiter's lease and its first keep-alive, in addition to
+/// the recheck delay: to join the queue, to watch, and to read again.
 const ROUND_TRIPS_TO_STAY: u32 = 6;
 
-/// The greatest [`AcquireRequest::max_silence`]. A dead waiter delays the next one for so long.
+/// The maximum [`AcquireRequest::max_silence`]. A dead waiter delays the next one for this long.
 const LONGEST_SILENCE: Duration = Duration::from_secs(30);
 
 /// The content of a [`Place`].
@@ -59,7 +60,8 @@ impl Ticket {
         }
     }
 
-    /// The first request knows nothing of the latency, so its `max_silence` may be too short.
+    /// Raises the ttl to allow for the measured round trip. The first request does not know the
+    /// latency, so its `max_silence` may be too short.
     pub(super) fn allow_for(&mut self, round_trip: Duration) {
         let travel = round_trip.saturating_mul(ROUND_TRIPS_TO_STAY);
         let silence = travel.saturating_add(RECHECK).min(LONGEST_SILENCE);
@@ -94,7 +96,8 @@ impl Store {
         ttl: i64,
         old: Option<&KeyValue>,
     ) -> Result<Entries, BackendError> {
-        // A lease that a former leader revokes only costs a place, so the term does not matter.
+        // If a former leader revokes this lease, the waiter only loses its place, so the term does
+        // not matter.
         let old_lease = old.map(|it| it.lease);
         let lease = self
             .waiters
@@ -115,7 +118,7 @@ impl Store {
         Ok(entries)
     }
 
-    /// The answer to a waiter that stays outside the queue for now.
+    /// The response for a waiter that stays outside the queue for now.
     pub(super) async fn busy_outside(
         &self,
         entries: &Entries,
@@ -129,8 +132,8 @@ impl Store {
             .with_listening(true))
     }
 
-    /// The answer to a waiter, which enters the queue or stays in it for `max_silence`. Its attempt
-    /// has begun at `start`.
+    /// The response for a waiter that joins the queue, or stays in it for another `max_silence`.
+    /// Its attempt began at `start`.
     pub(super) async fn busy_inside(
         &self,
         directory: &Directory,
@@ -160,7 +163,7 @@ impl Store {
                 .await
                 .map(drop)
         };
-        // The lock is busy, also if a full database refuses the waiter's key.
+        // Report the lock as busy even if a full database rejects the waiter's key.
         join(self.busy_outside(entries, ticket), stay).await.0
     }
 
@@ -178,7 +181,8 @@ impl Store {
             self.change(directory, [stored.is_unchanged()], deletion, Effect::None)
                 .await?;
         }
-        // Not earlier: the next waiter for this lock could get the same lease, and so the same key.
+        // Do this last. Otherwise the next waiter for this lock could get the same lease, and so
+        // the same key.
         self.waiters.remove(waiter.id);
         Ok(())
     }

@@ -1,14 +1,14 @@
 //! Renewals. The usual one reads the entry and keeps its lease alive, and writes nothing.
 //!
-//! The entry moves to a new lease if it needs another ttl, because that of a lease cannot change.
-//! It also moves if etcd has a new leader: see [`leases`](super::leases).
+//! The entry moves to a new lease if it needs another ttl, because a lease's ttl cannot change. It
+//! also moves if etcd has a new leader: see [`leases`](super::leases).
 //!
-//! A move can arrive late, when its lease has almost ended. These rules make it harmless:
+//! A move can arrive late, when its lease has almost expired. These rules make it harmless:
 //!
 //! 1. A move first marks the entry as *fixed*, and only then gets its lease.
 //! 2. Each renewal of a fixed entry writes it, so that earlier moves fail their condition.
-//! 3. A move that must not shorten the entry is for at least the ttl of the grant. So it outlasts
-//!    a concurrent renewal that has read the entry before the mark.
+//! 3. A move that must not shorten the entry uses at least the ttl of the grant. So the entry lasts
+//!    long enough for a concurrent renewal that has read the entry before the mark.
 //!
 //! An entry that only has an old term needs no mark, because each renewal writes it anyway.
 
@@ -23,7 +23,8 @@ use crate::client::{Effect, Keys};
 use crate::entry::{Entries, Value};
 use crate::layout::Directory;
 
-/// The renewals of one transaction. Each has two conditions, and etcd allows 128 by default.
+/// The number of renewals in one transaction. Each has two conditions, and etcd allows 128 by
+/// default.
 const GROUP: usize = 32;
 
 type Answer = Result<Ownership, BackendError>;
@@ -102,8 +103,8 @@ impl Store {
         Ok(Snapshot { locks, term })
     }
 
-    /// Whether the lease of each entry is alive, and the current term. No answers if `term` is
-    /// over, so that all must move.
+    /// Keeps the lease of each entry alive. Returns whether each still exists, and the current
+    /// term. If `term` is over, the list is empty, so that all entries move to new leases.
     async fn keep_alive(
         &self,
         entries: &[(&KeyValue, &Value)],
@@ -121,14 +122,15 @@ impl Store {
         Ok((if now == term { alive } else { Vec::new() }, now))
     }
 
-    /// The current term, from a read that a majority confirms. The user may read the key of `any`.
+    /// The current term, from a read that a majority confirms. It reads the key of `any`, for which
+    /// the user has permission.
     async fn term(&self, any: &KeyValue, effect: Effect) -> Result<u64, BackendError> {
         let read = self.client.call(Keys::one(&any.key).range(), effect);
         Ok(read.await?.term())
     }
 
-    /// All locks of a process move after a change of leader, so that takes two requests and no
-    /// turn.
+    /// All locks of a process move after a leader change. So this move takes only two requests, and
+    /// does not wait in `Turns`.
     async fn move_to_term(
         &self,
         directory: &Directory,
@@ -175,12 +177,13 @@ impl Store {
             if later_read.is_none() {
                 return Ok(Ownership::Held);
             }
-            // Two backends that renew one entry would cancel each other's moves for ever.
+            // Back off randomly, or two backends that renew one entry would cancel each other's
+            // moves forever.
             sleep(start.elapsed().mul_f64(fastrand::f64())).await;
         }
     }
 
-    /// Returns the entries of the lock if another write came between.
+    /// Returns the lock's current entries if a concurrent write made the move fail.
     async fn try_move(
         &self,
         directory: &Directory,

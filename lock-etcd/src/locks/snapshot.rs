@@ -1,8 +1,9 @@
 //! Reads a lock, and as little of its queue as the caller needs.
 //!
 //! Each waiter reads once a second, so reading the whole queue would make the traffic grow with the
-//! square of the waiters. A part of the queue can prove that the lock has no room, because further
-//! waiters only take room away. Only if it does not, all waiters before the caller are read.
+//! square of the waiters. Part of the queue can be enough to prove that the lock has no room,
+//! because more waiters can only reduce the room. If it is not enough, all waiters before the
+//! caller are read.
 
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 
@@ -14,7 +15,7 @@ use crate::line::Line;
 
 /// A lock at one revision.
 pub(crate) struct Snapshot {
-    /// Its reach has all waiters before the caller, for the reads that follow.
+    /// Its `Reach` covers all waiters before the caller, for the reads that follow.
     pub(super) directory: Directory,
     pub(crate) entries: Entries,
     pub(super) term: u64,
@@ -58,8 +59,8 @@ impl Store {
         }
     }
 
-    /// Without `reach`, and for a user that has a permission for the lock's directory alone, it
-    /// reads no queue and no claim.
+    /// Skips the queue and the claim if `reach` is `None`, or if the user only has permission for
+    /// the lock's directory.
     pub(super) async fn snapshot(
         &self,
         lock: &LockKey,

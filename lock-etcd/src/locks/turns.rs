@@ -1,7 +1,8 @@
 //! Serializes and throttles moving entries to new leases.
 //!
-//! The moves of one entry take turns, because each would cancel the other. And few run at a time:
-//! after an election all entries move, and otherwise none might finish within its time limit.
+//! The moves of one entry run sequentially, because they would cancel each other. The total
+//! concurrency is limited too: after an election all entries move, and without a limit they might
+//! all time out.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -10,7 +11,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 #[derive(Debug)]
 pub(super) struct Turns {
-    /// One for each value of a byte.
+    /// 256 mutexes, indexed by one byte of an entry's hash.
     queues: Vec<Mutex<()>>,
     hasher: RandomState,
 }

@@ -2,12 +2,12 @@
 //!
 //! Waiters for different locks share a lease, and the attempts of any of them keep it alive. So a
 //! waiter that is late on a busy machine keeps its key. With a lease each, every late waiter would
-//! write twice, and make the others later still. A key is named after its lease, so two waiters for
+//! write twice, and delay the others even more. A key is named after its lease, so two waiters for
 //! one lock need two leases.
 //!
-//! A shared lease also keeps keys that no waiter wants any more: of a waiter that is not polled, of
-//! a failed request to leave, or of a late copy. They would block their queues. So whenever such a
-//! lease is kept alive, it is *swept*: each key without a waiter is deleted.
+//! A shared lease also keeps keys that no waiter wants any more: those left by a waiter that is not
+//! polled, by a failed request to leave, or by a late copy. They would block their queues. So
+//! whenever such a lease is kept alive, it is *swept*: each key without a waiter is deleted.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,12 +24,12 @@ use crate::client::{Client, Effect, Keys};
 use crate::layout::Directory;
 use crate::line::Position;
 
-/// A lease is kept alive at most so many times in its ttl, and swept at most so many times.
+/// The maximum number of keep-alives, and of sweeps, for a lease per ttl.
 const KEEP_ALIVES: u32 = 10;
 const SWEEPS: u32 = 3;
 
-/// A waiter that is asleep may be silent for so many times as long as it has asked for. A lease is
-/// forgotten after so many ttls.
+/// A sleeping waiter keeps its key for this many times its `max_silence`. An idle lease is
+/// forgotten after this many ttls.
 const PATIENCE: u32 = 10;
 
 pub(crate) struct Waiters {
@@ -45,11 +45,12 @@ struct State {
 }
 
 struct Lease {
-    /// Waiters that enter together wait for one grant.
+    /// Waiters that join concurrently wait for the same grant.
     id: Arc<OnceCell<i64>>,
     ttl: Duration,
     kept_alive: Moment,
-    /// `None` as long as only one waiter has used the lease, which then ends with that waiter.
+    /// `None` as long as only one waiter has used the lease, which then expires when that waiter is
+    /// gone.
     swept: Option<Moment>,
     waiters: HashMap<u64, Queued>,
     /// The directories of `waiters`.
@@ -78,7 +79,7 @@ impl Waiters {
         ttl: i64,
         old: Option<i64>,
     ) -> Result<i64, BackendError> {
-        // The loop repeats only after a lease has ended, and a new one needs no keep-alive.
+        // The loop repeats only after a lease has expired, and a new one needs no keep-alive.
         loop {
             let cell = self.state().enter(directory, waiter, ttl, old);
             let was_granted = cell.initialized();
@@ -110,12 +111,12 @@ impl Waiters {
         self.keep_alive(lease).await
     }
 
-    /// Forgets the waiter. If its key is still there, a sweep or the end of the lease deletes it.
+    /// Forgets the waiter. If its key is still there, a sweep or the lease's expiry deletes it.
     pub(super) fn remove(&self, waiter: u64) {
         self.state().remove(waiter);
     }
 
-    /// Where the last read has found the waiter.
+    /// The waiter's position at the last read.
     pub(crate) fn position(&self, waiter: u64) -> Option<Position> {
         self.state().queued(waiter)?.position.clone()
     }
@@ -135,7 +136,8 @@ impl Waiters {
         self.state().subscribed.remove(&waiter);
     }
 
-    /// Notes that it may be the waiter's turn. From now on, its silence delays others.
+    /// Records that it may be the waiter's turn. From then on, it delays others if it makes no
+    /// attempt.
     pub(crate) fn wake(&self, waiter: u64) {
         if let Some(woken) = self.state().subscribed.get_mut(&waiter) {
             *woken = Some(Moment::now());
@@ -157,7 +159,7 @@ impl Waiters {
         };
         let sweep = async {
             if must_sweep {
-                // The next sweep makes up for one that fails.
+                // If this sweep fails, the next one does its work.
                 let _ = self.sweep(id).await;
             }
         };
@@ -183,7 +185,7 @@ impl Waiters {
         for keys in lease.keys.chunks(AT_ONCE) {
             let keys = keys.iter().map(|key| Keys::one(key));
             let deletion = Txn {
-                // A newer key is that of a waiter that has entered since the list was made.
+                // A newer key belongs to a waiter that joined after the keys were listed.
                 compare: keys
                     .clone()
                     .map(|it| it.are_not_newer_than(revision))
@@ -201,7 +203,7 @@ impl Waiters {
     }
 }
 
-/// Whether a step that runs so many `times` in a `ttl` is due. If so, `last` becomes now.
+/// Whether a task that runs `times` times per `ttl` is due. If so, sets `last` to now.
 fn is_due(last: &mut Moment, ttl: Duration, times: u32) -> bool {
     let is_due = last.elapsed().saturating_mul(times) >= ttl;
     if is_due {
@@ -228,7 +230,7 @@ impl State {
             max_silence: ttl,
             position: None,
         };
-        // An older lease may have ended, and etcd takes up to half a second to say so.
+        // An older lease may have expired, and etcd takes up to half a second to report that.
         let fits = |it: &&mut Lease| {
             it.ttl == ttl
                 && it.kept_alive.until(&now).saturating_mul(2) < ttl
@@ -270,7 +272,8 @@ impl State {
         leases.find_map(|lease| lease.waiters.get_mut(&waiter))
     }
 
-    /// Forgets the waiters of this lease that are silent for too long. Returns the others' keys.
+    /// Forgets the waiters of this lease that have made no attempt for too long. Returns the
+    /// others' keys.
     fn wanted_keys(&mut self, id: i64) -> HashSet<Vec<u8>> {
         let (Self { leases, subscribed }, now) = (self, Moment::now());
         let Some(lease) = leases.iter_mut().find(|it| it.id.get() == Some(&id)) else {
