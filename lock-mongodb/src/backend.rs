@@ -38,9 +38,9 @@ use crate::url::Url;
 /// that finds no idle connection logs in first, which takes several more round trips.
 ///
 /// Reads that are ready together share a command, and so do writes. The server applies the
-/// statements of a command one after the other, so the timeout of a renewal must cover the writes
-/// for all locks that are renewed with it. Reads are linearizable, so an attempt for a busy lock
-/// costs about as much as a write.
+/// statements of a command sequentially, so the timeout of a renewal must cover the writes for all
+/// locks that are renewed with it. Reads are linearizable, so an attempt for a busy lock costs
+/// about as much as a write.
 ///
 /// While a backend has waiters, one change stream wakes them. It reports the writes of all locks at
 /// first, and after about 10 s only those that the process waits for.
@@ -48,8 +48,8 @@ use crate::url::Url;
 /// # Failures
 ///
 /// - If a request gets no response, is denied or fails with an unknown error, the backend replaces
-///   its client of the driver, and calls `with_credentials` again.
-/// - If the primary has no majority, attempts time out, and held locks end at their deadlines.
+///   its driver client, and calls `with_credentials` again.
+/// - If the primary has no majority, attempts time out, and held locks are lost at their deadlines.
 ///   `fencelock check` names the cause.
 /// - If the server of a URL with `directConnection=true` becomes a secondary, calls fail.
 #[derive(Debug)]
@@ -62,12 +62,12 @@ impl MongodbBackend {
     ///
     /// # Errors
     ///
-    /// If the URL is invalid, or the deployment refuses the login, has no primary, or does not
-    /// answer within 15 s.
+    /// If the URL is invalid, or the deployment rejects the login, has no primary, or does not
+    /// respond within 15 s.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost but the connection.
+    /// Dropping the future only abandons the connection.
     ///
     /// ```
     /// # use lock_mongodb::{MongodbBackend, lock_core::Locks};
@@ -81,7 +81,7 @@ impl MongodbBackend {
         Self::builder(url).connect().await
     }
 
-    /// Settings for the deployment at `url`.
+    /// Returns a builder for the deployment at `url`.
     ///
     /// ```
     /// # use lock_mongodb::MongodbBackend;
@@ -137,7 +137,7 @@ impl MongodbBackend {
 ///
 /// | Option | Meaning |
 /// |---|---|
-/// | `collection` | another collection, of ASCII letters, digits, `_` and `-`. Only fencelock knows this option |
+/// | `collection` | the name of the collection, by default `fencelock`. It may contain ASCII letters, digits, `_` and `-`. This option is specific to fencelock |
 /// | `authSource` | the database of the user, if it is not the one in the URL |
 /// | `tls=true` | turns TLS on. That is the default with `mongodb+srv` |
 /// | `tlsCAFile` | the CA certificates as PEM, at most 4 MiB. Without it, the driver trusts Mozilla's CAs, and not those of the system |
@@ -145,7 +145,7 @@ impl MongodbBackend {
 /// | `w`, `journal`, `wtimeoutMS`, `readConcernLevel`, `readPreference`, `readPreferenceTags`, `maxStalenessSeconds` | ignored. Each write waits for the journal of a majority, and each read goes to the primary |
 /// | `minPoolSize`, `maxPoolSize`, `maxConnecting`, `socketTimeoutMS`, `timeoutMS`, `retryReads`, `retryWrites`, `compressors`, `zlibCompressionLevel`, `uuidRepresentation` | ignored. The backend has its own limits and retries |
 /// | `maxIdleTimeMS` | closes a connection that was idle for this long. Default: 30 s. Set it below the idle timeout of a proxy. The backend keeps one connection open with a `ping` |
-/// | `tlsInsecure`, `tlsAllowInvalidCertificates` | rejected, because the check of the certificate cannot be turned off |
+/// | `tlsInsecure`, `tlsAllowInvalidCertificates` | rejected, because certificate verification cannot be turned off |
 #[derive(Clone)]
 #[must_use = "it does nothing until `connect` or `connect_lazy` is called"]
 pub struct MongodbBackendBuilder {
@@ -155,9 +155,9 @@ pub struct MongodbBackendBuilder {
 }
 
 impl MongodbBackendBuilder {
-    /// Asks for user and password at the start, and again after the server has refused a login or a
-    /// permission. An empty user stands for the one of the URL. The function's error must not
-    /// contain a secret.
+    /// Calls `ask` for the user and password at the start, and again after the server has rejected
+    /// a login or denied a permission. An empty user means the user in the URL. The callback's
+    /// error must not contain a secret.
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
     where
         R: Future<Output = Result<(String, String), E>> + Send + 'static,
@@ -167,7 +167,7 @@ impl MongodbBackendBuilder {
         self
     }
 
-    /// The greatest clock skew between the servers of the deployment. Default: 2 s. The lock of a
+    /// The maximum clock skew between the servers of the deployment. Default: 2 s. The lock of a
     /// dead holder stays busy for up to this time after its ttl.
     ///
     /// The client reads the server's clock once a minute, which adds a round trip to that attempt.
@@ -176,21 +176,21 @@ impl MongodbBackendBuilder {
         self
     }
 
-    /// Connects.
+    /// Connects to the deployment.
     ///
     /// # Errors
     ///
-    /// Those of [`MongodbBackend::connect`].
+    /// See [`MongodbBackend::connect`].
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost but the connection.
+    /// Dropping the future only abandons the connection.
     pub async fn connect(self) -> Result<MongodbBackend, BackendError> {
         let backend = self.connect_lazy()?;
         let connection = backend.0.store().server.connect().await?;
         backend.0.sample_clock().await?;
-        // It saves the first lock two requests. That lock reports a failure, because the caller may
-        // be about to create the collection.
+        // Checking here saves the first lock two requests. A failure is left for that lock to
+        // report, because the caller may be about to create the collection.
         let _ = backend.0.store().check_once().await;
         Ok(if connection.target.is_replicated {
             backend

@@ -17,7 +17,7 @@ use crate::error::{from_driver, is_not_primary, needing};
 pub(crate) struct Changes(pub(crate) Server);
 
 pub(crate) struct Stream {
-    /// Shared with the task of a request, which may outlast its caller.
+    /// Shared with the task of a request, which may outlive its caller.
     events: Arc<Mutex<ChangeStream<Document>>>,
     connection: Weak<Open<Connection>>,
 }
@@ -30,13 +30,13 @@ impl Changes {
             return Err(BackendError::new(BackendErrorKind::Unsupported, what));
         }
         let open = async move |target: Target| {
-            // The records have owners, and waiters do not need them.
+            // Omit the records: they contain owners, and waiters do not need them.
             let keys = doc! { "$project": { "documentKey": 1, "operationType": 1 } };
             let watch = target
                 .collection
                 .watch()
                 .pipeline([doc! { "$match": filter }, keys]);
-            // Regular empty answers show that the connection is not silent.
+            // Regular empty responses show that the connection is alive.
             let watch = watch.max_await_time(REQUEST_LIMIT.div_f64(4.0));
             Ok(watch.await.map_err(of_stream)?.with_type())
         };
@@ -69,7 +69,7 @@ impl ChangeFeed for Changes {
     }
 
     async fn next(&self, stream: &mut Stream) -> Result<Option<String>, BackendError> {
-        // The stream would keep its client alive after the kit has replaced that.
+        // Otherwise the stream would keep its client alive after the kit has replaced the client.
         let connection = self.0.connect().await?;
         let has_ended = !stream.events.lock().await.is_alive();
         if has_ended || !stream.connection.ptr_eq(&Arc::downgrade(&connection)) {
@@ -83,8 +83,8 @@ impl ChangeFeed for Changes {
     }
 }
 
-/// The kit replaces the client after a refused permission, and after any error that is not
-/// permanent. A server that only refuses change streams must not cost the held locks their
+/// The kit replaces the client after a denied permission, and after any error that is not
+/// permanent. A server that only rejects change streams must not make held locks lose their
 /// connections.
 fn of_stream(error: Error) -> BackendError {
     let is_refusal = matches!(&*error.kind, ErrorKind::Command(it) if !is_not_primary(it.code));

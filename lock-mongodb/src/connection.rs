@@ -1,9 +1,9 @@
-//! A client of the driver that has logged in at the primary, and the path of each request.
+//! A driver client that is logged in to the primary, and the code that sends each request.
 //!
 //! The driver finds the members, follows a failover and pools its connections. But it has no socket
 //! timeout, its futures must not be dropped, and it keeps its first password. So each request is a
 //! detached task on the connection thread, and the kit replaces the client as a whole when it is
-//! silent or fails.
+//! unresponsive or fails.
 
 use std::fmt;
 use std::sync::Arc;
@@ -90,7 +90,7 @@ impl Server {
         self.client.get().await.map_err(not_connected)
     }
 
-    /// Runs `request` to its end, even if this future is dropped.
+    /// Runs `request` to completion, even if this future is dropped.
     pub(crate) async fn send<T: Send + 'static, R>(
         &self,
         request: impl FnOnce(Target) -> R,
@@ -110,8 +110,9 @@ impl Server {
         answer.map_err(|error| self.url().explain(error))
     }
 
-    /// Like [`send`](Self::send), for the next answer of a stream, on the connection thread. Only
-    /// its silence counts. Its regular answers must not hide that other connections are silent.
+    /// Like [`send`](Self::send), for the next response of a stream, on the connection thread. Only
+    /// a missing response affects the client's health: the stream's regular responses must not hide
+    /// that other connections are unresponsive.
     pub(crate) async fn listen<T: Send + 'static>(
         &self,
         connection: &Arc<Open<Connection>>,
@@ -123,7 +124,7 @@ impl Server {
         answer
     }
 
-    /// Runs a command for which the user needs the permission for these `actions`.
+    /// Runs a command that requires permission for `actions`.
     pub(crate) async fn command(
         &self,
         command: Document,
@@ -139,12 +140,12 @@ impl Server {
     }
 }
 
-/// A further connection of the pool can fail to log in after a password or a certificate has
-/// changed. The error is transient, so that the kit opens a client with the new ones.
+/// A new connection in the pool can fail to log in after a password or a certificate has changed.
+/// The error is transient, so that the kit opens a client with the new ones.
 fn after_login(error: BackendError) -> BackendError {
     match error.known_cause() {
         Some(Credentials) => error.with_kind(BackendErrorKind::Transient),
-        // TLS can also fail in the middle of an answer.
+        // TLS can also fail in the middle of a response.
         Some(Tls) => error.with_kind(BackendErrorKind::Unknown),
         _ => error,
     }
@@ -220,10 +221,10 @@ impl Connector {
         }
         // This looks up the SRV record, if the URL has one.
         let mut options = ClientOptions::parse(settings).await.map_err(from_driver)?;
-        // No request waits for the login of another one.
+        // No request has to wait for another request's login.
         let at_once = u32::try_from(REQUESTS_AT_ONCE).ok();
         (options.max_pool_size, options.max_connecting) = (at_once, at_once);
-        // lock-core repeats requests, within its limits for a store in trouble.
+        // lock-core does the retries, and limits them while a store is failing.
         options.retry_reads = Some(false);
         // The driver does not notice that a proxy has closed an idle connection until it uses it.
         options
@@ -233,21 +234,21 @@ impl Connector {
     }
 }
 
-/// Keeps one connection from the idle limit. Otherwise each renewal of a long ttl would need a
-/// login, and a changed password would cost the lock.
+/// Pings the server so that one connection never reaches the idle timeout. Otherwise each renewal
+/// with a long ttl would need a login, and a password change would lose the lock.
 async fn keep_open(database: Database, max_idle: Option<Duration>) {
     while let Some(limit) = max_idle.filter(|it| !it.is_zero()) {
         sleep(limit.div_f64(2.0).max(Logins::PACE)).await;
-        // The next request finds a fault by itself.
+        // Ignore errors: the next request detects a fault itself.
         let _ = database.run_command(doc! { "ping": 1 }).await;
     }
 }
 
 /// The error for a login, once the driver has tried each server and has found no primary. The
-/// driver itself would go on for 30 s, and then report a timeout without its cause as a value.
+/// driver itself would keep trying for 30 s, and then report a timeout without a structured cause.
 ///
-/// A backend that has worked before `awaits_election`. Otherwise its callers would open one client
-/// after the other during a failover.
+/// `awaits_election` is set if the backend has logged in before. It then waits for a new primary,
+/// because its callers would otherwise keep opening new clients during a failover.
 fn why_unreachable(
     event: &SdamEvent,
     seeds: &[ServerAddress],
@@ -266,8 +267,8 @@ fn why_unreachable(
         .partition(|server| server.server_type() == ServerType::Unknown);
     let errors: Option<Vec<_>> = silent.iter().map(|server| server.error()).collect();
     let errors = errors.filter(|_| !change.new_description.has_writable_server())?;
-    // A refused login makes the driver take the primary for down. A member that is really down says
-    // nothing about the settings.
+    // After a rejected login, the driver considers the primary down. Prefer that error, because a
+    // member that is really down says nothing about the settings.
     let is_permanent = |error: &BackendError| error.kind() == BackendErrorKind::Permanent;
     let errors = errors.into_iter().zip(&silent).map(|(error, server)| {
         let error = from_driver(error.clone());

@@ -34,7 +34,8 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
     if findings.iter().any(Finding::is_failure) {
         return findings;
     }
-    // The trial lock of `check` may have its document already.
+    // The document of the trial lock may already exist, so test the permission to create one
+    // separately.
     if let Err(error) = documents::check_creation(server, key).await {
         findings.push(finding("rights", Verdict::Failed, &error));
         return findings;
@@ -57,7 +58,7 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
     findings
 }
 
-/// What a failover costs. `None` for a single server.
+/// Reports the effects of a failover. `None` for a single server.
 async fn of_members(server: &Server) -> Option<Finding> {
     const FROZEN: &str = "a frozen primary is replaced after about 20 s, so give `fencelock run` \
                           a ttl of 60 s";

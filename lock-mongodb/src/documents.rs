@@ -1,7 +1,7 @@
 //! The commands for records. A document is `{_id: key, record, version, written, delete_after}`.
 //!
-//! The text of users is a value in a filter, or a `$literal` in a pipeline, so it is never taken
-//! for the name of a field or an operator.
+//! User-supplied text is a value in a filter, or a `$literal` in a pipeline, so it is never
+//! mistaken for the name of a field or an operator.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use mongodb::options::ReadConcern;
 use crate::connection::Server;
 use crate::error::{DUPLICATE_KEY, from_code, from_driver, needing, strange_answer};
 
-/// How long a document stays after its last entry has ended.
+/// How long a document is kept after its last entry has expired.
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// The permissions for a write that may create its document.
@@ -51,8 +51,8 @@ pub(crate) fn statement(
 /// Sends statements in one command, and returns for each whether it was applied.
 ///
 /// The server only counts the statements that have found their version. If only some have, all are
-/// in doubt, and lock-record reads which were applied. The driver does not repeat a command that it
-/// does not know, so each statement is sent once.
+/// in doubt, and lock-record reads which were applied. The driver does not retry a generic command,
+/// so each statement is sent once.
 pub(crate) async fn write(
     server: &Server,
     statements: Vec<Document>,
@@ -100,7 +100,8 @@ pub(crate) async fn check_creation(server: &Server, key: &LockKey) -> Result<(),
     server.command(command, WRITING).await.map(drop)
 }
 
-/// The write concern of each command. Anything less can be lost in a failover or a crash.
+/// The write concern of each command. With a weaker one, a write can be lost in a failover or a
+/// crash.
 pub(crate) fn durable() -> Document {
     doc! { "w": "majority", "j": true, "wtimeout": millis(REQUEST_LIMIT) }
 }
@@ -118,7 +119,7 @@ pub(crate) async fn read(server: &Server, keys: &[LockKey]) -> Result<Found, Bac
     find(server, doc! { "_id": { "$in": keys } }).await
 }
 
-/// The records below `prefix` that have not ended.
+/// The unexpired records whose key starts with `prefix`.
 pub(crate) async fn list(server: &Server, prefix: &str) -> Result<Found, BackendError> {
     let end = format!("{prefix}{}", String::from(char::MAX).repeat(MAX_KEY_BYTES));
     let lasts = doc! { "$gt": ["$delete_after", { "$add": ["$$NOW", millis(DAY)] }] };
@@ -127,12 +128,12 @@ pub(crate) async fn list(server: &Server, prefix: &str) -> Result<Found, Backend
 }
 
 /// A linearizable read proves that the server is still the primary, and that a majority has what it
-/// returns. A standalone server refuses that level, and has no failover.
+/// returns. A standalone server rejects that level, and has no failover.
 ///
 /// MongoDB's manual promises this only for a filter that selects one document. In the server's
 /// source, `waitForLinearizableReadConcern` runs after each `find` and `getMore`, whatever the
 /// filter is: it writes a no-op, and waits for a majority. So each document is fresh. Several
-/// documents are no snapshot of one instant, and no caller needs that.
+/// documents are not a consistent snapshot, and no caller needs that.
 async fn find(server: &Server, filter: Document) -> Result<Found, BackendError> {
     server
         .send(async move |target| {
@@ -142,7 +143,7 @@ async fn find(server: &Server, filter: Document) -> Result<Found, BackendError> 
                 ReadConcern::majority()
             };
             let find = target.collection.find(filter).read_concern(level);
-            // By default, the first answer has only 101 documents.
+            // By default, the first batch has only 101 documents.
             let find = find.batch_size(u32::MAX / 2).max_time(REQUEST_LIMIT);
             let cursor = find.await.map_err(needing("find"))?;
             let found = cursor.map_ok(|document| stored(&document)).try_collect();
@@ -178,7 +179,7 @@ fn stamp(time: &DateTime) -> Option<Stamp> {
     })
 }
 
-/// A field of an error in the server's answer.
+/// A field of an error in the server's response.
 fn number(error: &Bson, field: &str) -> i32 {
     let number = error.as_document().and_then(|it| it.get_i32(field).ok());
     number.unwrap_or_default()

@@ -1,5 +1,5 @@
-//! What an error means. The server's own text is left out: it can quote a record, and the owner in
-//! a record is enough to release its lock.
+//! Maps the errors of the driver and the server. The server's own message is omitted: it can quote
+//! a record, and the owner in a record is enough to release its lock.
 
 use std::io;
 
@@ -11,10 +11,10 @@ use mongodb::error::{Error, ErrorKind};
 pub(crate) const DUPLICATE_KEY: i32 = 11000;
 pub(crate) const NOT_PRIMARY: i32 = 10107;
 
-/// The one code of Atlas for all its refusals.
+/// The single code with which Atlas reports all rejected requests.
 const ATLAS: i32 = 8000;
 
-/// A primary without its majority does not refuse a request. It only never answers.
+/// A primary that has lost its majority does not reject a request, but never responds.
 const CHECK_MEMBERS: &str = "check that the server runs. A replica set needs a primary, and a \
                              majority of members with data: see rs.status()";
 
@@ -26,7 +26,7 @@ pub(crate) fn no_primary() -> BackendError {
     BackendError::transient("no primary is reachable").with_advice(CHECK_MEMBERS)
 }
 
-/// Adds advice to a failure to connect that has none.
+/// Adds advice to a connection error that has none.
 pub(crate) fn not_connected(error: BackendError) -> BackendError {
     if error.advice().is_some() {
         return error;
@@ -85,7 +85,7 @@ pub(crate) fn bad_tls_files() -> BackendError {
 
 fn from_io(error: &io::Error) -> BackendError {
     match error.kind() {
-        // rustls reports all its errors so.
+        // rustls reports all its errors with this kind.
         io::ErrorKind::InvalidData => BackendError::permanent(format!("TLS has failed: {error}"))
             .with_advice("name the server's CA in tlsCAFile, and a host of its certificate")
             .with_cause(Tls),
@@ -94,7 +94,7 @@ fn from_io(error: &io::Error) -> BackendError {
     }
 }
 
-/// The error for a code of the server.
+/// The error for a server error code.
 pub(crate) fn from_code(code: i32) -> BackendError {
     let (kind, text, advice) = meaning(code);
     BackendError::new(kind, format!("{text} (error {code})"))
@@ -107,7 +107,7 @@ pub(crate) const fn is_not_primary(code: i32) -> bool {
     matches!(code, 91 | 189 | NOT_PRIMARY | 11600 | 11602 | 13435 | 13436)
 }
 
-/// The kind of the error with this code, its text, and advice.
+/// The kind, the message and the advice for an error code.
 const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
     match code {
         18 => (
@@ -137,7 +137,7 @@ const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
             "the server is not the primary",
             "a replica set needs a majority of its members, and a URL without directConnection",
         ),
-        // The server's limits of load refuse a command before it begins.
+        // The server's rate limits reject a command before it starts.
         462 => (Transient, "the server is overloaded", ""),
         _ => (
             Unknown,

@@ -1,4 +1,4 @@
-//! Creates the collection, and refuses one on which locks would not exclude each other.
+//! Creates the collection, and rejects one on which locks would not exclude each other.
 
 use futures_util::TryStreamExt as _;
 use lock_core::BackendError;

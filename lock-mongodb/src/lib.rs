@@ -7,9 +7,9 @@
 //! | `backend` | the public types |
 //! | `store`, `diagnosis` | the `RecordStore`, and the findings of `check` |
 //! | `documents` | the commands for records |
-//! | `layout` | creates the collection, and refuses one that is unsafe for locks |
+//! | `layout` | creates the collection, and rejects one that is unsafe for locks |
 //! | `changes` | the change stream, for wake-ups |
-//! | `connection` | a client of the driver that has found the primary |
+//! | `connection` | a driver client that has found the primary |
 //! | `url`, `error` | URLs, and what an error means |
 
 mod backend;

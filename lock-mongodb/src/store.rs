@@ -23,7 +23,7 @@ use crate::{documents, layout};
 
 const MAX_BATCH: usize = 1000;
 
-/// For each runtime, so renewals on their own thread never wait behind attempts.
+/// The limit applies per runtime, so renewals on their own thread never wait behind attempts.
 const BATCHES_IN_FLIGHT: usize = 2;
 
 /// A longer record is written alone, so that a command stays below the server's limit of 16 MiB.
@@ -56,8 +56,8 @@ impl Store {
         self.checked.get_or_try_init(check).await.copied()
     }
 
-    /// Runs `request` once the client has connected and has checked the collection. A batch is a
-    /// task, so it could not tell lock-core at a timeout that it was still connecting.
+    /// Runs `request` once the client has connected and has checked the collection. A batch runs in
+    /// its own task, so on a timeout it could not tell lock-core that it was still connecting.
     async fn when_ready<T>(
         &self,
         request: impl Future<Output = Result<T, BackendError>>,

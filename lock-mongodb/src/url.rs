@@ -1,6 +1,6 @@
-//! Reads a URL with the driver's parser, and takes out the settings that would weaken a lock.
+//! Reads a URL with the driver's parser, and removes the settings that would weaken a lock.
 //!
-//! The driver's errors are left out, because they quote parts of the URL.
+//! The driver's errors are omitted, because they quote parts of the URL.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ use mongodb::options::{ConnectionString, HostInfo, ServerAddress, Tls};
 /// The name of the database and of the collection, unless the URL has others.
 const DEFAULT_NAME: &str = "fencelock";
 
-/// It displays without the user and the options.
+/// A parsed URL. `Display` omits the user and the options.
 pub(crate) struct Url {
     pub(crate) settings: ConnectionString,
     pub(crate) database: String,
@@ -33,7 +33,7 @@ impl Url {
             ));
         }
         parts.login()?;
-        // The driver rejects such a `%` too, but panics if a character beyond ASCII follows it.
+        // The driver rejects such a `%` too, but panics if a non-ASCII character follows it.
         let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
         let credentials = parts.credentials.unwrap_or_default();
         if !credentials.split('%').skip(1).all(is_escape) {
@@ -88,7 +88,8 @@ impl Url {
         }
     }
 
-    /// Atlas prints its URLs without a database, and its users have a role on another one.
+    /// Adds advice to a permission error. Atlas prints URLs without a database, and its users have
+    /// a role on a database other than our default.
     pub(crate) fn explain(&self, error: BackendError) -> BackendError {
         if error.known_cause() != Some(Permission) || self.settings.default_database.is_some() {
             return error;
@@ -99,7 +100,7 @@ impl Url {
         ))
     }
 
-    /// The driver would read a file of any size.
+    /// Checks the TLS files first, because the driver would read a file of any size.
     pub(crate) fn check_files(&self) -> Result<(), BackendError> {
         let Some(Tls::Enabled(tls)) = &self.settings.tls else {
             return Ok(());
@@ -145,7 +146,7 @@ impl Url {
     }
 }
 
-/// The driver would print an IPv6 address without its brackets.
+/// Formats an address. The driver would print an IPv6 address without its brackets.
 pub(crate) fn address(server: &ServerAddress) -> String {
     let ServerAddress::Tcp { host, port } = server else {
         return server.to_string();
@@ -154,8 +155,9 @@ pub(crate) fn address(server: &ServerAddress) -> String {
     HostPort { host, port }.to_string()
 }
 
-/// Each command has its own write concern and read concern, and goes to the primary. The size of an
-/// application's pool does not fit the backend's client. The driver would refuse the last five.
+/// Whether the backend ignores this option. Each command has its own write concern and read
+/// concern, and goes to the primary. An application's pool size does not suit the backend's client.
+/// The driver would reject the last five options.
 fn is_overridden(option: &str) -> bool {
     const OPTIONS: &str = "w journal wtimeoutms readconcernlevel readpreference readpreferencetags \
                            maxstalenessseconds minpoolsize maxpoolsize maxconnecting \
@@ -171,7 +173,7 @@ fn hides_password((name, value): (&str, &str)) -> bool {
     !is_secret && misplaced_password::is_in(value)
 }
 
-/// Finds the part that the driver refuses. It names an option only by its position, because a
+/// Finds the part that the driver rejects. It names an option only by its position, because a
 /// password may be in the wrong place.
 fn refusal(start: &str, parts: UrlParts<'_>) -> BackendError {
     if ConnectionString::parse(start).is_err() {
