@@ -27,16 +27,16 @@ pub(crate) type Body = UnsyncBoxBody<Bytes, BackendError>;
 /// A client of the API server, for the Leases of one namespace.
 #[async_trait]
 pub(crate) trait Api: Send + Sync + 'static {
-    /// Sends `call`, and returns when the header of the answer has arrived.
+    /// Sends `call`, and returns when the response headers have arrived.
     async fn open(&self, call: Call) -> Result<Response<Body>, BackendError>;
 
-    /// Sends `call`, and reads the whole answer. Only so many of these run at the same time.
+    /// Sends `call`, and reads the whole response. The number of concurrent calls is limited.
     async fn ask(self: Arc<Self>, call: Call) -> Result<Answer, BackendError>;
 
-    /// Whether the client may repeat a request by itself, as `kube::Client` does by default.
+    /// Whether the client may retry a request by itself, as `kube::Client` does by default.
     fn retries(&self) -> bool;
 
-    /// The runtime on which the client works, if it is not that of the application.
+    /// The runtime on which the client runs, if it is not the application's.
     fn runtime(&self) -> Option<&Handle> {
         None
     }
@@ -45,7 +45,7 @@ pub(crate) trait Api: Send + Sync + 'static {
 /// A request about Leases.
 pub(crate) struct Call {
     pub(crate) method: Method,
-    /// What follows `/leases` in the URL.
+    /// The part of the URL after `/leases`.
     pub(crate) rest: String,
     pub(crate) body: Vec<u8>,
     /// The name of the Lease, or the query of a request that names none.
@@ -97,7 +97,7 @@ pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     /// Null if the body is not JSON.
     pub(crate) body: Value,
-    /// The server has not handled the request, and asks for this pause.
+    /// Set if the server has not handled the request, and asks the client to wait this long.
     pub(crate) retry_after: Option<Duration>,
 }
 
@@ -144,10 +144,12 @@ impl Answer {
     }
 }
 
-/// The error of a request without an answer. Unless TLS has failed, it may have been applied.
+/// The error of a request that got no response. Unless TLS has failed, the request may have been
+/// applied.
 pub(crate) fn no_answer(error: &(dyn Error + 'static)) -> BackendError {
     let cause = cause(error);
-    // rustls reports through I/O errors, and is no dependency with the application's client.
+    // Match the text: rustls wraps its errors in I/O errors, and is not a dependency when the
+    // application supplies the client.
     if cause.starts_with("invalid peer certificate") {
         return BackendError::transient(format!("the API server is not trusted: {cause}"))
             .with_cause(BackendErrorCause::Tls)
@@ -156,7 +158,7 @@ pub(crate) fn no_answer(error: &(dyn Error + 'static)) -> BackendError {
     BackendError::unknown(format!("no answer from the API server: {cause}"))
 }
 
-/// The error of a request that changes nothing.
+/// Maps the error of a read-only request, whose outcome cannot be unknown.
 pub(crate) fn not_applied(error: BackendError) -> BackendError {
     match error.kind() {
         BackendErrorKind::Unknown => BackendError::transient(error.to_string()),

@@ -47,7 +47,7 @@ use crate::turns::Turns;
 /// Without `create`, the client cannot read the server's clock either, because that takes a dry run
 /// of a create. It warns once. To replace a dead holder, a caller then needs a wait that is longer
 /// than the ttl. A new process does not see that the time of `keep_for` or of a job's note has
-/// ended, and fencing tokens can repeat after a restore from a backup.
+/// expired, and fencing tokens can repeat after a restore from a backup.
 ///
 /// # Load on the API server
 ///
@@ -62,16 +62,16 @@ use crate::turns::Turns;
 /// Each watch has its own connection. Beyond 256 watches of one backend, further waiters poll every
 /// 2 s, without a warning, and try to get a watch once a minute.
 ///
-/// After status 429, the client sends fewer requests at a time. It obeys `Retry-After` for up to
+/// After status 429, the client sends fewer requests at a time. It honours `Retry-After` for up to
 /// 10 s, or for a second if a renewal may be waiting.
 ///
 /// # Failures
 ///
-/// - After a holder has died, or the time of a `keep_for` has ended, a process that was not waiting
-///   finds the lock busy for up to the margin plus 2 s. If the holder's wall clock was ahead, that
-///   adds to the delay, but no process waits longer than one ttl.
+/// - After a holder has died, or the period of a `keep_for` has passed, a process that was not
+///   waiting finds the lock busy for up to the margin plus 2 s. If the holder's wall clock was
+///   ahead, that adds to the delay, but no process waits longer than one ttl.
 /// - If a manifest with a `spec` is applied to a Lease, other libraries see a wrong holder. So does
-///   this one if the `spec` has a `renewTime`.
+///   this library if the `spec` has a `renewTime`.
 /// - The application's own client may retry a request. So each write that it reports as failed has
 ///   an unknown outcome, even a rejected one.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ impl KubernetesBackend {
     ///
     /// # Errors
     ///
-    /// [`Invalid`](BackendErrorKind::Invalid) if `namespace` is no valid name.
+    /// [`Invalid`](BackendErrorKind::Invalid) if `namespace` is not a valid name.
     pub fn new<C, R, B, E>(
         namespace: impl Into<String>,
         client: C,
@@ -128,7 +128,7 @@ impl KubernetesBackend {
         Ok(Self(RecordBackend::new(Leases::new(api, None))))
     }
 
-    /// Waiters open no watch, but poll.
+    /// Makes waiters poll instead of opening a watch.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         self.0.store_mut().watches = None;
@@ -145,11 +145,10 @@ impl KubernetesBackend {
         Self(self.0.with_margin(margin))
     }
 
-    /// Does not trust the clocks of the API servers: an entry ends only after this client has
-    /// watched it for its whole ttl. A single attempt then never gets the lock of a holder that
-    /// died.
+    /// Ignores the clocks of the API servers: an entry expires only after this client has watched
+    /// it for its whole ttl. A single attempt then never gets the lock of a holder that died.
     ///
-    /// If all clients use this, clock skew between the servers cannot give a second holder.
+    /// If all clients use this, clock skew between the servers cannot cause a second holder.
     ///
     /// **Warning:** Do not use it for jobs. A new process must wait for the whole time of a
     /// `keep_for`, and `once_per` fails with `LockError::Invalid` after six periods.
@@ -167,7 +166,7 @@ impl KubernetesBackend {
     }
 }
 
-/// A namespace becomes a part of a path, so it must be a valid name.
+/// A namespace becomes part of a URL path, so it must be a valid name.
 pub(crate) fn checked_namespace(namespace: String) -> Result<String, BackendError> {
     if namespace.len() <= 63 && is_dns_label(&namespace) {
         return Ok(namespace);
@@ -176,7 +175,7 @@ pub(crate) fn checked_namespace(namespace: String) -> Result<String, BackendErro
     Err(BackendError::new(BackendErrorKind::Invalid, message))
 }
 
-/// The answer of any client, in our types.
+/// Converts the response of any client to our types.
 pub(crate) fn boxed<B>(
     response: Result<Response<B>, impl Into<BoxError>>,
 ) -> Result<Response<Body>, BackendError>

@@ -17,10 +17,10 @@ use crate::store::Leases;
 /// `Connector::with_credentials` has no effect. A kubeconfig file with `insecure-skip-tls-verify`
 /// is rejected.
 ///
-/// The feature `kubernetes-client` of fencelock brings kube 4, and turns on the feature `latest` of
-/// k8s-openapi 0.28. An application that chooses another Kubernetes version in the features of
-/// k8s-openapi must use the feature `kubernetes` and [`KubernetesBackend::new`]. If Cargo fails to
-/// select a version for `smallvec`, run `cargo update smallvec`.
+/// The feature `kubernetes-client` of fencelock depends on kube 4, and turns on the feature
+/// `latest` of k8s-openapi 0.28. An application that chooses another Kubernetes version in the
+/// features of k8s-openapi must use the feature `kubernetes` and [`KubernetesBackend::new`]. If
+/// Cargo fails to select a version for `smallvec`, run `cargo update smallvec`.
 #[derive(Debug, Clone)]
 #[must_use = "call connect"]
 pub struct KubernetesBackendBuilder {
@@ -28,7 +28,8 @@ pub struct KubernetesBackendBuilder {
 }
 
 impl KubernetesBackend {
-    /// Settings for a URL: `kubernetes://[namespace][?context=..&kubeconfig=..&margin=..]`.
+    /// Returns a builder for a URL:
+    /// `kubernetes://[namespace][?context=..&kubeconfig=..&margin=..]`.
     ///
     /// ```
     /// # use lock_kubernetes::{KubernetesBackend, lock_core::Locks};
@@ -59,8 +60,8 @@ impl KubernetesBackendBuilder {
     /// | Kind | Cause |
     /// |---|---|
     /// | [`Invalid`](lock_core::BackendErrorKind::Invalid) | the URL is invalid |
-    /// | [`Permanent`](lock_core::BackendErrorKind::Permanent) | there is no usable configuration, the server is not trusted or refuses the credentials, or the namespace is missing |
-    /// | [`Transient`](lock_core::BackendErrorKind::Transient) | the server does not answer |
+    /// | [`Permanent`](lock_core::BackendErrorKind::Permanent) | there is no usable configuration, the server is not trusted or rejects the credentials, or the namespace is missing |
+    /// | [`Transient`](lock_core::BackendErrorKind::Transient) | the server does not respond |
     ///
     /// # Cancel safety
     ///
@@ -76,13 +77,13 @@ impl KubernetesBackendBuilder {
     /// # Errors
     ///
     /// [`Invalid`](lock_core::BackendErrorKind::Invalid) if the URL is invalid, and
-    /// [`Transient`](lock_core::BackendErrorKind::Transient) if the system has no thread left.
+    /// [`Transient`](lock_core::BackendErrorKind::Transient) if a thread cannot be spawned.
     pub fn connect_lazy(self) -> Result<KubernetesBackend, BackendError> {
         let url = self.url?;
         if url.scheme != "kubernetes" || !url.path.is_empty() {
             return Err(invalid_url("write kubernetes:// or kubernetes://NAMESPACE"));
         }
-        // Errors name the file, and a URL may have a password.
+        // Errors include the file name, and a URL may contain a password.
         if url
             .option("kubeconfig")
             .is_some_and(|it| it.contains("://"))

@@ -1,4 +1,4 @@
-//! The client of kube for a URL. It runs on the thread of the library.
+//! The kube client for a URL. It runs on the library's thread.
 
 use std::error::Error;
 use std::fmt;
@@ -29,7 +29,7 @@ use crate::turns::Turns;
 /// How long a credential plugin may take.
 const PLUGIN_LIMIT: Duration = Duration::from_secs(60);
 
-/// What a URL names.
+/// The cluster and the namespace that a URL selects.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) namespace: Option<String>,
@@ -103,7 +103,7 @@ impl Cluster {
         config
             .proxy_url
             .take_if(|proxy| is_exempt(&config.cluster_url, proxy, variable));
-        // lock-core decides when to try again.
+        // lock-core decides when to retry.
         config.default_retry = false;
         config.connect_timeout = Some(REQUEST_LIMIT);
         let namespace = self.namespace.as_ref().unwrap_or(&config.default_namespace);
@@ -126,7 +126,7 @@ impl Cluster {
         BackendError::permanent(format!("cannot connect to {self}: {what}: {cause}"))
     }
 
-    /// Of a syntax error, only the position remains. The parser's text quotes the file.
+    /// For a syntax error, reports only the position, because the parser's message quotes the file.
     fn unreadable(&self, error: &KubeconfigError) -> BackendError {
         let failure = self.unusable("cannot read the kubeconfig file", error);
         if let KubeconfigError::Parse(error) = error
@@ -139,8 +139,8 @@ impl Cluster {
         failure
     }
 
-    /// The system may fail to run a credential plugin just now, or another part of the program may
-    /// have reaped it.
+    /// Running a credential plugin can fail temporarily, or another part of the program may have
+    /// reaped its process.
     fn cannot_log_in(&self, error: &kube::Error) -> BackendError {
         let failure = self.unusable("cannot log in", error);
         match error {
@@ -223,7 +223,8 @@ pub(crate) struct OwnClient {
     pool: Reconnecting<Cluster>,
     runtime: SharedRuntime,
     turns: Turns,
-    /// Each request is a login.
+    /// The backoff until the first successful login. It applies to every request, because each one
+    /// authenticates.
     pauses: LoginPauses,
 }
 
@@ -257,7 +258,7 @@ impl Api for OwnClient {
                 .send(call, |call| Answer::of(open.send(call)))
                 .await;
             let answer = answer.map_err(|error| match error.known_cause() {
-                // This counts only until a request has worked.
+                // The error is permanent only until a request has succeeded.
                 Some(BackendErrorCause::Tls) => error.with_kind(BackendErrorKind::Permanent),
                 _ => error,
             });
@@ -265,7 +266,7 @@ impl Api for OwnClient {
             match answer.status {
                 // The kubeconfig file may have new credentials by now.
                 StatusCode::UNAUTHORIZED => this.pool.discard(&open),
-                // As an error, this replaces the pool: the address may lead to another server.
+                // As an error, this replaces the pool: the address may point to another server.
                 status if status.is_server_error() => {}
                 _ => return Ok(answer),
             }

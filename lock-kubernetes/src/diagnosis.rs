@@ -30,7 +30,8 @@ pub(crate) async fn diagnose(api: &Arc<dyn Api>, key: &LockKey) -> Vec<Finding> 
             if refuses(verb) {
                 missing.push(verb);
             } else if !refuses("create") {
-                // An update of a missing Lease needs that right too. So this is another refusal.
+                // Updating a missing Lease also needs `create`. Neither verb was denied, so the
+                // rejection has another cause.
                 let advice = "check the namespace's quota and the cluster's admission rules";
                 let error = answer.into_error();
                 findings.push(Finding::new("rights", Verdict::Failed, error, advice));
@@ -58,7 +59,7 @@ fn calls(name: &str) -> [(&'static str, Call); 5] {
     ]
 }
 
-/// The server checks the permission before it looks whether the Lease exists, and at its version.
+/// The server checks the permission before it checks the Lease's existence and version.
 fn is_allowed(answer: &Answer) -> bool {
     let reason = at(&answer.body, "/reason").as_str();
     answer.status.is_success()

@@ -13,16 +13,16 @@ pub(crate) const LABEL: &str = "fencelock";
 const RECORD: &str = "fencelock-record";
 /// The annotation with the spec that belongs to the record. client-go keeps our annotations when it
 /// takes a Lease over, so only a different `renewTime` shows that it has written. A manifest that
-/// is applied again changes other fields, and must not end the lock.
+/// is applied again changes other fields, and must not release the lock.
 const SPEC: &str = "fencelock-spec";
 
-/// Whether `text` is a label of DNS, apart from its length.
+/// Whether `text` is a valid DNS label, ignoring its length.
 pub(crate) fn is_dns_label(text: &str) -> bool {
     let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
     !text.is_empty() && text.trim_matches('-') == text && text.bytes().all(is_allowed)
 }
 
-/// A key that is a valid name stays as it is, so that other libraries meet us on its Lease.
+/// A key that is a valid name is used unchanged, so that other libraries use the same Lease.
 pub(crate) fn name_of(key: &LockKey) -> String {
     let text = key.as_str();
     if text.len() <= 253 && text.split('.').all(is_dns_label) && !is_hashed_name(text) {
@@ -75,7 +75,7 @@ pub(crate) fn to_stored(lease: Value) -> Stored<Arc<Value>> {
 /// When the server wrote `lease`. `None` if its managed fields were cleared.
 fn written(lease: &Value, is_foreign: bool) -> Option<Stamp> {
     let managers = at(lease, "/metadata/managedFields").as_array()?;
-    // A new label must not make our entry young again.
+    // Adding a label must not reset the age of our entry.
     let has_written =
         |it: &&Value| is_foreign || at(it, "/fieldsV1/f:spec/f:renewTime").is_object();
     let stamps = managers
@@ -83,7 +83,8 @@ fn written(lease: &Value, is_foreign: bool) -> Option<Stamp> {
         .filter(has_written)
         .filter_map(|it| stamp(at(it, "/time")));
     let by_server = stamps.max_by_key(|stamp| stamp.since_epoch)?;
-    // Old servers do not move their timestamp when only values change. A later time is always safe.
+    // Old servers do not update their timestamp when only values change. A later time is always
+    // safe.
     let by_writer = stamp(at(lease, "/spec/renewTime"));
     let later = by_writer.filter(|it| it.since_epoch > by_server.since_epoch);
     Some(later.unwrap_or(by_server))
@@ -122,7 +123,7 @@ pub(crate) fn fill(lease: &mut Value, draft: Draft<'_>, now: Duration) {
 }
 
 /// The token makes the identity differ from that of each candidate of another library, which would
-/// otherwise take our Lease for its own.
+/// otherwise mistake our Lease for its own.
 fn identity(holder: &Holder) -> String {
     let label = holder.label.as_deref().unwrap_or("fencelock");
     let token = holder.fencing.map(|token| token.to_string());

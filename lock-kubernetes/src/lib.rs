@@ -9,7 +9,7 @@
 //!
 //! | File | Job |
 //! |---|---|
-//! | `builder.rs`, `client.rs` | `kubernetes://` URLs, and the client of kube for them |
+//! | `builder.rs`, `client.rs` | `kubernetes://` URLs, and the kube client for them |
 //! | `backend.rs` | the backend and its options |
 //! | `store.rs` | reads, writes and lists Leases, and asks for the server's time |
 //! | `diagnosis.rs` | checks the namespace and the permissions |

@@ -20,7 +20,8 @@ use crate::diagnosis::diagnose;
 use crate::lease::{self, LABEL, at, name_of};
 use crate::watch::Watches;
 
-/// The pause of a waiter that a watch wakes, and the first pause of one that polls.
+/// The delay between attempts of a waiter with a watch, and the initial delay of a waiter that
+/// polls.
 const PAUSE_WITH_WATCH: Duration = Duration::from_secs(15);
 const PAUSE_WITHOUT_WATCH: Duration = Duration::from_secs(1);
 
@@ -49,7 +50,7 @@ impl Leases {
         Arc::clone(&self.api).ask(call).await
     }
 
-    /// Sends a request that changes nothing, and returns the object in its answer.
+    /// Sends a request that changes nothing, and returns the object in its response.
     async fn fetch(&self, call: Call) -> Result<Value, BackendError> {
         let answer = self.ask(call).await;
         answer.and_then(Answer::into_object).map_err(not_applied)
@@ -79,7 +80,7 @@ impl RecordStore for Leases {
 
     async fn read(&self, key: &LockKey) -> Result<Option<Stored<Arc<Value>>>, BackendError> {
         let answer = self.ask(Call::get(format!("/{}", name_of(key)))).await?;
-        // A proxy's 404 has no such reason, and says nothing about the Lease.
+        // A proxy's 404 has no `NotFound` reason, and says nothing about the Lease.
         if at(&answer.body, "/reason") == "NotFound" {
             return Ok(None);
         }
@@ -140,7 +141,7 @@ impl RecordStore for Leases {
         })
     }
 
-    /// The server timestamps a Lease that it only pretends to create.
+    /// Reads the server's clock from the timestamp of a Lease that is created in a dry run.
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {
         let probe = lease::empty(&json!({"generateName": "fencelock-clock-"}));
         let call = Call::with_lease(Method::POST, "?dryRun=All".to_owned(), &probe);

@@ -1,8 +1,8 @@
-//! Limits the requests in flight, and obeys `Retry-After`.
+//! Limits the requests in flight, and honours `Retry-After`.
 //!
-//! API priority and fairness gives a client some seats, and refuses the requests beyond them. A
-//! refused request keeps its turn for a second. So the number of requests in flight falls to the
-//! number of seats, and those go on at full speed.
+//! API Priority and Fairness gives a client a number of seats, and rejects the requests beyond
+//! them. A rejected request keeps its permit for a second. So the number of requests in flight
+//! falls to the number of seats, and those continue at full speed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -18,19 +18,20 @@ use tokio::time::sleep;
 
 use crate::api::{Answer, Call};
 
-/// The least that the header can ask for, and the most that a renewal can wait.
+/// The shortest delay that `Retry-After` can request, and the longest that a renewal can wait.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Turns {
     turns: Arc<Semaphore>,
-    /// The recent refusals, by Lease.
+    /// The recent rejections, by Lease.
     refused: Mutex<HashMap<String, Refusal>>,
 }
 
 struct Refusal {
     answer: Answer,
     at: Moment,
-    /// An update was refused. It may be a renewal, and the retry of a renewal begins with a read.
+    /// Whether an update was rejected. It may be a renewal, and the retry of a renewal begins with
+    /// a read.
     is_urgent: bool,
 }
 
@@ -42,7 +43,8 @@ impl Turns {
         }
     }
 
-    /// Sends `call` in its turn. During the pause for its Lease, returns the refusal again.
+    /// Sends `call` once a permit is free. During the `Retry-After` delay for its Lease, returns
+    /// the last rejection instead.
     pub(crate) async fn send<F: Future<Output = Result<Answer, BackendError>>>(
         &self,
         call: Call,
@@ -91,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether a request for one Lease reaches the server, which refuses it for 5 s.
+    /// Whether a request for one Lease reaches the server, which rejects it for 5 s.
     async fn is_sent(turns: &Turns, method: Method) -> bool {
         let (call, mut is_sent) = (Call::get("/lease".to_owned()), false);
         let answer = turns.send(Call { method, ..call }, async |_| {

@@ -19,14 +19,15 @@ use crate::lease::name_of;
 /// Each watch needs a connection. Further waiters poll.
 const MAX_WATCHES: usize = 256;
 
-/// After this time without an event, the connection may be silent, and the watch is opened again.
-/// A holder with the default ttl causes an event every 10 s.
+/// After this time without an event, the connection may be dead, and the watch is opened again. A
+/// holder with the default ttl causes an event every 10 s.
 const QUIET_LIMIT: Duration = Duration::from_secs(20);
 
-/// How many requests for one watch may be unanswered.
+/// How many requests to open one watch may be in flight.
 const MAX_OPENINGS: usize = 3;
 
-/// How often a waiter without a watch is woken, and how long it goes without one.
+/// How often a waiter without a watch is woken, and after how many wake-ups it tries to get a watch
+/// again.
 const POLL_PAUSE: Duration = Duration::from_secs(2);
 const POLLS_WITHOUT_WATCH: usize = 30;
 
@@ -110,14 +111,15 @@ impl Watch {
         }
     }
 
-    /// Passes the events of one watch on until it ends. Returns false if no watch is to be had.
+    /// Forwards the events of one watch until it ends. Returns `false` if no watch is available,
+    /// because of the limit or a missing permission.
     async fn follow(&self) -> bool {
         let Ok(_place) = self.places.try_acquire() else {
             return false;
         };
         let name = &self.name;
         let call = || Call::get(format!("?watch=1&fieldSelector=metadata.name%3D{name}"));
-        // If the last watch was silent, the idle connections of the client may be so too.
+        // If the last watch's connection was dead, the client's idle connections may be dead too.
         let opening = hedged(POLL_PAUSE, MAX_OPENINGS, || self.api.open(call()));
         let Ok(Ok(response)) = timeout(REQUEST_LIMIT, opening).await else {
             return true;
@@ -136,7 +138,8 @@ impl Watch {
         true
     }
 
-    /// Renewals wake the waiter too: it then knows when the entry ends without the server's clock.
+    /// Renewals wake the waiter too, so that it knows when the entry expires without reading the
+    /// server's clock.
     async fn pass_on(&self, mut events: Body) {
         while let Ok(Some(Ok(_))) = timeout(QUIET_LIMIT, events.frame()).await {
             self.changed.notify_one();
