@@ -26,10 +26,10 @@ use crate::store::Objects;
 ///
 /// # The bucket
 ///
-/// Connecting tests the server with five writes to *probe objects*, and rejects a server that gets
-/// their conditions wrong. Clients also write probe objects to read the server's clock. A bucket
-/// policy that demands conditional writes is no obstacle. Only mocks test such servers and
-/// policies.
+/// Connecting tests the server with five writes to *probe objects*, and rejects a server that
+/// handles their preconditions incorrectly. Clients also write probe objects to read the server's
+/// clock. A bucket policy that requires conditional writes works. Such servers and policies are
+/// tested only with mocks.
 ///
 /// No client deletes an object, but GCS needs `storage.objects.delete` to replace one. Without
 /// `s3:ListBucket`, S3 responds with "access denied" for a missing object, so connecting fails.
@@ -64,7 +64,7 @@ lock_record::forward_backend!(ObjectStoreBackend);
 
 impl ObjectStoreBackend {
     /// Uses `folder` in a store of the application. Checks with five writes to probe objects that
-    /// the server honours conditions. The backend never reconnects or reconfigures the store.
+    /// the server honours preconditions. The backend never reconnects or reconfigures the store.
     ///
     /// **Warning:** the store may retry requests, so a rejected release may have been applied. If a
     /// holder has lost its lock unnoticed, and others have written the object four times since,
@@ -88,9 +88,9 @@ impl ObjectStoreBackend {
     ///
     /// | Kind | Cause |
     /// |---|---|
-    /// | [`Unsupported`](lock_core::BackendErrorKind::Unsupported) | the store ignores the conditions of writes, or has none |
-    /// | [`Permanent`](lock_core::BackendErrorKind::Permanent) | the server refuses the credentials, or the bucket is missing |
-    /// | [`Transient`](lock_core::BackendErrorKind::Transient) | the server does not answer |
+    /// | [`Unsupported`](lock_core::BackendErrorKind::Unsupported) | the store ignores write preconditions, or does not support them |
+    /// | [`Permanent`](lock_core::BackendErrorKind::Permanent) | the server rejects the credentials, or the bucket is missing |
+    /// | [`Transient`](lock_core::BackendErrorKind::Transient) | the server does not respond |
     ///
     /// # Cancel safety
     ///
@@ -120,11 +120,11 @@ impl ObjectStoreBackend {
         Self(self.0.with_margin(margin))
     }
 
-    /// Does not trust the clocks of the store's servers: an entry ends only after this client has
+    /// Ignores the clocks of the store's servers: an entry expires only after this client has
     /// watched it for its whole ttl. A single attempt then never gets the lock of a holder that
     /// died.
     ///
-    /// If all clients use this, clock skew between the servers cannot give a second holder.
+    /// If all clients use this, clock skew between the servers cannot cause a second holder.
     ///
     /// **Warning:** Do not use it for jobs. A new process must wait for the whole time of a
     /// `keep_for`, and `once_per` fails with `LockError::Invalid` after six periods.

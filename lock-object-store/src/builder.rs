@@ -37,9 +37,9 @@ pub struct ObjectStoreBackendBuilder {
 }
 
 impl ObjectStoreBackend {
-    /// Settings for a URL: `s3://bucket/folder`, `gs://bucket/folder` or `az://container/folder`.
-    /// The [guide](crate::guide#urls) has their options, and [`ObjectStoreBackendBuilder`] has the
-    /// variables.
+    /// Returns a builder for a URL: `s3://bucket/folder`, `gs://bucket/folder` or
+    /// `az://container/folder`. The [guide](crate::guide#urls) has their options, and
+    /// [`ObjectStoreBackendBuilder`] has the variables.
     ///
     /// ```
     /// # use lock_object_store::{ObjectStoreBackend, lock_core::Locks};
@@ -58,7 +58,7 @@ impl ObjectStoreBackend {
 }
 
 impl ObjectStoreBackendBuilder {
-    /// Reads these variables, such as `AWS_ACCESS_KEY_ID`, and not those of the process.
+    /// Reads these variables, such as `AWS_ACCESS_KEY_ID`, instead of the process's environment.
     pub fn with_variables(
         mut self,
         variables: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
@@ -73,7 +73,7 @@ impl ObjectStoreBackendBuilder {
         self
     }
 
-    /// Gets the credentials, and checks that the server honours the conditions of writes.
+    /// Gets the credentials, and checks that the server honours write preconditions.
     ///
     /// # Errors
     ///
@@ -82,7 +82,7 @@ impl ObjectStoreBackendBuilder {
     ///
     /// # Cancel safety
     ///
-    /// The check goes on to its end. It writes only probe objects.
+    /// The check runs to completion. It writes only probe objects.
     pub async fn connect(self) -> Result<ObjectStoreBackend, BackendError> {
         let backend = self.connect_lazy()?;
         backend.0.sample_clock().await?;
@@ -94,7 +94,7 @@ impl ObjectStoreBackendBuilder {
     /// # Errors
     ///
     /// [`Invalid`](lock_core::BackendErrorKind::Invalid) if the URL is invalid, and
-    /// [`Transient`](lock_core::BackendErrorKind::Transient) if the system has no thread left.
+    /// [`Transient`](lock_core::BackendErrorKind::Transient) if a thread cannot be spawned.
     pub fn connect_lazy(self) -> Result<ObjectStoreBackend, BackendError> {
         let url = self.url?;
         let bucket = Bucket::new(&url, self.variables.unwrap_or_else(Variables::of_process))?;

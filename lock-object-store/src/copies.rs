@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// An extension of a request, which object_store passes to the HTTP client with each retry. Only
-/// the HTTP client of a URL counts. With a store of the application, the count stays zero.
+/// the HTTP client that is built for a URL increments it. With the application's own store, the
+/// count stays zero.
 #[derive(Clone, Default)]
 pub(crate) struct Copies(Arc<AtomicU32>);
 

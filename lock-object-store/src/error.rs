@@ -15,8 +15,9 @@ pub(crate) enum Effect {
     Write,
 }
 
-/// The error of a request to `place`. If a write `is_repeated`, by us or by the client, the error
-/// describes only its last copy, and an earlier one may still be applied.
+/// The error of a request to `place`. `is_repeated` says whether we have retried the write. After a
+/// retry, by us or by the client, the error describes only the last copy, and an earlier one may
+/// still be applied.
 pub(crate) fn failed(
     place: &str,
     error: &Error,
@@ -41,25 +42,26 @@ pub(crate) fn failed(
             "locks need conditional writes",
         ),
         _ if is_refusal => (BackendErrorKind::Permanent, ""),
-        // The client repeats requests, so even after a refused connection a copy may be applied.
+        // The client retries requests, so even after a refused connection a copy may be applied.
         _ if effect == Effect::Write => (BackendErrorKind::Unknown, ""),
         _ => (BackendErrorKind::Transient, ""),
     };
-    // object_store tells of its retries only in the text.
+    // object_store reports its retries only in the text.
     let is_retry = error.to_string().contains(" retries, max_retries: ");
     let kind = match effect {
         Effect::Write if is_retry || is_repeated => BackendErrorKind::Unknown,
         _ => kind,
     };
     let mut sources = successors(error.source(), |&error| error.source());
-    // rustls reports through I/O errors, and is no dependency with the application's client.
+    // Match the text: rustls wraps its errors in I/O errors, and is not a dependency when the
+    // application supplies the client.
     let is_about_tls = sources.any(|it| it.to_string().starts_with("invalid peer certificate"));
     BackendError::new(kind, format!("{place}: {cause}"))
         .with_advice(advice)
         .with_cause(is_about_tls.then_some(BackendErrorCause::Tls))
 }
 
-/// Whether the server has ended the connection of the request without an answer.
+/// Whether the server has closed the request's connection without a response.
 pub(crate) fn is_reset(error: &Error) -> bool {
     successors(error.source(), |&error| error.source())
         .filter_map(|cause| cause.downcast_ref::<io::Error>())
@@ -71,10 +73,11 @@ pub(crate) fn is_reset(error: &Error) -> bool {
         })
 }
 
-/// The cause of `error`, and whether the server has refused the request for good.
+/// The cause of `error`, and whether the server has rejected the request permanently.
 ///
-/// Of a server's answer only the status and the code remain. S3 repeats the signed request there,
-/// with its session token. object_store has no public type for that answer, so this reads its text.
+/// Only the status and the code of the server's response are kept, because S3 echoes the signed
+/// request there, including its session token. `object_store` has no public type for that response,
+/// so this parses its text.
 fn cause(error: &Error) -> (String, bool) {
     let first_cause = successors(error.source(), |&error| error.source()).last();
     let text = first_cause.map_or_else(|| error.to_string(), ToString::to_string);

@@ -18,23 +18,26 @@ use tokio::sync::Semaphore;
 use crate::copies::Copies;
 use crate::error::{Effect, failed, is_reset};
 
-/// Clients spread their probes over so many objects, because GCS allows one write a second to each.
+/// Clients spread their probes over this many objects, because GCS allows one write a second to
+/// each.
 const PROBES: u8 = 64;
 
-/// The probe that only a write with a version creates, which a server should refuse.
+/// The name of a probe that is only written with a version. A correct server rejects that write, so
+/// the object does not exist.
 const MISSING: &str = "_missing";
 
-/// A larger object is no record, and is not downloaded.
+/// A larger object is not a record, and is not downloaded.
 const MAX_RECORD_BYTES: u64 = 4 << 20;
 
-/// MinIO resets a connection after it has refused a write, and the next write may be on its way by
-/// then. object_store does not repeat such a write, but lock-record allows for copies.
+/// MinIO resets a connection after it has rejected a write, and the next write may already be in
+/// flight. `object_store` does not retry that write, so we do: lock-record tolerates duplicate
+/// copies.
 const REPEATS_AFTER_RESET: u8 = 3;
 
 pub(crate) struct Folder {
     store: Arc<dyn ObjectStore>,
     path: Path,
-    /// For errors.
+    /// The folder's location, for error messages.
     pub(crate) place: String,
     /// The server accepts a write with a version for an object that does not exist.
     pub(crate) swaps_missing: bool,
@@ -52,11 +55,11 @@ impl Folder {
         }
     }
 
-    /// Tries three writes that the server must refuse, and one that it must accept. Returns the
+    /// Tries three writes that the server must reject, and one that it must accept. Returns the
     /// value for `swaps_missing`.
     pub(crate) async fn check(&self) -> Result<bool, BackendError> {
         let missing = self.path.clone().join(MISSING);
-        // Valid on all three clouds, and the version of no object.
+        // A version that is well-formed on all three clouds, and that no object has.
         let wrong = PutMode::Update(UpdateVersion {
             e_tag: Some("\"0x8D0000000000000\"".to_owned()),
             version: Some("1".to_owned()),
@@ -71,7 +74,7 @@ impl Folder {
             )
             .await
         };
-        // The object stays if the server creates it, and then tells all later clients.
+        // If the server creates the object, it stays, so all later clients detect the problem too.
         let on_missing = async {
             self.put_probe(&missing, wrong.clone()).await?;
             self.exists(&missing).await
@@ -137,12 +140,12 @@ impl Folder {
         self.put(path, text, mode, Effect::Write).await
     }
 
-    /// object_store does not pass the server's time on, so this reads the timestamp of a new write.
+    /// object_store does not expose the server's time, so this reads the timestamp of a new write.
     pub(crate) async fn now(&self) -> Result<Option<Stamp>, BackendError> {
         let path = self.any_probe();
         match self.store.put(&path, random_text().into()).await {
             Ok(_) => {}
-            // A bucket policy can demand a condition on each write.
+            // A bucket policy can require a condition on each write.
             Err(Error::PermissionDenied { .. }) => {
                 self.change(&path, self.create_if_missing(&path).await?)
                     .await?;
@@ -173,7 +176,8 @@ impl Folder {
             .join(format!("_probe-{}", fastrand::u8(..PROBES)))
     }
 
-    /// The write comes first, because the answer to a `HEAD` has no body that explains a refusal.
+    /// The write comes first, because the response to a `HEAD` has no body that explains a
+    /// rejection.
     async fn create_if_missing(&self, probe: &Path) -> Result<UpdateVersion, BackendError> {
         let version = match self.put_probe(probe, PutMode::Create).await? {
             None => self.version(probe).await?,
@@ -185,7 +189,7 @@ impl Folder {
 
     /// Returns when `version` is replaced, by this client or by another one.
     async fn change(&self, probe: &Path, version: UpdateVersion) -> Result<(), BackendError> {
-        // A server may refuse a write because of another one at the same time.
+        // A server may reject a write because of a concurrent one.
         for _ in 0..3 {
             let mode = PutMode::Update(version.clone());
             if self.put_probe(probe, mode).await?.is_some()
@@ -204,7 +208,7 @@ impl Folder {
         ))
     }
 
-    /// `None` if the server refuses the condition.
+    /// `None` if the precondition fails.
     async fn put_probe(
         &self,
         probe: &Path,

@@ -15,13 +15,13 @@ use object_store::UpdateVersion;
 use crate::diagnosis;
 use crate::folder::Folder;
 
-/// The first pause of a waiter. Each of its attempts costs money.
+/// The initial delay between a waiter's attempts. Each attempt costs money.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) enum Objects {
     /// A client of the application, which runs on the caller's runtime.
     Given(Arc<Folder>),
-    /// The client of a URL, which runs on the thread of the library.
+    /// The client of a URL, which runs on the library's thread.
     #[cfg(feature = "cloud")]
     Own(Reconnecting<crate::cloud::Bucket>, SharedRuntime),
 }

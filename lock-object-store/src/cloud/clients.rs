@@ -1,4 +1,4 @@
-//! The client of each cloud. An option of the URL goes before a variable.
+//! The client of each cloud. An option in the URL overrides an environment variable.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ pub(super) fn azure(bucket: &Bucket) -> Client {
     };
     let in_cloud = field("AccountName").zip(field("EndpointSuffix"));
     let in_cloud = in_cloud.map(|(account, suffix)| format!("https://{account}.blob.{suffix}"));
-    // The names of the command `az`, which object_store does not know.
+    // The variables of the `az` command, which `object_store` does not know.
     let others = [
         (Key::AccountName, variables.get("AZURE_STORAGE_ACCOUNT")),
         (Key::AccessKey, variables.get("AZURE_STORAGE_KEY")),
@@ -152,7 +152,7 @@ impl Bucket {
         Err(self.invalid("the endpoint in a variable must be a plain http:// or https:// URL"))
     }
 
-    /// An error of a builder can quote the value that it refuses, which may be a key.
+    /// A builder's error can quote the rejected value, which may be a secret key.
     fn built(&self, client: object_store::Result<impl ObjectStore>) -> Client {
         let client = client.map_err(|error| {
             let text = error.to_string();

@@ -1,5 +1,5 @@
-//! The HTTP client of the clouds. That of object_store needs aws-lc, or a crypto provider that is
-//! installed for the whole program.
+//! The HTTP client for all clouds. The default client of `object_store` needs aws-lc, or a crypto
+//! provider that is installed for the whole program.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -16,8 +16,9 @@ use rustls::ClientConfig;
 
 use crate::copies::Copies;
 
-/// Few and short repetitions, which outlast the limit of GCS: one write a second to an object.
-/// They also hide that a server has closed a connection, which MinIO does at times.
+/// A few short retries, which last long enough to get past the GCS limit of one write per second to
+/// an object. They also recover from a connection that the server has closed, as MinIO sometimes
+/// does.
 pub(super) const RETRIES: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),

@@ -36,10 +36,12 @@ pub(crate) struct Bucket {
     folder: Path,
     variables: Variables,
     new_client: NewClient,
-    /// A client that replaces a silent one does not check the server again.
+    /// The result of the server check, so that a replacement client does not check the server
+    /// again.
     check: OnceCell<bool>,
     pauses: LoginPauses,
-    /// That of the URL or of a variable, once a client is built. The clouds themselves need none.
+    /// The endpoint from the URL or a variable, once a client is built. The public clouds need
+    /// none.
     endpoint: OnceLock<String>,
     /// The `tokens::Provider` of all clients. Its type depends on the cloud.
     tokens: OnceLock<Box<dyn Any + Send + Sync>>,
@@ -95,13 +97,13 @@ impl Bucket {
     }
 }
 
-/// Whether `text` stays one part of a host or of a path.
+/// Whether `text` is safe to use as one component of a host name or a path.
 fn is_name(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_allowed)
 }
 
-/// object_store panics at an address that it cannot parse.
+/// object_store panics on an address that it cannot parse.
 fn is_endpoint(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.~:/[]".contains(c);
     let is_http = text.starts_with("http://") || text.starts_with("https://");
@@ -124,7 +126,7 @@ impl Connect for Bucket {
     async fn connect(&self) -> Result<Arc<Folder>, BackendError> {
         let client = (self.new_client)(self)?;
         let mut folder = Folder::new(client, self.folder.clone(), self.to_string());
-        // The first requests stand for a login. None of them has reached an untrusted server.
+        // The first requests act as the login. None of them has reached an untrusted server.
         let check = async {
             folder
                 .check()

@@ -1,4 +1,4 @@
-//! The clients of the three clouds tell a write that was sent once from one that was retried.
+//! Tests that each cloud's client distinguishes a write that was sent once from a retried one.
 
 use lock_record::{REQUEST_LIMIT, WriteOutcome};
 use object_store::UpdateVersion;

@@ -1,4 +1,5 @@
-//! Access tokens that outlive a request and its client, so that a slow token service costs no lock.
+//! Access tokens that outlive a request and its client, so that a slow token service does not cause
+//! a lock to be lost.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 /// one four or five minutes before a token expires.
 const GRACE: Duration = Duration::from_secs(3 * 60);
 
-/// How long a request that has such a token waits for the next one.
+/// How long a request that has a usable token waits for a newer one.
 const PATIENCE: Duration = Duration::from_millis(100);
 
 pub(super) type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
@@ -24,7 +25,7 @@ pub(super) type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 type Last<T> = Arc<Mutex<Option<(Arc<T>, Moment)>>>;
 
 pub(super) struct Tokens<T> {
-    /// One task at a time asks it.
+    /// Only one task at a time calls the source.
     source: Arc<tokio::sync::Mutex<Provider<T>>>,
     last: Last<T>,
 }
@@ -37,7 +38,7 @@ impl<T: Send + Sync + 'static> Tokens<T> {
         })
     }
 
-    /// Asks the source in a task that goes on if this future is dropped.
+    /// Calls the source in a task that continues if this future is dropped.
     async fn fetch(&self) -> Result<Arc<T>> {
         let (source, last) = (
             Arc::clone(&self.source).lock_owned().await,

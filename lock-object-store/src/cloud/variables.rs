@@ -1,4 +1,4 @@
-//! The variables with which each cloud's tools are configured.
+//! The environment variables that configure each cloud's tools.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,8 +30,8 @@ impl Variables {
         self.0.get(name).map(String::as_str)
     }
 
-    /// The name of a variable that begins with `prefix` and cannot be sent in a header, at which
-    /// object_store would panic. A key of a service account is JSON, and is not sent.
+    /// The name of a variable that begins with `prefix` and cannot be sent in a header, which would
+    /// make `object_store` panic. A key of a service account is JSON, and is not sent.
     pub(super) fn with_line_break(&self, prefix: &str) -> Option<&str> {
         let is_broken = |value: &str| value.contains(char::is_control) && !value.starts_with('{');
         let mut named = self.0.iter().filter(|it| it.0.starts_with(prefix));
