@@ -13,10 +13,10 @@ const HEADER: &str = "fencelock-ticket-1";
 
 /// A held lock in transit: made by [`LockGuard::into_ticket`](crate::LockGuard::into_ticket), and
 /// turned into a guard again by [`Locks::resume`](crate::Locks::resume) in this process or another.
-/// It works once.
+/// It can be used only once.
 ///
-/// **Warning:** the text of a ticket is enough to take the lock. Send it only where you would send
-/// a password. `Debug` does not print it.
+/// **Warning:** The text of a ticket is enough to take over the lock. Send it only where you would
+/// send a password. `Debug` does not print it.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
@@ -60,18 +60,18 @@ impl Ticket {
         &self.owner
     }
 
-    /// The same ticket without the line end that its key ends with, if it has one. The text cannot
-    /// tell whether that line end belongs to the key, or to the file from which it was read.
+    /// The same ticket without the trailing newline of its key, if there is one. The text does not
+    /// show whether that newline belongs to the key, or to the file from which it was read.
     pub(crate) fn without_line_end(&self) -> Option<Self> {
         let name = strip_line_end(self.key.name())?;
         let key = LockKey::with_prefix(self.key.prefix(), name).ok()?;
         Some(Self::new(key, self.owner.clone(), self.remaining))
     }
 
-    /// The ticket as one line of text, which [`FromStr`] parses. Secret.
+    /// The ticket as one line of text, which [`FromStr`] parses. Treat it as a secret.
     ///
-    /// If the text is parsed with a line end, [`resume`](crate::Locks::resume) still finds the
-    /// lock, but [`key`](Self::key) includes that line end.
+    /// If the text is parsed with a trailing newline, [`resume`](crate::Locks::resume) still finds
+    /// the lock, but [`key`](Self::key) includes that newline.
     #[must_use]
     pub fn expose(&self) -> String {
         let (owner, key) = (self.owner.expose(), self.key.as_str());
@@ -88,7 +88,7 @@ impl FromStr for Ticket {
     ///
     /// [`LockError::Invalid`] if the text is not a ticket.
     fn from_str(text: &str) -> Result<Self, LockError> {
-        // A line end can make the key too long.
+        // A trailing newline can make the key too long.
         let ticket = parse(text).or_else(|| parse(strip_line_end(text)?));
         ticket.ok_or_else(|| {
             LockError::invalid(

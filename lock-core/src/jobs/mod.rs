@@ -1,13 +1,13 @@
-//! Jobs that run once for each period of the calendar. They are built from ordinary locks.
+//! Jobs that run once per calendar period. They are built from ordinary locks.
 //!
 //! A module imports only modules further down.
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | `timer` | a job that repeats itself |
+//! | `timer` | repeated jobs |
 //! | `once` | a job's options, and the steps before a run |
 //! | `run` | a run, its end and its metrics |
-//! | `history` | the records for people, on which no job depends |
+//! | `history` | informational records, on which no job depends |
 //! | `notes` | the entries that say whether a period is done, and how often it has started |
 //! | `calendar` | which period it is, and when a job may start in it |
 

@@ -4,7 +4,7 @@
 use super::{catch_panic, reason_name};
 use crate::types::error::LossReason::{Absent, HeldTooLong, NoProgress, Taken, Unconfirmed};
 
-/// Leaves the values of counters that exist as they are.
+/// Registers the counters. Counters that already exist keep their values.
 pub(crate) fn register() {
     catch_panic(|| {
         for reason in [Absent, Taken, Unconfirmed, HeldTooLong, NoProgress] {

@@ -8,7 +8,7 @@ use crate::types::error::LockError;
 /// Reports the events of one election under its names.
 #[derive(Clone, Copy)]
 pub(crate) struct ElectionLog<'a> {
-    /// A name that may stand in the log.
+    /// A name that the log may show.
     pub(crate) name: Option<&'a str>,
     pub(crate) keys: Keys<'a>,
     #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
@@ -36,12 +36,12 @@ impl<'a> ElectionLog<'a> {
         }
     }
 
-    /// A candidate cannot take its place in the list of candidates.
+    /// A candidate cannot add itself to the list of candidates.
     pub(crate) fn not_listed(self, error: &LockError) {
         self.report(Severity::Warning, "a candidate is not listed", Some(error));
     }
 
-    /// A candidate in the background has met an error that a retry cannot fix.
+    /// A background candidate got an error that a retry cannot fix.
     pub(crate) fn candidacy_failed(self, error: &LockError) {
         self.report(Severity::Error, "a candidate gives up", Some(error));
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// A call of the job `name` has ended. `ran_for` is set if its body has started, and `succeeded_at`
-/// counts from 1970.
+/// is the time since the Unix epoch.
 pub(crate) fn ended(
     name: &'static str,
     outcome: &'static str,
@@ -33,7 +33,7 @@ pub(crate) fn register(name: &'static str) {
     }
 }
 
-/// The repeated job `name` is due at `time`, which counts from 1970.
+/// The repeated job `name` is due at `time`, measured from the Unix epoch.
 pub(crate) fn due_at(name: &'static str, time: Duration) {
     #[cfg(feature = "metrics")]
     metrics::gauge!("fencelock_job_due_timestamp_seconds", "name" => name).set(time);

@@ -5,7 +5,8 @@ use super::cause::Keys;
 use super::report::{Report, Severity};
 use crate::types::error::{LockError, LossReason};
 
-/// The job of `period` does not start, because that of the period `running` still has the lock.
+/// The run for `period` does not start, because the run for the period `running` still holds the
+/// lock.
 pub(crate) fn overdue(period: &str, running: &str) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
@@ -26,7 +27,7 @@ pub(crate) fn ended_without_lock(reason: LossReason) {
     });
 }
 
-/// Reports the failures of a job that repeats itself. No caller receives these errors.
+/// Reports the failures of a repeated job. No caller receives these errors.
 #[derive(Clone, Copy)]
 pub(crate) struct JobLog<'a> {
     /// A name of the job that the log may show.
@@ -55,7 +56,7 @@ impl<'a> JobLog<'a> {
         report.send();
     }
 
-    /// The job has used all its starts in `period`, on all machines together.
+    /// The job has used all its starts in `period`, counted across all machines.
     pub(crate) fn out_of_starts(self, period: &str, error: &LockError) {
         let message = "a job has reached its limit of starts, and waits for the next period";
         let report = Report {
@@ -131,7 +132,7 @@ pub(crate) fn history_not_written(error: &LockError) {
     });
 }
 
-/// The name of a time zone does not mean what it seems to.
+/// The name of a time zone is misleading.
 pub(crate) fn misleading_zone(zone: &str, advice: &str) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]

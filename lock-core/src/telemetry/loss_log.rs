@@ -13,7 +13,7 @@ use crate::types::key::LockKey;
 /// An outage is over when no lock was lost for this time.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// The losses through one [`Locks`](crate::Locks) and its clones that are not reported yet.
+/// The unreported losses of one [`Locks`](crate::Locks) and its clones.
 ///
 /// They are reported when the outage is over, or when no lock is left that could be lost too.
 #[derive(Default)]
@@ -66,7 +66,7 @@ impl LossLog {
                 self.add(reason, held, now);
             }
         }
-        // After the loss was added, so that the last of several threads reports all losses.
+        // Decrement after adding the loss, so that the last of several threads reports all losses.
         if self.held.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.report(|_| true);
         }
@@ -100,7 +100,7 @@ impl LossLog {
             self.has_losses.store(!losses.is_empty(), Ordering::Relaxed);
             over
         };
-        // Without the mutex, because a subscriber may use locks itself.
+        // Log without holding the mutex, because a subscriber may use locks itself.
         for losses in over {
             let cause = losses.cause.as_ref();
             telemetry::lost(losses.count, losses.reason, losses.held, cause);

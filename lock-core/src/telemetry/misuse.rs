@@ -7,7 +7,8 @@ use crate::telemetry;
 /// A mistake of the application. Each is one bit.
 #[derive(Clone, Copy)]
 pub(crate) enum Misuse {
-    /// The caller gets the guard of a lock with a period, and ends the hold itself.
+    /// The caller acquires a lock that has `keep_for` as a plain guard, on which that option has no
+    /// effect.
     PeriodWithoutBody = 1,
     PeriodOfReader = 2,
     /// A forked child uses the locks of its parent.
@@ -16,7 +17,7 @@ pub(crate) enum Misuse {
     JobWithoutTimestamps = 8,
 }
 
-/// Warns once of each mistake.
+/// Warns once about each mistake.
 #[derive(Default)]
 pub(crate) struct MisuseLog(AtomicU8);
 

@@ -102,7 +102,7 @@ pub(crate) fn waiting(key: &LockKey, pause: Duration) {
     });
 }
 
-/// A renewal ended, automatic or requested, with or without an answer.
+/// A renewal ended, automatic or requested, with or without a response.
 pub(crate) fn renewed(key: &LockKey, outcome: &'static str) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
@@ -231,7 +231,7 @@ pub(crate) fn misuse(advice: &str) {
     });
 }
 
-/// A release ended, with or without an answer.
+/// A release ended, with or without a response.
 pub(crate) fn released(key: &LockKey, result: &Result<Released, LockError>) {
     let outcome = match result {
         Ok(Released::Released) => "released",
@@ -247,7 +247,7 @@ pub(crate) fn released(key: &LockKey, result: &Result<Released, LockError>) {
     });
 }
 
-/// A request to a member of a quorum failed. `warns` is set once in a while for each member.
+/// A request to a member of a quorum failed. `warns` limits how often each member causes a warning.
 pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
@@ -285,7 +285,8 @@ pub(crate) fn store_works_again() {
     });
 }
 
-/// The deadline of a held lock is capped, because a shortening may still reach the store.
+/// The deadline of a held lock is capped, because a request to shorten it may still reach the
+/// store.
 pub(crate) fn renewals_end() {
     catch_panic(|| {
         #[cfg(feature = "tracing")]

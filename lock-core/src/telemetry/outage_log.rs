@@ -26,7 +26,7 @@ struct Outage {
 /// Whether an error is retryable, and its known cause.
 type Kind = (bool, Option<BackendErrorCause>);
 
-/// The part of one retry loop in an [`OutageLog`].
+/// One retry loop's handle to an [`OutageLog`].
 pub(crate) struct Retrying<'a> {
     log: &'a OutageLog,
     is_failing: bool,
@@ -84,7 +84,7 @@ impl Retrying<'_> {
         if !std::mem::replace(&mut self.is_failing, true) {
             outage.loops = outage.loops.saturating_add(1);
         }
-        // A subscriber may use locks itself.
+        // Unlock before logging, because a subscriber may use locks itself.
         drop(state);
         if let Some(message) = message {
             let report = Report {

@@ -56,7 +56,7 @@ pub(super) struct Report<'a> {
 impl Report<'_> {
     pub(super) fn send(&self) {
         catch_panic(|| {
-            // Without a subscriber too, because tracing can forward events to the crate `log`.
+            // Emit the event even without a subscriber, because tracing can forward it to `log`.
             #[cfg(feature = "tracing")]
             self.log();
             if !has_subscriber()
@@ -109,7 +109,7 @@ impl Report<'_> {
             line = format!("{line} ({})", subjects.join(", "));
         }
         if let Some(reason) = &self.reason {
-            // The text of a server must not forge further lines.
+            // A server's message must not be able to inject log lines.
             line = format!("{line}: {}", reason.replace(char::is_control, " "));
         }
         Some(line)

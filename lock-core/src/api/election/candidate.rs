@@ -1,4 +1,4 @@
-//! A candidate of an election that runs in the background, and the handle with which to ask it.
+//! An election candidate that runs in the background, and its handle.
 
 use std::fmt;
 use std::pin::pin;
@@ -39,15 +39,15 @@ impl Election {
 /// A candidate that takes part in an election in the background. Created by [`Election::spawn`].
 ///
 /// Clones are handles of the same candidate. When the last one is dropped, the candidacy ends, and
-/// a leader resigns in the background. So give a status route an [`observer`](Self::observer),
-/// and not a clone: an error or an abort of the working task then ends the term too.
+/// a leader resigns in the background. So give a status endpoint an [`observer`](Self::observer)
+/// instead of a clone. The term then also ends if the task that does the work fails or is aborted.
 ///
 /// ```
 /// # use lock_core::{LockError, Locks};
 /// # async fn schedule(count: &mut u64) {}
 /// # async fn doc(locks: Locks) -> Result<(), LockError> {
 /// let mut candidate = locks.election("scheduler").spawn();
-/// let observer = candidate.observer(); // for a status route: `observer.is_leader()`
+/// let observer = candidate.observer(); // for a status endpoint: `observer.is_leader()`
 ///
 /// let mut count = 0;
 /// while let Some(term) = candidate.next_term().await {
@@ -101,7 +101,7 @@ struct State {
 /// Ends the candidate's task when the last handle is dropped.
 struct Task(Option<AbortHandle>);
 
-/// Ends the candidacy when its task ends, also with its runtime.
+/// Ends the candidacy when its task ends, including when the runtime shuts down.
 struct Campaign(watch::Sender<State>);
 
 impl Candidate {
@@ -136,8 +136,8 @@ impl Candidate {
     /// Whether the candidacy is over, so that this candidate never leads again. Use it in a
     /// liveness check. [`stop`](Self::stop) returns the error, if there was one.
     ///
-    /// A candidate gives up if the store rejects it, as for a wrong password: immediately if the
-    /// store has never accepted this client, and otherwise after two minutes.
+    /// A candidate gives up if the store rejects it, for example because of a wrong password:
+    /// immediately if the store has never accepted this client, and otherwise after two minutes.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.state.borrow().end.is_some()
@@ -159,10 +159,10 @@ impl Candidate {
     /// Waits until this candidate leads in a term that this handle has not returned yet. Returns
     /// `None` when the candidacy has ended: [`stop`](Self::stop) then says why.
     ///
-    /// **Warning:** The candidate goes on leading after its work has returned. Call
+    /// **Warning:** The candidate remains the leader after its work has returned. Call
     /// [`resign`](Self::resign) then, or no other process does the work. After a panic in
     /// [`Term::run`], the candidate takes part again only when this method is called again. Until
-    /// then it is not [listed](Election::listed), and the log has an error.
+    /// then it is not [listed](Election::listed), and it logs an error.
     ///
     /// # Cancel safety
     ///
@@ -198,9 +198,9 @@ impl Candidate {
         }
     }
 
-    /// Ends the present term, if there is one, and waits for the release of its lock. The next
-    /// candidate leads at once. This one takes part again after a second, or after the time of
-    /// [`with_recheck`](crate::LockOptions::with_recheck).
+    /// Ends the current term, if there is one, and waits for the release of its lock. The next
+    /// candidate takes over immediately. This one takes part again after a second, or after the
+    /// interval set by [`with_recheck`](crate::LockOptions::with_recheck).
     ///
     /// Takes at most one operation timeout. A release that fails is retried in the background.
     ///
@@ -222,12 +222,12 @@ impl Candidate {
     }
 
     /// Ends the candidacy for all handles, and resigns. Work in [`Term::run`] is dropped, so let it
-    /// finish its step before.
+    /// finish its current step first.
     ///
     /// # Errors
     ///
-    /// The error that has ended the candidacy before: see [`Election::run`]. A
-    /// [shutdown](crate::Locks::shutdown) is no error.
+    /// The error that ended the candidacy earlier, if any: see [`Election::run`]. A
+    /// [shutdown](crate::Locks::shutdown) is not an error.
     ///
     /// # Cancel safety
     ///

@@ -12,11 +12,11 @@ use crate::types::fencing::FencingToken;
 use crate::types::holder::Holder;
 
 impl Election {
-    /// Returns the present leader, also if it uses another library. Takes at most one operation
+    /// Returns the current leader, even if it uses another library. Takes at most one operation
     /// timeout.
     ///
-    /// **Warning:** The answer can be stale when it arrives, and a leader that has died counts
-    /// until its ttl ends. Only a leader's own [`Term`](crate::Term) says that it may work.
+    /// **Warning:** The result can be stale when it arrives, and a dead leader is reported until
+    /// its ttl expires. Only a leader's own [`Term`](crate::Term) says that it may work.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -91,7 +91,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Returns `None` for a holder without a token, which is no candidate.
+    /// Returns `None` for a holder without a token, which is not a candidate.
     fn new(holder: Holder) -> Option<Self> {
         Some(Self {
             label: holder.label,
@@ -120,11 +120,11 @@ pub struct LeaderWatch {
 
 impl LeaderWatch {
     /// Waits until there is another leader, a new term, or no leader any more. The first call
-    /// returns the present state at once.
+    /// returns the current state immediately.
     ///
-    /// It asks the store every second, unless [`with_recheck`](crate::LockOptions::with_recheck)
-    /// says otherwise, so it can miss a short term. A leader that has died counts until its ttl
-    /// ends. While the store does not answer, the call waits.
+    /// It polls the store every second, unless [`with_recheck`](crate::LockOptions::with_recheck)
+    /// sets another interval, so it can miss a short term. A dead leader is reported until its ttl
+    /// expires. While the store does not respond, the call waits.
     ///
     /// # Errors
     ///

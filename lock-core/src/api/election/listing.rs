@@ -29,7 +29,7 @@ impl Election {
     /// [label](Self::with_label), the candidate gets the [process label](process_label).
     ///
     /// The candidate enters the list in the background, and again after a loss. If the store
-    /// refuses that, the log has a warning, and the election goes on.
+    /// rejects that, the candidate logs a warning and stays in the election.
     #[must_use]
     pub fn listed(mut self) -> Self {
         self.is_listed = true;
@@ -42,11 +42,11 @@ impl Election {
     /// Returns the labels of the live candidates that are [`listed`](Self::listed), the leader
     /// included. They are sorted, and each occurs once. Takes at most one operation timeout.
     ///
-    /// Any process with the same prefix can ask. The list also has the candidates of the command
-    /// `fencelock lead --listed`. It omits all other candidates, even if one of them leads.
+    /// Any process with the same prefix can call this. The list also includes the candidates of the
+    /// command `fencelock lead --listed`. It omits all other candidates, even if one of them leads.
     ///
-    /// **Warning:** The answer can be stale. A candidate that stops leaves immediately, but one
-    /// that has died stays until its ttl ends. One that cannot reach the store is missing.
+    /// **Warning:** The result can be stale. A candidate that stops leaves immediately, but a dead
+    /// one stays listed until its ttl expires. One that cannot reach the store is missing.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -80,7 +80,7 @@ impl Election {
         Ok(BTreeSet::from_iter(labels).into_iter().collect())
     }
 
-    /// For the command, which leads with a lock: lists this candidate until the result is dropped.
+    /// For the CLI, which leads with a lock: lists this candidate until the result is dropped.
     #[doc(hidden)]
     #[must_use]
     pub fn __enter_list(&self) -> impl Send + use<> {
@@ -99,7 +99,7 @@ impl Election {
     }
 }
 
-/// A candidate's place in the list, if it wants one. Dropping it leaves in the background.
+/// A candidate's entry in the list, if it is listed. Dropping it leaves the list in the background.
 #[derive(Default)]
 pub(super) struct Listing {
     _task: Option<AbortOnDrop>,
@@ -117,7 +117,7 @@ impl Listing {
         }
     }
 
-    /// Leaves the list, and waits for the store's answer.
+    /// Leaves the list, and waits for the store's response.
     pub(super) async fn leave(self) {
         let guard = lock(&self.guard).take();
         drop(self);
@@ -144,7 +144,7 @@ async fn stay_listed(election: Election, held: Arc<Mutex<Option<LockGuard>>>) {
                 drop(guard);
             }
             Err(LockError::Closed { .. } | LockError::NoRuntime { .. }) => return,
-            // A permission or a migration can come while the process runs.
+            // Keep retrying: a missing permission or migration can be fixed while the process runs.
             Err(error) => {
                 if !std::mem::replace(&mut has_warned, true) {
                     election.log().not_listed(&error);

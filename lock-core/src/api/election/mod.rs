@@ -32,11 +32,11 @@ use crate::types::error::{LockError, LossReason};
 /// The leader holds a lock. Each time that a candidate gets it, a new [`Term`] begins. The fencing
 /// token of the lock is the number of the term.
 ///
-/// A leader that dies is replaced when its ttl ends. So is one that hangs, if it has to report its
-/// progress ([`RenewalPolicy::while_progressing`]).
+/// A leader that dies is replaced when its ttl expires. A leader that hangs is replaced too, if it
+/// has to report its progress ([`RenewalPolicy::while_progressing`]).
 ///
 /// [`run`](Self::run) calls a closure in each term. [`spawn`](Self::spawn) returns a handle that
-/// says whether this process leads. The store must have fencing tokens
+/// says whether this process leads. The store must support fencing tokens
 /// ([`LockError::Unsupported`]).
 ///
 /// ```
@@ -62,8 +62,8 @@ impl Election {
             .with_options(options)
             .with_retry(RetryPolicy::default().wait_forever())
             .with_guard(GuardPolicy::Release)
-            // Otherwise a grant reserves more than one token, and others do not know which of them
-            // is in use.
+            // With hand-offs, a grant reserves several tokens, and other processes cannot tell
+            // which one is in use.
             .with_local_handoff(LocalHandoff::never());
         Self {
             lock,
@@ -73,7 +73,7 @@ impl Election {
         }
     }
 
-    /// How long a leader that has died blocks the others: 10 ms to 24 h. Default: 30 s.
+    /// How long a dead leader blocks the others: 10 ms to 24 h. Default: 30 s.
     ///
     /// A leader that restarts after a crash waits for its own old lock too, because it cannot know
     /// that the old process is dead. 15 s suits most stores, but MongoDB needs at least 30 s.
@@ -108,11 +108,13 @@ impl Election {
         self
     }
 
-    /// Reports the gauge `fencelock_election_leader`, with this value of the label `name`. It is 0
-    /// from the start of the candidacy, even if the store is down, and 1 while this process leads.
-    /// If several elections share a label, the gauge counts those in which this process leads.
+    /// Reports the gauge `fencelock_election_leader`, with `name` as the value of the label `name`.
+    /// It is 0 from the start of the candidacy, even if the store is down, and 1 while this process
+    /// leads. If several elections share a label, the gauge counts those in which this process
+    /// leads.
     ///
-    /// The label is static, so that the number of series is bounded. Needs the feature `metrics`.
+    /// The label is static, so that the number of series is bounded. Requires the `metrics`
+    /// feature.
     ///
     /// ```
     /// # async fn doc(locks: lock_core::Locks) {
@@ -125,7 +127,8 @@ impl Election {
         self
     }
 
-    /// The name of a lock can be personal data, and a metric label is not.
+    /// The log of this election. A lock's name can be personal data, so the metric label is the
+    /// fallback.
     fn log(&self) -> ElectionLog<'_> {
         let key = Some(self.lock.key().as_str());
         let key = key.filter(|_| self.lock.options().names_key());
@@ -144,8 +147,8 @@ impl Election {
         Ok((guard, term))
     }
 
-    /// Lets the others go first after a term that this candidate has ended, or in which it hung. It
-    /// would learn before them that the lock is free.
+    /// Gives the other candidates a head start after a term that this candidate ended, or in which
+    /// it hung. Otherwise it would be the first to learn that the lock is free.
     async fn step_back(&self, reason: LossReason) {
         use LossReason::{HeldTooLong, NoProgress, Released};
         if matches!(reason, NoProgress | HeldTooLong | Released) {
@@ -153,7 +156,7 @@ impl Election {
         }
     }
 
-    /// Waits for as long as other candidates wait at most before they ask the store again.
+    /// Sleeps for the longest interval at which other candidates poll the store.
     async fn pause(&self) {
         timer::sleep(self.lock.options().recheck().max(MIN_DELAY)).await;
     }

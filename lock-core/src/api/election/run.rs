@@ -11,11 +11,12 @@ use crate::types::error::{LockError, LossReason};
 
 impl Election {
     /// Takes part in the election, without a time limit. Calls `lead` each time that this candidate
-    /// becomes the leader. When `lead` returns, the leader resigns, the next candidate leads at
-    /// once, and the call returns the output.
+    /// becomes the leader. When `lead` returns, the leader resigns, the next candidate takes over
+    /// immediately, and the call returns the output.
     ///
     /// If the leadership is lost, `lead` is dropped at its current await point, before the lease
-    /// ends. The candidate then waits for its next term. So it does if `lead` returns after a loss.
+    /// expires. The candidate then waits for its next term. It also does so if `lead` returns after
+    /// a loss.
     ///
     /// `lead` is an async closure, and is cloned for each term: it can use variables by reference,
     /// and move values that can be cloned. For work with `&mut` state, use [`spawn`](Self::spawn).
@@ -24,8 +25,8 @@ impl Election {
     /// a `JoinSet` inside `lead`, which aborts its tasks when it is dropped.
     ///
     /// **Warning:** A process can be paused between any two instructions, and write after its term
-    /// has ended. Send the [token](Term::token) of the term with each write, and let the resource
-    /// refuse smaller ones.
+    /// has ended. Send the [token](Term::token) of the term with each write, and make the resource
+    /// reject smaller ones.
     ///
     /// # Errors
     ///
@@ -33,8 +34,8 @@ impl Election {
     /// - [`LockError::Closed`] after a [shutdown](crate::Locks::shutdown).
     /// - Other errors that a retry cannot fix: see
     ///   [`try_acquire`](crate::DistributedLock::try_acquire) and [`LockError::is_retryable`]. If
-    ///   the store has accepted this client before, a refusal such as a wrong password is an error
-    ///   only after two minutes.
+    ///   the store has accepted this client before, a rejection such as a wrong password is
+    ///   returned only after two minutes.
     ///
     /// # Cancel safety
     ///
@@ -61,7 +62,7 @@ impl Election {
             let lead = lead.clone();
             let log = self.log().begin_term(term.token().into());
             let ended = guard.run_until_lost(lead(term)).await;
-            // After a shutdown there is no next term, so the output counts.
+            // After a shutdown there is no next term, so the output is returned.
             let is_final = matches!(guard.lease().check(), Ok(_) | Err(LossReason::ShutDown));
             match ended {
                 Ok(output) if is_final => {

@@ -11,7 +11,7 @@ use crate::types::fencing::FencingToken;
 use crate::types::key::LockKey;
 
 /// One term of a leader. Clone it for other tasks and threads that work for the leader. They do not
-/// end with the term by themselves: they wait for [`lost`](Self::lost), or check
+/// stop automatically when the term ends: they must wait for [`lost`](Self::lost), or check
 /// [`is_held`](Self::is_held).
 ///
 /// ```
@@ -39,7 +39,7 @@ impl Term {
     }
 
     /// The number of the term, which is greater than that of every earlier one. Send it with each
-    /// write, and let the resource refuse smaller ones: see [`Fence`](crate::Fence).
+    /// write, and make the resource reject smaller ones: see [`Fence`](crate::Fence).
     #[must_use]
     pub fn token(&self) -> FencingToken {
         self.token
@@ -51,14 +51,14 @@ impl Term {
         self.loss.key()
     }
 
-    /// The handle of the term's lock, for code that also works with the lock of a guard.
+    /// The handle of the term's lock, for code that accepts the lock of either a term or a guard.
     #[must_use]
     pub fn loss(&self) -> LossHandle {
         self.loss.clone()
     }
 
-    /// Whether the term goes on. It compares the deadline with the clock, without I/O. Once false,
-    /// it stays false.
+    /// Whether the term is still active. It compares the deadline with the clock, without I/O. Once
+    /// false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.loss.is_held()
@@ -84,7 +84,7 @@ impl Term {
         self.loss.lost().await
     }
 
-    /// Runs `future` while the term goes on: see [`LockGuard::run`]. If `future` panics, the term
+    /// Runs `future` while the term is active: see [`LockGuard::run`]. If `future` panics, the term
     /// ends, so that another candidate does the work.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 //!
 //! The name follows from the local time, and is a stored format. The bounds contain each instant
 //! with that name. Where the clock is set back across the end of a period, as on the Chatham
-//! Islands, the name returns for some minutes, and the period ends after those.
+//! Islands, the name recurs for a few minutes, and the period ends after those.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) struct Bounds {
     pub(crate) name: String,
     start: Timestamp,
     pub(crate) end: Timestamp,
-    /// `None` for periods of up to an hour, which keep their length when the clock is set.
+    /// `None` for periods of up to an hour, which keep their length when the clock changes.
     local_start: Option<DateTime>,
     zone: TimeZone,
 }

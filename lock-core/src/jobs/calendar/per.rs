@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::types::error::LockError;
 
-/// A kind of period of the calendar. Each length has one kind, so `60m`, `1h` and `hour` are equal.
+/// A kind of calendar period. Each length has one kind, so `60m`, `1h` and `hour` are equal.
 ///
 /// | Period | Begins | When daylight saving time begins or ends |
 /// |---|---|---|
-/// | up to an hour | at the full hour, as `*/15` in a crontab | each period has its length, and those of the repeated hour count twice |
+/// | up to an hour | aligned to the full hour, as `*/15` in a crontab | each period has its length, and those of the repeated hour count twice |
 /// | several hours | at local midnight, as `0 */6` in a crontab | the day has its usual number of periods, and one of them is an hour shorter or longer |
 ///
 /// ```
@@ -66,7 +66,7 @@ pub enum Per {
     Hours12,
 }
 
-/// The kinds that have words. The first word of a kind is its name.
+/// The periods that can be written as a word. The first word for a period is its display name.
 const WORDS: [(Per, &str); 9] = [
     (Per::Minute, "minute"),
     (Per::Hour, "hour"),
@@ -79,7 +79,7 @@ const WORDS: [(Per, &str); 9] = [
     (Per::Month, "monthly"),
 ];
 
-/// The kinds that have a length, in minutes.
+/// The periods that have a fixed length, in minutes.
 const LENGTHS: [(Per, u16); 20] = [
     (Per::Minute, 1),
     (Per::Minutes2, 2),
@@ -114,7 +114,7 @@ impl Per {
         Duration::from_secs(60).saturating_mul(minutes.into())
     }
 
-    /// 0 for a month.
+    /// The length in minutes, or 0 for a month.
     pub(crate) fn minutes(self) -> u16 {
         LENGTHS
             .iter()
@@ -138,8 +138,8 @@ impl TryFrom<Duration> for Per {
 
     /// # Errors
     ///
-    /// [`LockError::Invalid`] unless `length` is minutes that divide an hour, hours that divide a
-    /// day, or a week.
+    /// [`LockError::Invalid`] unless `length` is a number of minutes that divides an hour, a number
+    /// of hours that divides a day, or a week.
     fn try_from(length: Duration) -> Result<Self, LockError> {
         let of = |minutes: u16| Duration::from_secs(60).saturating_mul(minutes.into());
         let found = LENGTHS

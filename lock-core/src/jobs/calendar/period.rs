@@ -1,4 +1,4 @@
-//! Periods of the calendar. This is the only module that reads the wall clock.
+//! Calendar periods. This is the only module that reads the wall clock.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -15,10 +15,10 @@ use crate::types::error::LockError;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// One period of the calendar, such as a certain day. It prints as `day 2027-03-28`.
+/// One calendar period, such as a specific day. It prints as `day 2027-03-28`.
 ///
-/// Machines agree on a period by its name. So the wall clock only names the period: the time that
-/// is left of it counts on the monotonic clock, from when this value was created.
+/// Machines agree on a period by its name. So the wall clock only names the period: its remaining
+/// time is measured on the monotonic clock, from when this value was created.
 ///
 /// ```
 /// # use lock_core::{LockError, Locks, Per, Period};
@@ -33,15 +33,16 @@ pub struct Period {
     pub(crate) bounds: Bounds,
     /// When this value was created, on both clocks.
     pub(crate) created: (Moment, Timestamp),
-    /// The time of the calendar from which the rest of the period counts.
+    /// The wall-clock time from which the remaining time of the period is measured.
     counts_from: Timestamp,
-    /// Whether the caller catches up on a period that was over by the wall clock then.
+    /// Whether the period was already over when this value was created, so the caller is catching
+    /// up.
     pub(crate) is_past: bool,
 }
 
 impl Period {
-    /// The present period, in the time zone of the system: that of the variable `TZ`, or else of
-    /// `/etc/localtime`.
+    /// The current period in the system's time zone, which comes from the `TZ` environment variable
+    /// or else from `/etc/localtime`.
     ///
     /// # Errors
     ///
@@ -50,7 +51,7 @@ impl Period {
         Self::new(per, wall_clock(), zone::of_system()?)
     }
 
-    /// The present period in a time zone such as `Europe/Berlin` or `UTC`.
+    /// The current period in a time zone such as `Europe/Berlin` or `UTC`.
     ///
     /// # Errors
     ///
@@ -63,8 +64,8 @@ impl Period {
     /// scheduler that knows the time for which it starts a job.
     ///
     /// A job can catch up on periods that are over. Such a success is remembered for one to two
-    /// periods from this call, and a job has room for four of them at a time. A fifth one fails
-    /// before it runs, so that the present period always has room. For more, put the period into
+    /// periods from this call, and a job can store four of them at a time. A fifth run fails before
+    /// it starts, so that the current period can always be recorded. For more, put the period into
     /// the name of the lock.
     ///
     /// # Errors
@@ -74,7 +75,7 @@ impl Period {
         Self::new(per, now, zone::named(zone)?)
     }
 
-    /// For the command: the warning for a time zone that does not mean what it seems to.
+    /// For the CLI: the warning for a misleading time zone name, if it needs one.
     #[doc(hidden)]
     #[must_use]
     pub fn __zone_warning(zone: &str) -> Option<&'static str> {
@@ -89,21 +90,22 @@ impl Period {
         Ok(Self {
             bounds,
             created: (Moment::now(), now),
-            // The note of a late start must not last longer, or it would take a later one's room.
+            // The note of a late start must not expire later, or it would block a later note's key.
             counts_from: if is_past { now } else { now.max(present) },
             is_past,
         })
     }
 
     /// Another period, as seen at the same moment. Its timers count from its real end, while those
-    /// of [`at`](Self::at) would begin anew.
+    /// of [`at`](Self::at) would restart.
     pub(crate) fn with_bounds(self, bounds: Bounds) -> Self {
         Self { bounds, ..self }
     }
 
     /// `2027-03-28` for a day, `2027-W12` for a week, and `2027-03` for a month. A period of up to
-    /// an hour has the name of its start in UTC, such as `2027-03-28T01:00Z`, because local times
-    /// repeat. One of several hours has that of its local start, such as `2027-03-28T06:00`.
+    /// an hour is named after its start in UTC, such as `2027-03-28T01:00Z`, because local times
+    /// repeat. A period of several hours is named after its local start, such as
+    /// `2027-03-28T06:00`.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.bounds.name
@@ -148,7 +150,7 @@ impl Period {
         between(self.counts_from, time).saturating_sub(self.created.0.elapsed())
     }
 
-    /// The present time, in UTC and whole seconds.
+    /// The current time, in UTC and whole seconds.
     pub(crate) fn timestamp(&self) -> String {
         let (moment, time) = self.created;
         format!("{:.0}", time.checked_add(moment.elapsed()).unwrap_or(time))
@@ -183,6 +185,6 @@ pub(crate) fn wall_clock() -> SystemTime {
 
 #[cfg(all(test, feature = "mock", feature = "test-util"))]
 thread_local! {
-    /// Sets the wall clock alone. `suspend` also moves the clock of deadlines.
+    /// Shifts only the wall clock. `suspend` also moves the clock that deadlines use.
     pub(crate) static CLOCK_BEHIND: std::cell::Cell<Duration> = Duration::ZERO.into();
 }

@@ -20,7 +20,7 @@ use crate::types::error::LockError;
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct StartTimes {
     pub(crate) offset: Duration,
-    /// `None` stands for the end of the period.
+    /// `None` means the end of the period.
     pub(crate) latest: Option<Duration>,
 }
 
@@ -39,7 +39,8 @@ impl StartWindow {
 }
 
 impl StartTimes {
-    /// The window of the period before `present` if that is still open, and else that of `present`.
+    /// The window of the period before `present` if that is still open, and otherwise that of
+    /// `present`.
     pub(crate) fn window(self, present: Period) -> Result<StartWindow, LockError> {
         self.check(present.bounds.per)?;
         let (moment, now) = present.created;
@@ -89,7 +90,7 @@ impl StartTimes {
             return Ok(opens..period.end);
         };
         let mut closes = period.at_offset(latest)?;
-        // The clock has skipped the time of the offset, which has moved it past the latest start.
+        // The clock skipped the time of the offset, which moved the start past the latest start.
         if closes <= opens {
             closes = opens.checked_add(latest.saturating_sub(self.offset))?;
         }
@@ -115,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    /// One example of each way in which a zone sets its clock in 2027.
+    /// One example of each way in which a zone changes its clock in 2027.
     fn changes() -> Vec<(TimeZone, Timestamp)> {
         let year: Timestamp = "2027-01-01T00:00Z".parse().unwrap();
         let (mut seen, mut changes) = (HashSet::new(), Vec::new());

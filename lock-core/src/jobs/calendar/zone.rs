@@ -15,7 +15,7 @@ use crate::types::error::LockError;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
-    /// With this value of the variable `TZ`.
+    /// The system's time zone, for this value of the `TZ` environment variable.
     System(Option<OsString>),
     Database(String),
 }
@@ -33,12 +33,12 @@ pub(super) fn of_system() -> Result<TimeZone, LockError> {
     ) {
         (Some(zone), _) => Ok(zone),
         (None, Some(name)) => named(&name),
-        // As for the C library, and so for cron.
+        // Fall back to UTC, as the C library and therefore cron do.
         (None, None) => Ok(TimeZone::UTC),
     }
 }
 
-/// Reads `name` as the variable `TZ` has it. UTC needs no database.
+/// Parses `name` like a value of the `TZ` environment variable. UTC needs no time zone database.
 pub(super) fn named(name: &str) -> Result<TimeZone, LockError> {
     let file = name.trim_start_matches(':').to_ascii_lowercase();
     if matches!(&*file, "utc" | "etc/utc") {
@@ -77,7 +77,7 @@ pub(super) fn warning(name: &str) -> Option<&'static str> {
         .then_some(advice)
 }
 
-/// Warns once in a process, because a job finds its zone again every few seconds.
+/// Warns once per process, because a job looks up its zone again every few seconds.
 fn warn(name: &str) {
     static WARNED: Once = Once::new();
     if let Some(advice) = warning(name) {

@@ -3,19 +3,19 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-/// A run of a job, or a call that has skipped it. Part of a [`JobHistory`](crate::JobHistory).
+/// A run of a job, or a call that skipped it. Part of a [`JobHistory`](crate::JobHistory).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobEvent {
-    /// How it has ended.
+    /// How the call ended.
     pub outcome: JobOutcome,
     /// Its period, as a [`Period`](crate::Period) prints: `day 2027-03-28`.
     pub period: String,
-    /// When it has ended, by the clock of its machine. Without a known end, when it has started.
+    /// When it ended, by the clock of its machine. If the end is unknown, this is when it started.
     pub time: SystemTime,
-    /// How long the body has run. `None` without a known end, and for runs of version 0.1.2.
+    /// How long the body ran. `None` if the end is unknown, and for runs of version 0.1.2.
     pub duration: Option<Duration>,
-    /// The label of its lock, such as the host and the process. The end of a long one is missing.
+    /// The label of its lock, such as the host and the process. A long label is truncated.
     pub label: Option<String>,
 }
 
@@ -27,21 +27,21 @@ impl JobEvent {
     }
 }
 
-/// How a call of a job has ended.
+/// How a call of a job ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum JobOutcome {
-    /// The job still runs.
+    /// The job is still running.
     Running,
     /// The job has succeeded.
     Done,
     /// The job has started, and has not succeeded.
     Failed(JobFailure),
-    /// The job has not started, because its lock was busy: with the run of another period, or with
-    /// another user of the lock.
+    /// The job did not start, because its lock was held by the run of another period or by another
+    /// user of the lock.
     Skipped,
-    /// Version 0.1.2 has started the job with [`any_result`](crate::OncePer::any_result), and so
-    /// has recorded no success.
+    /// Version 0.1.2 started the job with [`any_result`](crate::OncePer::any_result), and so did
+    /// not record a success.
     Started,
 }
 
@@ -49,23 +49,23 @@ pub enum JobOutcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum JobFailure {
-    /// The body has returned an error. The store does not keep its text, which may have secrets.
+    /// The body returned an error. The store does not keep its message, which may contain secrets.
     Error,
-    /// The job's process has exited with this code.
+    /// The job's process exited with this code.
     ExitCode(i32),
-    /// The signal with this number has ended the job's process.
+    /// The job's process was terminated by the signal with this number.
     Signal(i32),
     /// The lock was lost.
     Lost,
-    /// The body has panicked.
+    /// The body panicked.
     Panic,
-    /// The call or its guard was dropped, a shutdown has ended it, or the body has returned an
-    /// error after it saw the [stop signal](crate::PeriodGuard::stopped).
+    /// The call or its guard was dropped, a shutdown ended it, or the body returned an error after
+    /// it saw the [stop signal](crate::PeriodGuard::stopped).
     Cancelled,
-    /// The run has recorded no result: its process was killed, its machine has died, or the store
-    /// was not reachable.
+    /// The run recorded no result: its process was killed, its machine died, or the store was
+    /// unreachable.
     NoResult,
-    /// The run has reached the limit of [`hold_at_most`](crate::RenewalPolicy::hold_at_most).
+    /// The run reached the limit of [`hold_at_most`](crate::RenewalPolicy::hold_at_most).
     HeldTooLong,
 }
 

@@ -1,7 +1,7 @@
-//! Reads the history of a job: its records, completed by its notes.
+//! Reads the history of a job: its records, supplemented by its notes.
 //!
-//! The notes say whether a start without a result still runs. They also show the runs of version
-//! 0.1.2, which writes no records, and runs whose record could not be written.
+//! The notes say whether a start without a result is still running. They also show the runs of
+//! version 0.1.2, which writes no records, and runs whose record could not be written.
 
 use std::collections::HashSet;
 use std::time::SystemTime;
@@ -19,7 +19,7 @@ use crate::policy::ResolvedOptions;
 use crate::types::error::LockError;
 use crate::types::holder::Holder;
 
-/// What the store keeps about the past of a job, to answer "why did it not run?". Returned by
+/// The stored history of a job, which helps to answer "why did it not run?". Returned by
 /// [`DistributedLock::job_history`].
 ///
 /// Each event is kept for 30 days, or for 62 days in a monthly job, unless a later one replaces it.
@@ -28,21 +28,21 @@ use crate::types::holder::Holder;
 ///
 /// - It is written in the background, so an event can be missing after a failure of the store, or
 ///   after a shutdown on a slow store.
-/// - A skip replaces the start of a run that is under way, so the death of that run is not
+/// - A skip replaces the start of a run in progress, so if that run dies, its failure is not
 ///   recorded.
 /// - It has no event for a period in which no machine has tried, for work under
 ///   [`keep_for`](DistributedLock::keep_for), or for older runs of version 0.1.2 and earlier.
-/// - Labels are cut after 50 to 70 bytes.
+/// - Labels are truncated to 50 to 70 bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobHistory {
-    /// The run that is under way.
+    /// The run in progress.
     pub running: Option<JobEvent>,
-    /// The last run that has succeeded.
+    /// The last successful run.
     pub last_success: Option<JobEvent>,
-    /// The last run that has failed. A later success does not remove it.
+    /// The last failed run. A later success does not remove it.
     pub last_failure: Option<JobEvent>,
-    /// The last run with its outcome, or the call after it that has found the lock busy.
+    /// The last run with its outcome, or a later call that found the lock busy.
     pub last_start: Option<JobEvent>,
     /// The counted starts of the period of the [`latest`](Self::latest) event. `None` for a job
     /// without [`with_max_starts`](crate::OncePer::with_max_starts). The store keeps the count
@@ -51,7 +51,8 @@ pub struct JobHistory {
 }
 
 impl JobHistory {
-    /// The event that describes the job now. `None` if the store knows of no call.
+    /// The event that describes the job's current state. `None` if the store has no record of any
+    /// call.
     #[must_use]
     pub fn latest(&self) -> Option<&JobEvent> {
         let ended = [&self.last_failure, &self.last_success, &self.last_start];
@@ -59,14 +60,14 @@ impl JobHistory {
             .into_iter()
             .flatten()
             .max_by_key(|event| event.began())?;
-        // A success is the end of its period, whatever the clocks of other machines say.
+        // A success is final for its period, whatever the clocks of other machines say.
         let success = self.last_success.as_ref();
         let success = success.filter(|success| success.period == newest.period);
         self.running.as_ref().or(success).or(Some(newest))
     }
 
     /// Whether the period of the [`latest`](Self::latest) event has used all its
-    /// [`starts`](Self::starts), and the job neither runs nor has succeeded in it.
+    /// [`starts`](Self::starts), and the job is neither running nor has succeeded in that period.
     #[must_use]
     pub fn is_out_of_starts(&self) -> bool {
         let outcome = self.latest().map(|event| event.outcome);
@@ -75,7 +76,7 @@ impl JobHistory {
             && !matches!(outcome, Some(JobOutcome::Running | JobOutcome::Done))
     }
 
-    /// Adds the counted `starts`. A body that ends its process immediately leaves nothing else,
+    /// Adds the counted `starts`. A body that kills its process immediately leaves no other trace,
     /// because the records are written in the background.
     fn with_starts(mut self, starts: &[StoredStart], is_held: bool) -> Self {
         let runs = starts.iter().map(|start| &start.run);
@@ -116,7 +117,7 @@ impl JobHistory {
         if let Some(start) = records.open_start() {
             let is_same = |it: &&JobEvent| it.period == start.event.period;
             let success = history.last_success.as_ref().filter(is_same);
-            // A run has no note if that of a dead holder was in its way.
+            // A run has no `running` marker if a dead holder's marker had not expired yet.
             let has_lock = success.is_none() && start.has_label_of(holder);
             if has_lock || history.running.iter().any(|it| is_same(&it)) {
                 history.running = Some(event(start));
@@ -134,8 +135,8 @@ impl JobHistory {
     }
 }
 
-/// A run has both a record and a note, and the record says more. So the note counts only if it is
-/// of a later period.
+/// A run has both a record and a note, and the record has more detail. So the note is used only if
+/// it belongs to a later period.
 fn later(record: Option<JobEvent>, note: Option<JobEvent>) -> Option<JobEvent> {
     note.filter(|note| record.iter().all(|record| is_later(note, record)))
         .or(record)
@@ -186,7 +187,7 @@ impl DistributedLock {
     /// Dropping the future has no effect.
     pub async fn job_history(&self) -> Result<JobHistory, LockError> {
         self.check()?;
-        // No job has a key that is too long for notes.
+        // If the key is too long for notes, no job can have run under it.
         if self.note(crate::jobs::notes::RUNNING).is_err() {
             return self.status().await.map(|_| JobHistory::default());
         }
@@ -194,10 +195,10 @@ impl DistributedLock {
             let stored = self.read_notes(&Records::KEYS).await?;
             Ok::<_, LockError>(Records::parse(&stored))
         };
-        // Before the lock is read, so that a run that starts in between does not count as dead.
+        // Read these before the lock, so that a run that starts in between does not look dead.
         let (mut records, starts) = try_join(read(), self.read_starts_if_any()).await?;
         let (runs, holder) = try_join(self.job_runs(), self.status()).await?;
-        // A run that has ended since the first reading has not died.
+        // Read again, so that a run that finished since the first read does not look dead.
         if let Some(start) = records.open_start() {
             let again = read().await?;
             if again.start.as_ref().is_none_or(|it| it.run == start.run) {
@@ -226,7 +227,7 @@ impl DistributedLock {
     /// it. Returns whether there was one.
     ///
     /// A period that is done stays done, and its starts stay counted. So the history still shows
-    /// these runs until the end of the next period, with any failure as an error.
+    /// these runs until the end of the next period, and shows any failure as `JobFailure::Error`.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -245,10 +246,11 @@ impl DistributedLock {
     pub async fn forget_job_history(&self) -> Result<bool, LockError> {
         let timeout = ResolvedOptions::new(self.options())?.op_timeout();
         let mut deleted = HashSet::new();
-        // The start goes first, because without its result it would count as a run that has died.
+        // Delete the start first, because without its result it would look like a run that died.
         for kind in Records::KEYS.into_iter().rev() {
             let record = self.note(kind)?;
-            // A member of a quorum can have an older record, which shows after the newer one.
+            // A quorum member can have an older record, which appears once the newer one is
+            // deleted.
             while let Some(label) = record.status().await?.and_then(|it| it.label)
                 && deleted.insert(label.clone())
             {

@@ -5,7 +5,7 @@
 //! `3fa85f6457170 exit:3 1806195605000 1200 day 2027-03-28 web-1:4711`. The ID has twelve random
 //! digits, which all records of one run share, and then the number of the attempt to write it.
 //!
-//! Unlike a note, a record is replaced. So its owner follows from its label, and any client can
+//! Unlike a note, a record is replaced. So its owner is derived from its label, and any client can
 //! take it over or release it.
 //!
 //! **Warning:** That is safe only because nothing depends on a record. Never do it for a lock.
@@ -73,8 +73,8 @@ impl Record {
         Some(Self { run, event })
     }
 
-    /// The owner for this `attempt` to write the record. Each attempt needs another one, because a
-    /// store may release an attempt that has failed at any later time.
+    /// The owner for this `attempt` to write the record. Each attempt needs a different owner,
+    /// because a store may release an attempt that has failed at any later time.
     pub(super) fn owner(&self, attempt: u32) -> Owner {
         let (run, event) = (self.run, &self.event);
         let time = event.time.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -102,7 +102,7 @@ impl Record {
         self.run != other.run && self.event.began() > other.event.began()
     }
 
-    /// Whether the `holder` of the job's lock has the label of this run, which may be shortened.
+    /// Whether the `holder` of the job's lock has the label of this run, which may be truncated.
     pub(super) fn has_label_of(&self, holder: Option<&Holder>) -> bool {
         holder.is_some_and(|holder| match (&holder.label, &self.event.label) {
             (Some(whole), Some(kept)) => {
@@ -161,11 +161,11 @@ pub(super) struct Records {
 impl Records {
     pub(super) const KEYS: [&str; 3] = [SUCCESS, FAILURE, START];
 
-    /// From the holders of [`KEYS`](Self::KEYS).
+    /// Parses the holders of [`KEYS`](Self::KEYS), given in that order.
     pub(super) fn parse(stored: &[Option<Holder>]) -> Self {
         let record = |index: usize| Record::parse(stored.get(index)?.as_ref()?);
         let (success, failure) = (record(0), record(1));
-        // If a later run could not write its start, the old start says nothing any more.
+        // If a later run could not write its start, the old start is outdated.
         let is_current =
             |start: &Record| !success.iter().chain(&failure).any(|it| it.is_after(start));
         Self {

@@ -1,11 +1,11 @@
 //! Writes the history of a job.
 //!
-//! The history is only for people, so each write runs in the background, beside the job's own
-//! requests. No job waits for it. A result that the store refuses is written again for as long
-//! as the note of a success is.
+//! The history is only informational, so each write runs in the background, concurrently with the
+//! job's own requests. No job waits for it. If the store rejects a result, the write is retried for
+//! as long as that of a success note would be.
 //!
 //! A run that is killed leaves a start without a result. The next start replaces that record, so it
-//! first moves it to the last failure.
+//! first saves the old record as the last failure.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::types::error::{LockError, LossReason};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
-/// How often a start is written while other writers come between.
+/// How many times a start is written if it conflicts with other writers.
 const ATTEMPTS: u32 = 3;
 
 /// Records the start of one run, and its end. Dropping it before [`end`](Self::end) records a
@@ -96,7 +96,7 @@ impl std::fmt::Debug for Recorder {
     }
 }
 
-/// Records that a call for `period` has given up, because the lock is busy.
+/// Records that a call for `period` gave up because the lock was busy.
 pub(crate) fn record_skip(lock: &DistributedLock, period: &Period) {
     let (writer, record) = Writer::new(lock, period, JobOutcome::Skipped);
     if let Ok(schedule) = lock.context.schedule(lock.key()) {
@@ -135,7 +135,7 @@ impl Job for Writing {
                 telemetry::jobs::history_not_written(&error);
             }
         });
-        // A slow store must not make a shutdown fail because of a record.
+        // A slow history write must not make a shutdown fail.
         let out_of_time = pin!(async {
             writer.job.store().closed().await;
             timer::sleep(divide(SHUTDOWN_LIMIT, 2)).await;
@@ -166,7 +166,7 @@ impl Writer {
         }
     }
 
-    /// Writes a start or a skip, and keeps the start before it if that has no result.
+    /// Writes a start or a skip. If the previous start has no result, saves it as the last failure.
     async fn write_start(&self, record: &Record) -> Result<(), LockError> {
         let stored = try_join_all(Records::KEYS.map(|key| self.read(key))).await?;
         let (records, period) = (Records::parse(&stored), &record.event.period);
@@ -184,7 +184,7 @@ impl Writer {
             return Ok(());
         }
         let write = async {
-            // A skip gives way to a start that comes between, and a start does not.
+            // After a conflict with another writer, a skip gives up, but a start retries.
             if self.swap(START, stored_at(START), record, 0).await? || is_skip {
                 return Ok(());
             }
@@ -236,8 +236,8 @@ impl Writer {
         Ok(!runs.any(|run| run.period == start.event.period && run.state != JobState::Started))
     }
 
-    /// Puts `record` in the place of whatever is under `key`. Tries again for `patience`, and once
-    /// more when a shutdown begins.
+    /// Replaces whatever is under `key` with `record`. Retries until the timeout `patience`, and
+    /// once more when a shutdown begins.
     async fn write_result(
         &self,
         key: &str,
@@ -254,8 +254,8 @@ impl Writer {
             let is_last = store.is_closed() || start.elapsed() >= patience;
             let written = async {
                 let stored = self.read(key).await?;
-                // Other runs can come between only after a loss or a pause. Otherwise the clocks of
-                // two machines must not decide.
+                // Another run can have written a newer record only after a loss or a retry. In all
+                // other cases, do not rely on comparing the clocks of two machines.
                 let is_late = is_lost || attempt > 0;
                 let other = stored.as_ref().and_then(Record::parse);
                 if is_late && other.is_some_and(|other| other.is_after(record)) {
@@ -275,7 +275,7 @@ impl Writer {
         }
     }
 
-    /// Puts `record` in the place of `old`. Returns `false` if another record is in the way.
+    /// Replaces `old` with `record`. Returns `false` if the key holds another record.
     async fn swap(
         &self,
         key: &str,
@@ -286,12 +286,13 @@ impl Writer {
         let (store, job) = (self.job.store(), self.job.key());
         let (key, owner) = (self.job.note(key)?.key, record.owner(attempt));
         let mut old = old.and_then(|old| old.label.as_deref()).map(owner_with);
-        // A hand-over replaces the record in one step, so a refusal leaves the old one.
+        // A hand-over replaces the record atomically, so a rejected write leaves the old one.
         if let Some(old) = old.take_if(|_| !store.capabilities.hand_over) {
             let released = store.release(&key, &old, self.budget()?).await;
             released.into_result(job)?;
         }
-        // An attempt creates the entry for at most a day, and a renewal gives it the rest.
+        // An attempt creates the entry for at most a day, and a renewal extends it to the
+        // retention.
         let request = AcquireRequest::new(&key, &owner, MAX_TTL).with_from(old.as_ref());
         let answer = store.acquire(request, self.budget()?).await;
         if let Attempt::Busy(_) = answer.into_result(job)? {

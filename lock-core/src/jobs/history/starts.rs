@@ -9,7 +9,7 @@ use crate::jobs::notes::starts::StoredStart;
 pub struct JobStarts {
     /// The period, as a [`Period`](crate::Period) prints: `day 2027-03-28`.
     pub period: String,
-    /// The number of starts, including a run that is under way or has succeeded.
+    /// The number of starts, including a run that is in progress or has succeeded.
     pub count: u32,
     /// The limit. If the processes that started the job have different limits, it is the highest.
     pub limit: u32,

@@ -1,8 +1,8 @@
-//! The notes about the runs of a job.
+//! Notes: the entries in the store that record the state of a job's runs.
 //!
 //! A note is an ordinary lock under a helper key, so it works on every store. Its label is
 //! `STATE PER NAME TIME [LABEL]`, as in `done day 2027-03-28 2027-03-28T01:00:05Z web-1:4711`. A
-//! job has a fixed number of these keys, because some stores keep a record for each key for ever.
+//! job has a fixed number of these keys, because some stores keep a record for each key forever.
 
 pub(super) mod starts;
 pub(super) mod writer;
@@ -24,24 +24,25 @@ use crate::types::holder::{DisputedNotes, Holder};
 use crate::types::label::shortened;
 use crate::types::owner::MAX_LABEL_BYTES;
 
-/// The keys for periods that are used up. A note lasts into the next period, and a clock may be
-/// early. So a job needs three, and two jobs with different kinds of periods can share a lock.
+/// The keys for periods that are done. A note lasts into the next period, and a clock may be ahead.
+/// So one job needs three keys, and two jobs with different period lengths can share a lock.
 pub(crate) const USED_UP: &[&str] = &["done1", "done2", "done3", "done4", "done5", "done6"];
-/// The keys that a job fills if it has its lock to itself.
+/// The keys that a job uses if no other job shares its lock.
 pub(crate) const USUALLY_USED_UP: &[&str] = USED_UP.split_at(3).0;
-/// How many of the last keys a period that is over may use. The others stay for present periods.
+/// How many keys, counted from the end, a past period may use. The others are reserved for current
+/// periods.
 const FOR_PAST_PERIODS: usize = 4;
 /// The keys for the first failure of this period and of the one before.
 pub(crate) const FAILED: &[&str] = &["failed1", "failed2"];
-/// The key that a job holds beside its lock while it runs.
+/// The key of the marker that a job holds in addition to its lock while it runs.
 pub(crate) const RUNNING: &str = "running";
-/// The key that ends together with a lock that is only kept.
+/// The key of the note that marks a lock as kept after its work is done. It expires with the lock.
 const KEPT: &str = "kept";
 
 /// By how much the remaining times of a lock and of its note [`KEPT`] may differ.
 const KEPT_TOLERANCE: Duration = Duration::from_secs(5);
 
-/// How far a run of a job has come.
+/// The state of a run of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum JobState {
@@ -49,11 +50,11 @@ pub enum JobState {
     Running,
     /// The job has succeeded.
     Done,
-    /// The job has started with [`any_result`](crate::OncePer::any_result), which uses up its
-    /// period.
+    /// The job has started with [`any_result`](crate::OncePer::any_result), which marks its period
+    /// as done.
     Started,
-    /// The job has failed, or has lost its lock. It may run again. A process that dies or panics
-    /// leaves no such note.
+    /// The job has failed, or has lost its lock. It may run again. This state is not recorded if
+    /// the process dies, or if the body of a single call panics.
     Failed,
 }
 
@@ -81,13 +82,13 @@ impl fmt::Display for JobState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobRun {
-    /// How far it has come.
+    /// The state of the run.
     pub state: JobState,
     /// Its period, as a [`Period`] prints: `day 2027-03-28`.
     pub period: String,
-    /// Since when it has this state, by the clock of its machine: `2027-03-28T01:00:05Z`.
+    /// When it entered this state, by the clock of its machine: `2027-03-28T01:00:05Z`.
     pub since: String,
-    /// The label of its lock. The end of a long one is missing.
+    /// The label of its lock. A long label is truncated.
     pub label: Option<String>,
 }
 
@@ -110,7 +111,8 @@ impl JobRun {
     }
 }
 
-/// The notes under some keys: whether they have one of a period, and where there is room for it.
+/// The result of searching keys for a period's note: the note exists, or a key is free for it, or
+/// neither.
 pub(crate) enum Found {
     Noted,
     Room(&'static str),
@@ -119,8 +121,8 @@ pub(crate) enum Found {
 
 impl DistributedLock {
     /// The runs of a job with [`once_per`](Self::once_per) that the store knows, oldest first: the
-    /// one under way, and the successes and first failures of this period and the one before. Takes
-    /// at most two operation timeouts.
+    /// one in progress, and the successes and first failures of this period and the one before.
+    /// Takes at most two operation timeouts.
     ///
     /// # Errors
     ///
@@ -140,9 +142,9 @@ impl DistributedLock {
     /// ```
     pub async fn job_runs(&self) -> Result<Vec<JobRun>, LockError> {
         let mut keys = [USED_UP, FAILED].concat();
-        // That note can outlast the lock by a ttl.
+        // The `running` marker can outlive the lock by a ttl, so read it only if the lock is held.
         keys.extend(self.status().await?.map(|_| RUNNING));
-        // No job has a key that is too long for notes.
+        // If the key is too long for notes, no job can have run under it.
         keys.retain(|key| self.key.__helper(key).is_some());
         let notes = self.read_notes(&keys).await?;
         let mut runs: Vec<_> = notes.iter().flatten().filter_map(JobRun::parse).collect();
@@ -153,9 +155,9 @@ impl DistributedLock {
         Ok(runs)
     }
 
-    /// Notes that the work under this lock is done, after [`LockGuard::keep_for`]. Then
-    /// [`is_only_kept`](Self::is_only_kept) and `fencelock status --all` can tell the lock from one
-    /// whose holder hangs. Takes three round trips.
+    /// Records that the work under this lock is done, after [`LockGuard::keep_for`]. Then
+    /// [`is_only_kept`](Self::is_only_kept) and `fencelock status --all` can distinguish the lock
+    /// from one whose holder hangs. Takes three round trips.
     ///
     /// # Errors
     ///
@@ -211,7 +213,7 @@ impl DistributedLock {
         let (Some(holder), Ok(note)) = (self.status().await?, self.note(KEPT)) else {
             return Ok(false);
         };
-        // A note can outlast a lock that was released by force, and is not about the next holder.
+        // A note can outlive a lock that was force-released, and must not apply to the next holder.
         let note = note.status().await?.unwrap_or_default();
         let times = note.remaining.zip(holder.remaining);
         Ok(note.label == Some(kept_label(&holder))
@@ -222,7 +224,8 @@ impl DistributedLock {
         self.helper(kind, "the notes of a job")
     }
 
-    /// The notes for people to read. Of disputed notes, this is the one that lasts longest.
+    /// Reads notes for display. If the members of a quorum disagree, returns the note that expires
+    /// last.
     pub(crate) async fn read_notes(&self, keys: &[&str]) -> Result<Vec<Option<Holder>>, LockError> {
         let newest = |answer: Answer| {
             let note = shown_by(&answer)
@@ -292,12 +295,12 @@ impl DistributedLock {
             .zip(keys)
             .skip(reserved)
             .min();
-        // The oldest note ends just when the next period begins. The writer waits for that.
+        // The oldest note expires just when the next period begins. The writer waits for that.
         let room = room.filter(|(left, _)| *left < Some(divide(self.options().ttl(), 4)));
         Ok(room.map_or(Found::NoRoom, |(_, key)| Found::Room(key)))
     }
 
-    /// Releases the notes under `key` that this process has taken back, and returns whether there
+    /// Releases the notes under `key` that this process has withdrawn, and returns whether there
     /// were any. The caller must then read again, because it may have seen one of them.
     ///
     /// No run may use such a note: its cleanup would remove it, and let another replica run again.
@@ -314,7 +317,7 @@ impl DistributedLock {
         Ok(!owners.is_empty())
     }
 
-    /// Whether one of `keys` shows that `period` is done. A failure of the store gives `false`.
+    /// Whether one of `keys` shows that `period` is done. Returns `false` if the store fails.
     pub(crate) async fn has_note(
         &self,
         keys: &[&'static str],
@@ -325,18 +328,19 @@ impl DistributedLock {
         matches!(found, Ok(Found::Noted))
     }
 
-    /// The note of a job that runs now, if there is one.
+    /// The note of the run in progress, if there is one.
     pub(crate) async fn running_job(&self, time_to_spare: Duration) -> Option<JobRun> {
         let note = self.note(RUNNING).ok()?;
         JobRun::parse(&note.inspect(false, time_to_spare).await.ok()??)
     }
 
-    /// Takes the note that `period` is running. It is only for people, so a failure is no error.
+    /// Acquires the `running` marker for `period`. It is only informational, so a failure is not an
+    /// error.
     pub(crate) async fn note_as_running(&self, period: &Period) -> Option<LockGuard> {
         let note = self
             .labelled_note(RUNNING, JobState::Running, period)
             .ok()?;
-        // The note of a holder that has died ends a moment after its lock.
+        // The marker of a dead holder expires shortly after its lock.
         let wait = ResolvedOptions::new(self.options()).ok()?.op_timeout();
         note.with_wait(wait).acquire().await.ok()
     }
@@ -357,7 +361,8 @@ impl DistributedLock {
 
 type Answer = Result<Option<Holder>, LockError>;
 
-/// The notes that a read has seen. A quorum can see several, and then fails.
+/// The notes that a read saw. If the members of a quorum have different notes, the read fails, and
+/// its error contains them.
 fn shown_by(answer: &Answer) -> &[Holder] {
     match answer {
         Ok(note) => note.as_slice(),

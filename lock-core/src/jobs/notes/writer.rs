@@ -1,7 +1,7 @@
-//! Writes a note. It has no lease, so a shutdown neither refuses nor releases it.
+//! Writes a note. A note has no lease, so a shutdown neither rejects nor releases it.
 //!
-//! An attempt creates the entry, for at most a day. A renewal gives it the rest of its time, and
-//! also shows whether an attempt without an answer was applied.
+//! An attempt creates the entry, for at most a day. A renewal extends it to its full lifetime, and
+//! also shows whether an attempt without a response was applied.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -21,7 +21,8 @@ use crate::types::error::{BackendError, LockError};
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// A note, and how far it is written. Each method may be dropped and called again.
+/// A note, and the progress of writing it. Each method's future may be dropped, and the method
+/// called again.
 #[derive(Clone)]
 pub(crate) struct NoteWriter {
     note: DistributedLock,
@@ -68,9 +69,9 @@ impl NoteWriter {
         self.repeat_steps(last_try).await
     }
 
-    /// Writes the note, and repeats failed requests until `last_try`. If only the renewal fails,
-    /// it goes on in the background, because the note lasts for a day already. A shutdown fails
-    /// meanwhile, because a longer period would run again after that day.
+    /// Writes the note, and retries failed requests until `last_try`. If only the renewal fails, it
+    /// is retried in the background, because the note already lasts for a day. A shutdown reports a
+    /// failure until then, because a job with a longer period would run again after that day.
     pub(crate) async fn write(&mut self, last_try: Deadline) -> Result<(), LockError> {
         let _call = self.note.context.store.owned_call();
         match self.repeat_steps(last_try).await {
@@ -106,7 +107,7 @@ impl NoteWriter {
         Err(self.last_error.clone().unwrap_or_else(late))
     }
 
-    /// Releases, in the background, an entry that an attempt without an answer may have created.
+    /// Releases, in the background, an entry that an attempt without a response may have created.
     pub(crate) fn take_back(&mut self) {
         let (context, key) = (&self.note.context, &self.note.key);
         self.is_granted = false;
@@ -206,7 +207,8 @@ impl NoteWriter {
         Ok(self.is_granted)
     }
 
-    /// Even the first request gets the timeout for a slow store: a shutdown leaves time for one.
+    /// Even the first request gets the extended timeout, because a shutdown leaves time for only
+    /// one request.
     fn budget(&self) -> Budget {
         Budget::of(self.timeouts.extended)
     }

@@ -1,7 +1,7 @@
 //! The limit on the starts of a job in one period.
 //!
 //! The holder of the job's lock reads the count, adds its own entry, and starts the body only if it
-//! still has the lock after that. So the next holder sees each start, also that of a process that
+//! still has the lock after that. So the next holder sees every start, even one by a process that
 //! has died. A failure can leave an entry without a run, but never a run without an entry.
 
 use super::OncePer;
@@ -16,26 +16,26 @@ use crate::types::error::LockError;
 const HIGHEST_LIMIT: u32 = 100;
 
 impl OncePer {
-    /// Starts the body at most `limit` times in each period, on all machines together. The limit is
-    /// 1 to 100. By default, there is none.
+    /// Starts the body at most `limit` times per period, counted across all machines. The limit
+    /// must be 1 to 100. By default, there is no limit.
     ///
     /// The store counts each start before the body runs, which takes two more round trips, or three
-    /// for a period of a day or more. So a run also counts if its process is killed, and a job that
+    /// for a period of a day or more. So a run counts even if its process is killed, and a job that
     /// runs out of memory cannot restart your replicas in a loop.
     ///
     /// At the limit, a call fails with [`LockError::TooManyStarts`], and the period is not done. A
     /// [repeated](Self::spawn) job logs an error, and runs again in the next period.
     /// [`JobHistory::starts`](crate::JobHistory::starts) has the count.
     ///
-    /// A run gives its start back if it ends because of the
-    /// [stop signal](crate::PeriodGuard::stopped) or a [shutdown](crate::Locks::shutdown). Each
-    /// other run counts, also if it loses its lock or if its future is dropped. If the process or
-    /// the store fails just after the count, a start can count although its body has not run.
+    /// A run is removed from the count if it ends because of the [stop
+    /// signal](crate::PeriodGuard::stopped) or a [shutdown](crate::Locks::shutdown). Every other
+    /// run counts, even if it loses its lock or its future is dropped. If the process or the store
+    /// fails just after counting a start, that start may count although the body never ran.
     ///
     /// Each process compares the count with its own limit. A call without this option is neither
     /// counted nor limited, and neither are the runs of version 0.1.4 and older.
     ///
-    /// The store must have [shared locks](crate::DistributedLock::shared). On a quorum, and on
+    /// The store must support [shared locks](crate::DistributedLock::shared). On a quorum, and on
     /// PostgreSQL before its table is migrated, each call fails with [`LockError::Unsupported`].
     ///
     /// ```

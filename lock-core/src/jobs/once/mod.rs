@@ -1,4 +1,4 @@
-//! A job with its options, and the calls that serve one period.
+//! A job with its options, and the methods that run it for a single period.
 
 mod max_starts;
 mod take;
@@ -14,44 +14,46 @@ use crate::api::lock::DistributedLock;
 use crate::policy::GuardPolicy;
 use crate::types::error::LockError;
 
-/// A job that succeeds once for each period of the calendar, on all machines together. Created by
+/// A job that succeeds once per calendar period, across all machines. Created by
 /// [`DistributedLock::once_per`], and cheap to clone. [`spawn`](Self::spawn) and
-/// [`repeat`](Self::repeat) run it in every period, and the other calls serve one period.
+/// [`repeat`](Self::repeat) run it in every period, and the other methods run it for a single
+/// period.
 ///
 /// The job holds its lock while it runs, so it excludes all other users of that lock, and runs of
-/// different periods never overlap. A success is recorded beside the lock, before that is released.
+/// different periods never overlap. A success is recorded under a separate key before the lock is
+/// released.
 ///
-/// | A caller finds that | It |
+/// | If | The call |
 /// |---|---|
-/// | the period is done | returns `None` at once |
-/// | the lock is busy | waits as the lock's options say, in case the job fails, but at most until half a period after the end of its own |
+/// | the period is done | returns `None` immediately |
+/// | the lock is busy | waits according to the lock's options, in case the running job fails. It waits at most until half a period after its own period ends |
 /// | the lock is free | runs the job |
 ///
 /// A job runs again only if it has failed, or if its machine or the store failed before the success
-/// was recorded. A store that loses its data forgets the successes too. The clocks of the machines
-/// may differ by less than half a period, and all must use the same prefix. A success is remembered
-/// until the end of the next period.
+/// was recorded. A store that loses its data also loses the recorded successes. The clocks of the
+/// machines may differ by less than half a period, and all must use the same prefix. A success is
+/// remembered until the end of the next period.
 ///
 /// **Warning:** A call belongs to the period in which it starts. So do not schedule a job just
-/// before the end of its period: a late start would use up the next one.
+/// before the end of its period: a late start would count as the run of the next period.
 ///
 /// # Limits
 ///
 /// - Give the lock a [wait](DistributedLock::with_wait) as long as the job can take, so that a
-///   caller can take over after a failure. A job that always fails then runs once on each machine
-///   that waits, unless it has a [limit](Self::with_max_starts).
-/// - If the store rejects the record of a success, the job keeps its lock and retries for up to two
-///   minutes, or for some seconds after a stop. If that fails, the log has a warning.
+///   caller can take over after a failure. A job that always fails then runs once on each waiting
+///   machine, unless it has a [limit](Self::with_max_starts).
+/// - If the store rejects the write that records a success, the job keeps its lock and retries for
+///   up to two minutes, or for a few seconds after a stop. If that fails, it logs a warning.
 /// - Keep your own record of a success if a queue can deliver a job again after the next period.
 /// - Two jobs on one lock share one history, and the success of one skips the other if they have
-///   the same period. With more than two lengths of period on one lock, a call can fail with
+///   the same period. With more than two period lengths on one lock, a call can fail with
 ///   [`LockError::Invalid`].
-/// - A run takes about 25 requests, and jobs that begin together take turns at the store. Leave
-///   them time before their [latest start](Self::with_latest_start).
+/// - A run takes about 25 requests, and jobs that start at the same time queue for the store. Leave
+///   them enough time before their [latest start](Self::with_latest_start).
 ///
 /// # Examples
 ///
-/// The attribute for a single call is `#[locked("report", once_per = "15m")]`.
+/// For a single call, the equivalent attribute is `#[locked("report", once_per = "15m")]`.
 ///
 /// ```
 /// # use lock_core::{LockError, Locks, Per};
@@ -88,8 +90,8 @@ pub(super) enum When {
 }
 
 impl DistributedLock {
-    /// Makes this the lock of a job that succeeds once for each day, or another period of the
-    /// calendar. Each call of the result belongs to the period of [`Period::now`].
+    /// Turns this lock into a job that succeeds once per day, or per other calendar period. Each
+    /// call of the returned job belongs to the period of [`Period::now`].
     ///
     /// ```
     /// # use lock_core::{LockError, Locks, Per};
@@ -105,8 +107,8 @@ impl DistributedLock {
         OncePer::new(self, When::Present(per))
     }
 
-    /// Like [`once_per`](Self::once_per), for one certain period, such as today in another time
-    /// zone.
+    /// Like [`once_per`](Self::once_per), but for one specific period, such as today in another
+    /// time zone.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks, Per, Period};
@@ -138,50 +140,53 @@ impl OncePer {
         }
     }
 
-    /// Uses up the period before the job starts. So the job never runs twice, whether it fails or
-    /// its machine dies: for a job that sends mail, for example.
+    /// Marks the period as done before the job starts. The job then never runs twice, even if it
+    /// fails or its machine dies. Use it for a job that sends mail, for example.
     pub fn any_result(mut self) -> Self {
         self.any_result = true;
         self
     }
 
-    /// Takes the periods of [`once_per`](DistributedLock::once_per) from a time zone such as
-    /// `Europe/Berlin` or `UTC`, and not from that of the system. All machines must use the same.
+    /// Computes the periods of [`once_per`](DistributedLock::once_per) in a time zone such as
+    /// `Europe/Berlin` or `UTC`, instead of the system's time zone. All machines must use the same
+    /// zone.
     pub fn with_time_zone(mut self, zone: impl Into<String>) -> Self {
         self.time_zone = Some(zone.into());
         self
     }
 
-    /// Reports each call in the metrics `fencelock_job_*`, with this value of the label `name`. It
-    /// is static, so that the number of series is bounded. Needs the feature `metrics`.
+    /// Reports each call in the metrics `fencelock_job_*`, with `name` as the value of the label
+    /// `name`. The value is static, so that the number of series is bounded. Requires the `metrics`
+    /// feature.
     ///
-    /// A [repeated](Self::spawn) job also reports `fencelock_job_due_timestamp_seconds`. It begins
-    /// as the start time in the present period, and advances when a period is done on any machine.
-    /// So it is in the past while the job is overdue. That includes a new job that is deployed
-    /// after its [latest start](Self::with_latest_start). With [`any_result`](Self::any_result), a
-    /// period is done even if its run has failed.
+    /// A [repeated](Self::spawn) job also reports `fencelock_job_due_timestamp_seconds`. The value
+    /// is initially the start time in the current period. It advances when a period is done on any
+    /// machine. So it is in the past while the job is overdue. That includes a new job that is
+    /// deployed after its [latest start](Self::with_latest_start). With
+    /// [`any_result`](Self::any_result), a period is done even if its run has failed.
     pub fn with_metric_label(mut self, name: &'static str) -> Self {
         self.metric_label = Some(name);
         self
     }
 
-    /// Takes the lock, unless the period is done: then the result is `None`. Besides the wait, it
-    /// takes four round trips, or one if the period is done.
+    /// Acquires the lock, or returns `None` if the period is done. Apart from waiting for the lock,
+    /// this takes four round trips, or one if the period is done.
     ///
     /// # Errors
     ///
-    /// - Those of [`DistributedLock::acquire`]. A busy lock means that the period is not done.
+    /// - The errors of [`DistributedLock::acquire`]. A busy lock means that the period is not done.
     /// - [`LockError::Invalid`] for a shared lock, for one with
-    ///   [`keep_for`](DistributedLock::keep_for), for an unknown time zone, and if the period has
-    ///   ended more than half a period ago. Also beyond the limit for [catching up](Period::at).
-    /// - [`LockError::Unsupported`] if the store cannot keep a lock for any time.
+    ///   [`keep_for`](DistributedLock::keep_for), for an unknown time zone, and if the period ended
+    ///   more than half a period ago. It is also returned beyond the limit for [catching
+    ///   up](Period::at).
+    /// - [`LockError::Unsupported`] if the store cannot keep a lock for an arbitrary duration.
     /// - [`LockError::Lost`] if the lock was lost before the job could start.
     /// - [`LockError::TooManyStarts`] at the limit of [`with_max_starts`](Self::with_max_starts).
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the lock is released in the background. With
-    /// [`any_result`](Self::any_result), the period may be used up.
+    /// [`any_result`](Self::any_result), the period may already be marked as done.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks, Per};
@@ -198,11 +203,11 @@ impl OncePer {
         Box::pin(self.take(true)).await
     }
 
-    /// Like [`acquire`](Self::acquire), but makes one attempt to take the lock.
+    /// Like [`acquire`](Self::acquire), but makes a single attempt to acquire the lock.
     ///
     /// # Errors
     ///
-    /// As for `acquire`, with those of [`DistributedLock::try_acquire`].
+    /// The errors of `acquire` and of [`DistributedLock::try_acquire`].
     ///
     /// # Cancel safety
     ///
@@ -226,11 +231,11 @@ impl OncePer {
         Box::pin(self.take(false)).await
     }
 
-    /// Runs `body` under the lock, unless the period is done: then the result is `None`. If the
-    /// body returns `Ok`, the period is done. If the lock is lost, the body is dropped.
+    /// Runs `body` under the lock, or returns `None` if the period is done. If the body returns
+    /// `Ok`, the period is done. If the lock is lost, the body is dropped.
     ///
-    /// If the store fails after the body, the result of the body counts, and the log warns that the
-    /// job may run again.
+    /// If the store fails after the body has finished, the call still returns the body's result,
+    /// and logs a warning that the job may run again.
     ///
     /// # Errors
     ///
@@ -239,8 +244,8 @@ impl OncePer {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped or the body panics, the lock is released in the background. A body
-    /// that has succeeded is still recorded.
+    /// If the future is dropped or the body panics, the lock is released in the background. If the
+    /// body has already succeeded, the success is still recorded.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks, Per};
@@ -260,11 +265,11 @@ impl OncePer {
         run(self.acquire().await?, body).await?.transpose()
     }
 
-    /// Like [`with`](Self::with), but makes one attempt to take the lock.
+    /// Like [`with`](Self::with), but makes a single attempt to acquire the lock.
     ///
     /// # Errors
     ///
-    /// As for `with`, with those of [`try_acquire`](Self::try_acquire).
+    /// The errors of `with` and of [`try_acquire`](Self::try_acquire).
     ///
     /// # Cancel safety
     ///
@@ -290,11 +295,11 @@ impl OncePer {
         run(self.try_acquire().await?, body).await?.transpose()
     }
 
-    /// Like [`with`](Self::with), for an error type without `From<LockError>`. The result
-    /// of the body is inside the call's own. Only `Ok` uses up the period.
+    /// Like [`with`](Self::with), for an error type without `From<LockError>`. The body's result is
+    /// nested in the call's result. Only `Ok` marks the period as done.
     ///
-    /// **Warning:** This differs from [`keep_for`](DistributedLock::keep_for), where `run` uses up
-    /// the period even if the body returns `Err`.
+    /// **Warning:** This differs from [`keep_for`](DistributedLock::keep_for), where `run` keeps
+    /// the lock for the period even if the body returns `Err`.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks, Per};
@@ -310,7 +315,7 @@ impl OncePer {
     ///
     /// # Errors
     ///
-    /// As for `with`, without those of the body.
+    /// The errors of `with`, except those of the body.
     ///
     /// # Cancel safety
     ///
@@ -322,11 +327,11 @@ impl OncePer {
         run(self.acquire().await?, body).await
     }
 
-    /// Like [`run`](Self::run), but makes one attempt to take the lock.
+    /// Like [`run`](Self::run), but makes a single attempt to acquire the lock.
     ///
     /// # Errors
     ///
-    /// As for `run`, with those of [`try_acquire`](Self::try_acquire).
+    /// The errors of `run` and of [`try_acquire`](Self::try_acquire).
     ///
     /// # Cancel safety
     ///

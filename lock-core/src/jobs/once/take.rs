@@ -1,4 +1,5 @@
-//! The steps before a run: check the job, take its lock, and see whether its period is done.
+//! The steps before a run: validate the job, acquire its lock, and check whether its period is
+//! done.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -50,9 +51,9 @@ impl OncePer {
         self.begin(guard, period, room, meter, no_limit).await
     }
 
-    /// Takes the lock, and returns it with a free key for the note of `period`. Returns `None` if
-    /// the period is done. Without a `wait`, it makes one attempt. It reads the notes under
-    /// `likely_keys` first, to spare the wait for the lock.
+    /// Acquires the lock, and returns it with a free key for the note of `period`. Returns `None`
+    /// if the period is done. Without a `wait`, it makes one attempt. It reads the notes under
+    /// `likely_keys` first, to avoid waiting for the lock.
     pub(crate) async fn lock_unless_done(
         &self,
         period: &Period,
@@ -61,7 +62,7 @@ impl OncePer {
     ) -> Result<Option<(LockGuard, &'static str)>, LockError> {
         let (waits, wait) = (wait.is_some(), wait.unwrap_or_default());
         let end = Moment::now().after(wait);
-        // If the store fails here, the attempt waits for it or reports it.
+        // A store error is ignored here: the acquisition below retries or reports it.
         if self.lock.has_note(likely_keys, period, wait).await {
             return Ok(None);
         }
@@ -78,8 +79,8 @@ impl OncePer {
         self.unless_done(guard, period, waits, end).await
     }
 
-    /// Reads all notes under the lock, with retries until `end`. Only this reading counts: only the
-    /// holder of the lock records a success.
+    /// Reads all notes while holding the lock, with retries until `end`. Only this read is
+    /// authoritative, because only the holder of the lock records a success.
     pub(crate) async fn unless_done(
         &self,
         guard: LockGuard,
@@ -132,7 +133,7 @@ impl OncePer {
             let advice = "use it without shared, at_most and keep_for";
             return Err(LockError::invalid("once_per", advice));
         }
-        // No other note has a longer key.
+        // No other note has a longer key, so this validates the key length for all notes.
         lock.note(RUNNING)?;
         lock.store().check_any_ttl(lock.key(), "once_per")?;
         self.check_max_starts()?;
@@ -152,8 +153,8 @@ impl OncePer {
         }
     }
 
-    /// Ends a call that has found the lock `busy`. That is no error if the period is done: the
-    /// holder may have come after the job.
+    /// Finishes a call that found the lock `busy`. That is not an error if the period is done: the
+    /// current holder may have acquired the lock after the job finished.
     async fn give_up(&self, period: &Period, busy: LockError) -> Result<(), LockError> {
         if self.lock.has_note(USED_UP, period, Duration::ZERO).await {
             return Ok(());
@@ -167,8 +168,8 @@ impl OncePer {
         Err(busy)
     }
 
-    /// Begins the run of a period that is still to do. `room` is a free key for its note. Returns
-    /// `None` if these steps have taken until after the `latest` start.
+    /// Begins the run of a period that is not done yet. `room` is a free key for its note. Returns
+    /// `None` if the `latest` start passes during these steps.
     pub(crate) async fn begin(
         &self,
         guard: LockGuard,
@@ -177,7 +178,7 @@ impl OncePer {
         meter: &mut Meter,
         latest: Deadline,
     ) -> Result<Option<PeriodGuard>, LockError> {
-        // If this process was paused for long, the note of a success may have ended.
+        // If this process was paused for a long time, the note of a success may have expired.
         check_not_over(&period)?;
         if self.lock.store().job_polls.is_closed() {
             let key = self.lock.key().clone();
@@ -195,7 +196,7 @@ impl OncePer {
             let written = guard
                 .run(note.write(Moment::now().after(guard.remaining())))
                 .await;
-            // The job does not start, so it must not use up the period.
+            // The job does not start, so the period must not stay marked as done.
             written
                 .and_then(|written| written)
                 .inspect_err(|_| note.take_back())?;
@@ -204,7 +205,7 @@ impl OncePer {
                 return Ok(None);
             }
         }
-        // The job gets the whole time between two checkpoints.
+        // Restart the progress timeout, so that the body gets all of it.
         guard.checkpoint();
         Ok(Some(PeriodGuard {
             recorder: Recorder::start(&lock, guard.lease(), &period),

@@ -45,19 +45,20 @@ use crate::types::error::{BackendError, LockError, LossReason};
 #[clippy::has_significant_drop]
 #[derive(Debug)]
 pub struct PeriodGuard {
-    /// Released before the lock, so that the next holder can take it.
+    /// The `running` marker. It is released before the lock, so that the next holder can acquire
+    /// the marker.
     pub(crate) running: Option<LockGuard>,
     pub(crate) guard: LockGuard,
     pub(crate) lock: DistributedLock,
     pub(crate) period: Period,
-    /// The free key for the note of the success. `None` if the period is used up already.
+    /// The free key for the note of the success. `None` if the period is already marked as done.
     pub(crate) room: Option<&'static str>,
     /// The entry that counts this run, if the job has a limit on its starts.
     pub(crate) start: Option<StartEntry>,
     pub(crate) stop: StopSignal,
     pub(crate) meter: Meter,
     pub(crate) recorder: Recorder,
-    /// Holds a shutdown back between the end of the body and the start of [`Success`].
+    /// Delays a shutdown between the end of the body and the start of [`Success`].
     pub(crate) last_poll: OnceLock<Call<Arc<InFlight>>>,
 }
 
@@ -65,7 +66,7 @@ pub struct PeriodGuard {
 struct Succeeded(Option<PeriodGuard>);
 
 impl PeriodGuard {
-    /// The period for which the job runs, also after that has ended.
+    /// The period for which the job runs, even if that period has ended since.
     #[must_use]
     pub fn period(&self) -> &Period {
         &self.period
@@ -77,12 +78,12 @@ impl PeriodGuard {
     ///
     /// | The body returns | The run |
     /// |---|---|
-    /// | `Ok`, also after the signal | has succeeded, so the period is done |
-    /// | any `Err`, after it has seen the signal | is [cancelled](JobFailure::Cancelled), and gives its [start](crate::OncePer::with_max_starts) back. Another replica can run the period, unless [`any_result`](crate::OncePer::any_result) has used it up |
-    /// | `Err`, and has not seen the signal | has failed |
+    /// | `Ok`, even after the signal | has succeeded, so the period is done |
+    /// | any `Err`, after it has seen the signal | is [cancelled](JobFailure::Cancelled), and its [start](crate::OncePer::with_max_starts) is not counted. Another replica can run the period, unless [`any_result`](crate::OncePer::any_result) has marked it as done |
+    /// | `Err`, without having seen the signal | has failed |
     ///
-    /// A [shutdown](crate::Locks::shutdown) sends the signal too, also to the guard of a single
-    /// call. But it releases the lock and drops the body without waiting for it.
+    /// A [shutdown](crate::Locks::shutdown) also sends the signal, even to the guard of a single
+    /// call. However, a shutdown releases the lock and drops the body without waiting for it.
     ///
     /// **Warning:** Do not return `Ok` for work that the signal has interrupted. No replica would
     /// finish it.
@@ -139,13 +140,13 @@ impl PeriodGuard {
         LockError::Stopped { key }
     }
 
-    /// Records the success, and then releases the lock. If the store fails, the call tries again
-    /// for as long as the lock lasts, and renews the lock for up to two minutes. A release that
-    /// fails is retried in the background.
+    /// Records the success, and then releases the lock. If the store fails, the call retries for as
+    /// long as the lock lasts, and renews the lock for up to two minutes. A release that fails is
+    /// retried in the background.
     ///
     /// # Errors
     ///
-    /// The success may not be recorded then, so the job may run again:
+    /// After an error, the success may not be recorded, so the job may run again:
     ///
     /// - [`LockError::Lost`] if the lock is lost.
     /// - The errors of [`DistributedLock::acquire`], if the store failed.
@@ -153,7 +154,7 @@ impl PeriodGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, the call continues in the background. A
-    /// [shutdown](crate::Locks::shutdown) waits for it, and so does the end of the runtime.
+    /// [shutdown](crate::Locks::shutdown) waits for it, and so does the shutdown of the runtime.
     ///
     /// ```
     /// # use lock_core::{LockError, PeriodGuard};
@@ -168,12 +169,14 @@ impl PeriodGuard {
         Succeeded(Some(self)).record()
     }
 
-    /// Releases the lock, and leaves the period to the next caller. Before, it notes the failure
-    /// for [`job_runs`](DistributedLock::job_runs), if the store allows it, also after a loss.
+    /// Releases the lock, and leaves the period to the next caller. It first records the failure
+    /// for [`job_runs`](DistributedLock::job_runs), if the store accepts the write. It does so even
+    /// if the lock was lost.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the lock is released in the background, perhaps without the note.
+    /// If the future is dropped, the lock is released in the background, and the failure may not be
+    /// recorded.
     ///
     /// ```
     /// # use lock_core::{LockError, PeriodGuard};
@@ -190,9 +193,9 @@ impl PeriodGuard {
     }
 
     /// Like [`failed`](Self::failed), with a cause for the job's
-    /// [history](DistributedLock::job_history). If the lock is lost, that is the cause. A run that
-    /// is [cancelled](JobFailure::Cancelled) gives its [start](crate::OncePer::with_max_starts)
-    /// back.
+    /// [history](DistributedLock::job_history). If the lock is lost, the loss is recorded as the
+    /// cause instead. If the run is [cancelled](JobFailure::Cancelled), its
+    /// [start](crate::OncePer::with_max_starts) is not counted.
     ///
     /// # Cancel safety
     ///
@@ -213,7 +216,7 @@ impl PeriodGuard {
         self.__failed_with(cause, false).await;
     }
 
-    /// For the command, which records the signal or the exit code of a job that `was_stopped`.
+    /// For the CLI, which records the signal or the exit code of a job that `was_stopped`.
     #[doc(hidden)]
     pub async fn __failed_with(mut self, cause: JobFailure, was_stopped: bool) {
         self.last_poll.take();
@@ -224,7 +227,7 @@ impl PeriodGuard {
             _ if self.guard.is_held() => "failed",
             _ => "lost",
         });
-        // Before the lock is released, so that the next holder does not count this start.
+        // Remove the start before releasing the lock, so that the next holder does not count it.
         if let Some(start) = self.start.take()
             && (was_stopped || cause == JobFailure::Cancelled)
         {
@@ -258,7 +261,8 @@ impl PeriodGuard {
         .await
     }
 
-    /// Ends the hold after the job. Only a loss is an error then: see [`LockGuard::finish`].
+    /// Records the outcome and releases the lock. Only a lost lock is an error at this point: see
+    /// [`LockGuard::finish`].
     pub(crate) async fn finish(self, has_failed: bool) -> Result<(), LockError> {
         let held = self.check();
         if has_failed || held.is_err() {
@@ -273,8 +277,8 @@ impl PeriodGuard {
         Ok(())
     }
 
-    /// Ends the leases, and returns the work that is left. The success must be started first, so
-    /// that the history does not delay it on a store that serves one request at a time.
+    /// Closes the leases, and returns the remaining work. The caller must start the `Success`
+    /// first, so that the history does not delay it on a store that serves one request at a time.
     fn into_success(mut self) -> Result<(Success, Recorder), LockError> {
         let note = self
             .room
@@ -305,7 +309,7 @@ impl Succeeded {
         let key = guard.key().clone();
         let schedule = guard.lock.context.schedule(&key)?;
         let (success, mut recorder) = guard.into_success()?;
-        // In a task, because after a `select!` the caller may neither poll nor drop this future.
+        // Spawn a task, because after a `select!` the caller may neither poll nor drop this future.
         let task = schedule.runtime().spawn(schedule.spawner().task(success));
         recorder.end(JobOutcome::Done);
         task.await.unwrap_or_else(|_| {

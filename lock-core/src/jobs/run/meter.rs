@@ -23,7 +23,7 @@ impl Meter {
         }
     }
 
-    /// Passes the report on to a run that starts now.
+    /// Moves the duty to report the outcome to a new meter, for a run that starts now.
     pub(crate) fn start_run(&mut self) -> Self {
         Self {
             name: self.name.take(),

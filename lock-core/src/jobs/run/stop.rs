@@ -27,7 +27,7 @@ impl StopSignal {
         self.handle = Some(Arc::clone(handle));
     }
 
-    /// Whether the body has got the error for this signal.
+    /// Whether the body has received the `Stopped` error for this signal.
     pub(crate) fn was_seen(&self) -> bool {
         self.was_seen.load(SeqCst)
     }

@@ -1,5 +1,5 @@
-//! The end of a job that has succeeded: write the note, and then release the lock. This is one job
-//! in flight, so it outlasts a dropped future, a shutdown and the end of its runtime.
+//! Finishes a successful job: writes the note, and then releases the lock. Both steps are one
+//! background job, so they survive a dropped future, a shutdown and the end of the runtime.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::types::error::LockError;
 
 pub(crate) struct Success {
     pub(crate) store: Arc<StoreClient>,
-    /// `None` once the period is used up.
+    /// `None` once the period is marked as done.
     pub(crate) note: Option<NoteWriter>,
     pub(crate) meter: Meter,
     pub(crate) running: Option<ClosedLease>,
@@ -40,7 +40,7 @@ impl Job for Success {
         } else {
             "unrecorded"
         });
-        // Before the lock, so that the next holder can take it.
+        // Release the `running` marker before the lock, so that the next holder can acquire it.
         if let Some(running) = &self.running {
             running.release().await;
         }
@@ -49,7 +49,7 @@ impl Job for Success {
             .release()
             .await
             .and_then(|released| released.loss());
-        // After the end of a runtime, this may be a repeated release, which proves no loss.
+        // After the end of a runtime, this may be a retried release, which does not prove a loss.
         if let (Some(reason), None) = (loss, delay) {
             telemetry::jobs::ended_without_lock(reason);
         }

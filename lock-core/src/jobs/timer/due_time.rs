@@ -15,7 +15,7 @@ use crate::telemetry::{catch_panic, job_metrics};
 pub(super) struct DueTime(Option<Timestamp>);
 
 impl DueTime {
-    /// Creates the series of a job that begins to repeat itself. A job with invalid options has no
+    /// Creates the metric series when a repeated job starts. A job with invalid options has no
     /// start time, and is due immediately.
     pub(super) fn register(job: &OncePer) {
         let Some(name) = job.metric_label else {

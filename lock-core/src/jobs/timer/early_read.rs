@@ -1,6 +1,7 @@
 //! One read of the store, for a spawned job whose first start is still to come.
 //!
-//! Without it, a job that is deployed at 14:00 for 03:00 would report a missing table at 03:00.
+//! Without it, a job that is deployed at 14:00 for 03:00 would not report a missing table until
+//! 03:00.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,7 +43,7 @@ impl EarlyRead {
     /// Whether the first start may retry the permanent `error` after `pause`.
     ///
     /// A store that has served the read may reject the job briefly, as during a restart. But a read
-    /// does not prove that the client may write, so a rejection that lasts ends the job.
+    /// does not prove that the client may write, so a persistent rejection ends the job.
     pub(super) fn tolerates(&mut self, error: &LockError, pause: Duration) -> bool {
         let has_time = self.rejected_for < LONGEST_REFUSAL;
         self.rejected_for = self.rejected_for.saturating_add(pause);

@@ -8,15 +8,15 @@ use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::{divide, scale};
 use crate::types::error::LockError;
 
-/// The longest sleep between two readings of the wall clock. It is also the longest first pause
-/// after a failed run, and the longest pause after an error of the store.
+/// The longest sleep between two readings of the wall clock. It is also the longest initial backoff
+/// after a failed run, and the longest delay after a store error.
 pub(super) const LONGEST_SLEEP: Duration = Duration::from_secs(10);
 
 pub(super) struct Progress {
     pub(super) period: Period,
     /// Whether the period is neither known to be done, nor left to `Unsettled`.
     pub(super) is_open: bool,
-    /// Why the last attempt to start has failed.
+    /// The error of the last attempt to start.
     pub(super) last_error: Option<LockError>,
     /// How often the limit on starts has rejected a run.
     pub(super) rejections: u32,
@@ -73,7 +73,8 @@ impl Progress {
         self.back_off(retries);
     }
 
-    /// The job tries again, because the release of a start that was given back can arrive late.
+    /// Backs off after the limit on starts rejected a run. The job retries, because the release
+    /// that removes a cancelled run from the count can arrive late.
     pub(super) fn pause_after_rejection(&mut self) {
         self.back_off(self.rejections);
         self.rejections = self.rejections.saturating_add(1);

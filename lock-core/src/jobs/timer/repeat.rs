@@ -1,4 +1,4 @@
-//! A job that repeats itself in the caller's task, and the options of all repeated jobs.
+//! A repeated job that runs in the caller's task, and the options of all repeated jobs.
 
 use std::fmt::Display;
 use std::ops::AsyncFnMut;
@@ -14,8 +14,9 @@ use crate::types::error::LockError;
 impl OncePer {
     /// Makes a [repeated](Self::spawn) job start this long after the beginning of each period, on
     /// the local clock. With [`Per::Day`](crate::Per::Day) and three hours, it starts at 03:00,
-    /// also on the days on which daylight saving time begins or ends. A week begins on Monday. A
-    /// start in the hour that the clock skips comes an hour later, with its window if necessary.
+    /// even on the days on which daylight saving time begins or ends. A week begins on Monday. A
+    /// start that falls into the skipped hour is delayed by an hour, and so is its latest start if
+    /// necessary.
     ///
     /// The offset must be shorter than the period, and for a month shorter than 28 days.
     pub fn with_offset(mut self, offset: Duration) -> Self {
@@ -24,13 +25,13 @@ impl OncePer {
     }
 
     /// Lets a [repeated](Self::spawn) job start or retry only until this long after the beginning
-    /// of each period, on the local clock. Default: until the period ends. It does not end a run
-    /// that has begun.
+    /// of each period, on the local clock. Default: until the period ends. It does not interrupt a
+    /// run in progress.
     ///
     /// The time must be after the [offset](Self::with_offset). It may reach into the next period,
     /// by at most half a period, and not beyond the next start. A month counts as 28 days for these
-    /// limits. A late run has the name of its own period, and uses up only that one. A job that is
-    /// deployed within a window runs for that window's period.
+    /// limits. A late run keeps the name of its own period, and counts only for that period. A job
+    /// that is deployed between the offset and the latest start of a period runs for that period.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -76,7 +77,7 @@ impl OncePer {
         self
     }
 
-    /// Limits how often a [repeated](Self::spawn) job runs a failed body again in one period. Each
+    /// Limits how often a [repeated](Self::spawn) job retries a failed body in one period. Each
     /// process counts its own runs. By default, it retries until its latest start.
     pub fn with_max_retries(mut self, retries: u32) -> Self {
         self.max_retries = retries;
@@ -86,9 +87,9 @@ impl OncePer {
     /// Like [`spawn`](Self::spawn), but runs the job in the caller's task, until `stop` resolves or
     /// the [`Locks`](crate::Locks) are shut down. So `body` may borrow and change variables.
     ///
-    /// When `stop` resolves, the call ends a wait at once, and lets a running body finish. It waits
-    /// 5 s for the record of its success, which then goes on in the background. The log has the
-    /// body's error as `{:#}` prints it.
+    /// When `stop` resolves, the call stops waiting immediately, but lets a running body finish. It
+    /// then waits up to 5 s for the success to be recorded, after which the write continues in the
+    /// background. The body's error is logged with `{:#}`.
     ///
     /// **Warning:** With most bodies, this call does not compile inside `tokio::spawn`.
     ///
@@ -109,7 +110,7 @@ impl OncePer {
     /// Only for a job that can never run:
     ///
     /// - [`LockError::Invalid`] and [`LockError::Unsupported`] as for [`acquire`](Self::acquire),
-    ///   for an offset or a latest start that does not fit the period, and for a job of
+    ///   for an offset or a latest start that does not fit the period, and for a job created by
     ///   [`once_in`](crate::DistributedLock::once_in).
     /// - A permanent error, such as a wrong password, before the store has served this call. Later,
     ///   the job logs such an error and keeps retrying.
@@ -138,7 +139,8 @@ impl OncePer {
         Ok(())
     }
 
-    /// The log of this job. The name of a lock can be personal data, and a metric label is not.
+    /// The log of this job. A lock's name can be personal data, so the metric label is the
+    /// fallback.
     pub(crate) fn log(&self) -> JobLog<'_> {
         let key = Some(self.lock.key().as_str());
         let key = key.filter(|_| self.lock.options().names_key());

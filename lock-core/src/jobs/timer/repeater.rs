@@ -1,7 +1,7 @@
-//! The timer of a job that repeats itself.
+//! The scheduling loop of a repeated job.
 //!
 //! The loop reads the wall clock each time that it wakes, and sleeps only briefly. So it needs no
-//! rule for a suspend, for a clock that is set, or for a run that crosses into the next period.
+//! special case for a system suspend, a clock change, or a run that crosses into the next period.
 //!
 //! The caller calls the body, because `repeat` and `spawn` need different bounds for it.
 
@@ -59,7 +59,7 @@ pub(super) struct Run {
 /// The error is the cause for the history, and the text for the log.
 type RunResult = Result<(), (JobFailure, String)>;
 
-/// Why a try has not led to a run.
+/// Why an attempt did not lead to a run.
 enum NoRun {
     Done,
     /// Another machine still runs the job when the window closes.
@@ -118,7 +118,7 @@ impl Repeater {
             let (window, now) = (self.window()?, Moment::now());
             if self.progress.period.name() != window.period.name() {
                 self.leave_period();
-                // A long run or a suspend has covered whole periods. The log gets the last one.
+                // A long run or a suspend has spanned whole periods. Only the last is logged.
                 if let Ok(previous) = window.period.bounds.previous()
                     && previous.end > self.progress.period.bounds.end
                 {
@@ -189,7 +189,8 @@ impl Repeater {
             Arc::clone(&self.job.lock.context.store),
         );
         let is_spawned = self.is_spawned;
-        // After that, the success is recorded in the background. `drain` has a limit of its own.
+        // Once this resolves, the success is recorded in the background. `drain` has its own
+        // timeout.
         let out_of_time = pin!(async {
             stop.await;
             if is_spawned {
@@ -257,7 +258,7 @@ impl Repeater {
         }
     }
 
-    /// Passes a part of `wait`, and uses it for the earlier periods.
+    /// Sleeps for part of `wait`, and uses that time to settle earlier periods.
     async fn idle(&mut self, wait: Duration) {
         let (start, mut sleep) = (Moment::now(), LONGEST_SLEEP);
         if !self.unsettled.is_empty() {
@@ -297,7 +298,8 @@ impl Repeater {
             }
             Err(NoRun::Failed(error))
         });
-        // At its regular end, the wait reports why the period was left out.
+        // Resolves if a clock change leaves the window. If the window closes normally, `wait`
+        // resolves instead, and reports why the period was skipped.
         let clock_was_set = pin!(async {
             while self.open_until(period).is_some() || left().is_zero() {
                 timer::sleep(LONGEST_SLEEP).await;
@@ -310,14 +312,16 @@ impl Repeater {
         };
         let begin = async {
             let (guard, room) = taken?;
-            // In this order, a `drain` after a stop either sees the run, or there is no run.
+            // Register the run before checking `stop`, so that a `drain` after a stop either sees
+            // the run, or there is no run.
             let spawned = &job.lock.store().spawned;
             let drained = self.is_spawned.then(|| Call::new(Arc::clone(spawned)));
             if stop.now_or_never().is_some() {
                 return Err(NoRun::Stopped);
             }
             let latest = self.open_until(period).ok_or(NoRun::Outdated)?;
-            // A stop does not interrupt this, because with `any_result` it uses up the period.
+            // A stop does not interrupt this, because with `any_result` it marks the period as
+            // done.
             let begun = job
                 .begin(guard, period.clone(), room, &mut meter, latest)
                 .await;

@@ -1,4 +1,4 @@
-//! A job that repeats itself in a task of its own, and its handle.
+//! A repeated job that runs in its own task, and its handle.
 
 use std::error::Error;
 use std::iter::successors;
@@ -15,14 +15,14 @@ use crate::jobs::once::OncePer;
 use crate::jobs::run::guard::PeriodGuard;
 use crate::types::error::LockError;
 
-/// The handle of a job in the background. Created by [`OncePer::spawn`], and cheap to clone. As in
-/// tokio, dropping it does not end the job.
+/// The handle of a background job. Created by [`OncePer::spawn`], and cheap to clone. As in tokio,
+/// dropping it does not end the job.
 ///
 /// ```
 /// # use std::time::Duration;
 /// # async fn doc(locks: lock_core::Locks, job: lock_core::JobHandle) {
 /// job.stop();
-/// locks.drain(Duration::from_secs(20)).await; // waits for a running body and its note
+/// locks.drain(Duration::from_secs(20)).await; // waits for a running body and its record
 /// locks.shutdown().await;
 /// # }
 /// ```
@@ -31,14 +31,15 @@ pub struct JobHandle(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Closed by `stop`. Unlike a channel, it is ready even if the task has used up its budget.
+    /// Closed by `stop`. Unlike a channel, it is ready even if the task has used up its cooperative
+    /// scheduling budget.
     stop: Arc<InFlight>,
     /// Closed after the `result` is set.
     end: InFlight,
     result: OnceLock<Result<JobEnd, LockError>>,
 }
 
-/// Why a job in the background has ended without an error.
+/// Why a background job ended without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum JobEnd {
@@ -46,14 +47,15 @@ pub enum JobEnd {
     Stopped,
     /// The [`Locks`](crate::Locks) were shut down.
     ShutDown,
-    /// The runtime has ended, and has dropped the job's task.
+    /// The runtime shut down and dropped the job's task.
     Cancelled,
 }
 
 /// The job's side of the handle. Dropping it tells the handle that the job has ended.
 struct Task(OncePer, Arc<State>);
 
-/// An error that the log shows with its causes. `Kind` only keeps the two implementations apart.
+/// An error that can be logged with its causes. `Kind` only keeps the two implementations from
+/// overlapping.
 #[diagnostic::on_unimplemented(
     message = "a job cannot log the error `{Self}`",
     note = "return a `std::error::Error + Send + Sync`, an `anyhow::Error`, a box or a string"
@@ -75,30 +77,30 @@ impl BodyError<Self> for Box<dyn Error> {
 }
 
 impl OncePer {
-    /// Runs `body` once in each period, on all machines together, in a task of the current runtime.
-    /// Call it on each replica of a service. The job repeats until it is
-    /// [stopped](JobHandle::stop), or the [`Locks`](crate::Locks) are shut down.
+    /// Runs `body` once per period across all machines, in a task of the current runtime. Call it
+    /// on each replica of a service. The job repeats until it is [stopped](JobHandle::stop), or the
+    /// [`Locks`](crate::Locks) are shut down.
     ///
     /// | When | The job |
     /// |---|---|
-    /// | a period begins, or its [offset](Self::with_offset) is reached | runs the body, unless the period is done. If that time has passed already, it starts at once |
-    /// | the lock is busy | waits until the [latest start](Self::with_latest_start), whatever the lock's wait is, and runs the body if the period is not done then |
-    /// | the body returns `Err` or panics, or the lock is lost | releases the lock, and [retries](Self::with_max_retries). The pause begins at a hundredth of the period, at most 10 s, and doubles up to a tenth |
-    /// | the store fails | goes on trying. After a success, it repeats only the write of the note |
+    /// | a period begins, or its [offset](Self::with_offset) is reached | runs the body, unless the period is done. If that time has already passed, it starts immediately |
+    /// | the lock is busy | waits until the [latest start](Self::with_latest_start), regardless of the lock's wait, and runs the body if the period is still not done |
+    /// | the body returns `Err` or panics, or the lock is lost | releases the lock, and [retries](Self::with_max_retries). The backoff starts at a hundredth of the period, at most 10 s, and doubles up to a tenth |
+    /// | the store fails | keeps retrying. If the body has succeeded, it retries only the write that records the success |
     /// | the latest start passes without a success | logs that, and does not catch up. If no replica was running, the next run logs the gap |
     ///
-    /// The job follows the wall clock, and notices a suspend or a new time within 10 s.
+    /// The job follows the wall clock, and notices a system suspend or a clock change within 10 s.
     ///
     /// `body` is an `async move` closure, and is cloned for each run: let it capture an `Arc` or a
-    /// pool. Its error can be one of `std`, of anyhow, a box or a string. The log has that error
-    /// with its causes, and the job's [name](Self::with_name).
+    /// pool. Its error can be a `std` error, an `anyhow` error, a boxed error or a string. The job
+    /// logs that error with its causes and the job's [name](Self::with_name).
     ///
     /// A job that can never run ends, and logs why: see [`JobHandle::ended`]. If the first start is
     /// not due yet, the job reads the store once, and logs an error such as a missing table. After
     /// a successful read, the first start retries a permanent error for two minutes.
     ///
     /// Without a tracing subscriber, the job prints its failures to standard error, each at most
-    /// once a minute. That output never has the error of the body, which may contain secrets.
+    /// once a minute. That output never includes the body's error, which may contain secrets.
     ///
     /// ```
     /// # use std::sync::Arc;
@@ -119,7 +121,7 @@ impl OncePer {
         let task = Task(self.clone(), Arc::default());
         let handle = JobHandle(Arc::clone(&task.1));
         match Repeater::new(self, true) {
-            // The checks have found a runtime.
+            // `Repeater::new` has verified that there is a runtime.
             Ok(Some(mut repeater)) => drop(Handle::current().spawn(async move {
                 let mut stop = pin!(repeater.or_shutdown(task.1.stop.closed()));
                 loop {
@@ -146,8 +148,8 @@ impl OncePer {
 }
 
 impl JobHandle {
-    /// Tells the job to start no further run, and returns at once. A running body gets the
-    /// [stop signal](PeriodGuard::stopped), and goes on until it returns: [`ended`](Self::ended)
+    /// Tells the job not to start another run, and returns immediately. A running body gets the
+    /// [stop signal](PeriodGuard::stopped), and continues until it returns: [`ended`](Self::ended)
     /// and [`drain`](crate::Locks::drain) wait for it.
     pub fn stop(&self) {
         self.0.stop.close(|| {});
@@ -160,7 +162,7 @@ impl JobHandle {
     }
 
     /// Waits until the job has ended, and returns why. After [`stop`](Self::stop), that is when a
-    /// running body has finished and its result is recorded. If the store has failed at that,
+    /// running body has finished and its result is recorded. If the store fails to record it,
     /// [`shutdown`](crate::Locks::shutdown) returns `false`.
     ///
     /// ```
@@ -172,7 +174,7 @@ impl JobHandle {
     ///
     /// # Errors
     ///
-    /// Those of [`OncePer::repeat`], for a job that can never run.
+    /// The errors of [`OncePer::repeat`], for a job that can never run.
     ///
     /// # Cancel safety
     ///
@@ -207,7 +209,7 @@ impl Drop for Task {
     }
 }
 
-/// The text of `error`, and of each cause that this text does not end with already.
+/// The message of `error`, followed by each cause that the message does not already end with.
 fn with_causes(error: &dyn Error) -> String {
     let causes = successors(error.source(), |it| (*it).source()).map(ToString::to_string);
     causes.fold(error.to_string(), |text, cause| {

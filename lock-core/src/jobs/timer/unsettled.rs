@@ -1,6 +1,6 @@
-//! The periods that a repeated job will not run any more, but that have no known note.
+//! Past periods that a repeated job will not run again, and for which it has not seen a note.
 //!
-//! The job looks after them while it is idle, and forgets each when its note would have ended.
+//! The job settles them while it is idle, and forgets each one when its note would have expired.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -22,10 +22,10 @@ pub(super) type Drained = Option<Call<Arc<InFlight>>>;
 
 #[derive(Default)]
 pub(super) struct Unsettled {
-    /// The body has succeeded in this process, and the store has not taken the note.
+    /// Periods whose body succeeded in this process, but whose note could not be written.
     successes: Vec<(Period, Drained)>,
-    /// The window has closed. Another machine may have run the job, or may still run it. The
-    /// error is why this process's last attempt to start it has failed.
+    /// Periods whose window has closed. Another machine may have run the job, or may still be
+    /// running it. The error is from this process's last attempt to start the job.
     unknown: Vec<(Period, Option<LockError>)>,
     pub(super) due: DueTime,
 }
@@ -52,7 +52,8 @@ impl Unsettled {
         self.forget_old(job);
         self.record_successes(job, wait).await;
         while let Some((period, error)) = self.unknown.last() {
-            // In this order, because a run writes its success before it stops running.
+            // Read the `running` marker first, because a run records its success before it releases
+            // the marker.
             let running = job.lock.running_job(Duration::MAX).await;
             if running.is_some_and(|it| it.is_of(period)) {
                 return;
@@ -92,8 +93,8 @@ impl Unsettled {
     }
 }
 
-/// Takes the lock again, and writes the note of `period` unless it has one. The key that was free
-/// for the run may have another note by now. Returns `None` after any failure.
+/// Acquires the lock again, and writes the note of `period` unless it has one. The key that was
+/// free for the run may have another note by now. Returns `None` after any failure.
 async fn record(job: &OncePer, period: &Period, wait: Duration) -> Option<()> {
     let guard = job.lock.clone().with_wait(wait).acquire().await.ok()?;
     let end = Moment::now().after(wait);
