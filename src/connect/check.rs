@@ -14,30 +14,30 @@ use tokio::time::{sleep, timeout};
 
 use super::Store;
 
-/// The name of the lock that is tried. It is always the same, because a store can keep something
-/// for each name.
+/// The name of the lock that the check acquires. It is always the same, because a store can keep a
+/// record for each name.
 const NAME: &str = "fencelock-check";
 
-/// How long the checks of one store may take, without the lock.
+/// How long the checks of one store may take, not counting the test of the lock.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The ttl of the lock. A check waits twice as long for another one, which may have died.
+/// The ttl of the lock. A check waits twice as long for a concurrent check, which may have died.
 const TTL: Duration = Duration::from_secs(10);
 
-/// The default operation timeout, and that of this check, which also works far from the store.
+/// The default operation timeout, and that of this check, which allows for high latency.
 const USUAL_OP_TIMEOUT: Duration = Duration::from_secs(2);
 const OP_TIMEOUT: Duration = Duration::from_millis(4500);
 
 impl Store {
-    /// For operators: checks what locks with this `prefix` depend on, and says what to do.
+    /// For operators: checks what locks with this `prefix` depend on, and suggests fixes.
     ///
-    /// Each store checks its own things, such as the connection, TLS, the user's permissions,
-    /// eviction, or the table and its migration. Unless one of them fails, the lock
-    /// `fencelock-check` is taken, renewed and released, and so is a job's note. A quorum checks
-    /// each member, and then the lock on all of them.
+    /// Each store runs its own checks, such as the connection, TLS, the user's permissions,
+    /// eviction, or the table and its migration. Unless one of them fails, the call acquires,
+    /// renews and releases the lock `fencelock-check`, and tests the kind of key in which a job
+    /// records its success. A quorum checks each member, and then the lock on all of them.
     ///
-    /// With [`connect_lazy`](super::Connector::connect_lazy), a missing connection is a finding
-    /// too.
+    /// With [`connect_lazy`](super::Connector::connect_lazy), a failure to connect is also reported
+    /// as a finding.
     ///
     /// ```
     /// use fencelock::Connector;
@@ -121,7 +121,7 @@ async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &Lo
     let can_renew = backend.capabilities().any_ttl;
     let locks = Locks::from_arc(backend).with_prefix(key.prefix());
     let tried = Box::pin(try_lock(&locks, can_renew)).await;
-    // Finishes the requests to the slow members of a quorum. The ttl ends what is left.
+    // Finishes the requests to the slow members of a quorum. Any entry left expires.
     let _ = locks.shutdown().await;
     let (text, advice) = match tried {
         Ok((Released::Released, slowest)) if slowest > USUAL_OP_TIMEOUT => {
@@ -148,7 +148,7 @@ async fn try_lock(locks: &Locks, can_renew: bool) -> Result<(Released, Duration)
         .with_renewal(RenewalPolicy::per_ttl(10))
         .with_wait(TTL.saturating_mul(2));
     let (lock, mut slowest) = (lock.with_op_timeout(OP_TIMEOUT), Duration::ZERO);
-    // A wait would also repeat the attempts that fail.
+    // Start with a single attempt, because `acquire` would retry errors and so hide them.
     let guard = match timed(&mut slowest, lock.try_acquire()).await {
         Err(LockError::Busy { .. }) => lock.acquire().await,
         attempt => attempt,

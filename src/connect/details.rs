@@ -1,4 +1,4 @@
-//! All that a store or a quorum knows of one lock.
+//! Everything that a store or a quorum knows about one lock.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use super::Store;
 /// How long the store may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the members of a quorum may take to tell the age of a holder that is already known.
+/// How long the members of a quorum may take to report the age of a holder that is already known.
 const AGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Store {
-    /// For operators: each holder of the lock `key`, and its waiters. The
+    /// For operators: returns each holder of the lock `key`, and its waiters. The
     /// [guide](crate::guide::operations#holders-and-waiters) says what each store knows.
     ///
-    /// A quorum names the holder that a majority has, with an upper bound of its age. It knows no
-    /// waiters and no fencing token.
+    /// A quorum reports the holder that a majority agrees on, with an upper bound on its age. It
+    /// reports neither waiters nor a fencing token.
     ///
     /// ```
     /// use fencelock::Connector;
@@ -37,11 +37,12 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// If the store fails, or does not answer within 10 s. If `key` holds a value that is no lock.
+    /// Fails if the store fails or does not respond within 10 s, or if `key` holds a value that is
+    /// not a lock.
     ///
     /// # Cancel safety
     ///
-    /// Reads only.
+    /// Dropping the future has no effect, because the call only reads.
     pub async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         let read = async {
             match self.members().as_slice() {
@@ -68,9 +69,9 @@ impl Store {
     }
 }
 
-/// The greatest age of the entries of `holder`, because an entry that was set again is too young.
-/// It is an upper bound, because a quorum reserves no tokens: a member that reads the age from its
-/// last token may report an earlier grant.
+/// The greatest age of the entries of `holder`, because an entry that was recreated appears too
+/// young. It is an upper bound, because a quorum reserves no tokens: a member that reads the age
+/// from its last token may report an earlier grant.
 fn age_of(holder: &Holder, entries: impl Iterator<Item = HolderDetails>) -> Option<Age> {
     let own = entries.filter(|entry| holder.id.is_some() && entry.holder.id == holder.id);
     let ages = own.filter_map(|entry| Some(entry.age?.time));

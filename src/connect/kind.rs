@@ -43,9 +43,9 @@ pub(crate) struct Member {
 
 /// A kind of store.
 pub(crate) struct Kind {
-    /// The feature of this crate that brings it.
+    /// The feature of this crate that enables it.
     pub(crate) feature: &'static str,
-    /// How its URLs begin. Errors list the beginnings that end with `://`.
+    /// The prefixes of its URLs. Error messages list the prefixes that end with `://`.
     pub(crate) beginnings: &'static [&'static str],
     /// `None` in a build without the feature.
     pub(crate) client: Option<Client>,
@@ -57,7 +57,7 @@ pub(crate) struct Client {
     pub(crate) connect_lazy: fn(&Target<'_>) -> Result<Member, BackendError>,
 }
 
-/// A [`Kind`], from its feature, the beginnings of its URLs, and its backend.
+/// A [`Kind`], from its feature, the prefixes of its URLs, and its backend.
 ///
 /// The backend implements [`ForceRelease`], and has the methods `builder(url)` and
 /// `without_wakeups()`. Its builder has `with_credentials(..)`, `connect()` and `connect_lazy()`.
@@ -131,7 +131,7 @@ pub(crate) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Finds the client for `url` among `kinds`. No error repeats a part of the URL: even its
+    /// Finds the client for `url` among `kinds`. No error quotes any part of the URL: even its
     /// scheme can be a password in the wrong place.
     pub(super) fn new(
         url: &'a str,
@@ -146,7 +146,7 @@ impl<'a> Target<'a> {
         let kind = kinds.iter().find(|kind| kind.beginnings.iter().any(begins));
         let is_settings = kind.is_some() && urls::is_settings(url);
         if urls::scheme(url).is_none() && !is_settings {
-            // The forms of Go and of .NET.
+            // The connection string formats of Go and .NET.
             let is_server = url
                 .get(..7)
                 .is_some_and(|it| it.eq_ignore_ascii_case("server="));

@@ -5,7 +5,7 @@
 //! | `urls.rs` | finding the URLs in a text that a person has written |
 //! | `kind.rs` | choosing a kind of store by the scheme, and opening it. `STORES` in `lib.rs` lists all kinds |
 //! | `store.rs` | the result |
-//! | `details.rs`, `check.rs` | its methods for operators. `concurrent.rs` asks the stores of a quorum together |
+//! | `details.rs`, `check.rs` | its methods for operators. `concurrent.rs` queries the stores of a quorum concurrently |
 
 mod check;
 mod details;
@@ -29,12 +29,13 @@ use lock_core::{BackendError, BackendErrorKind, Locks};
 use kind::{Member, Settings, Target};
 pub use store::Store;
 
-/// Connects to the store that `url` names, and returns its locks. [`Connector`] has settings.
+/// Connects to the store that `url` names, and returns its locks. [`Connector`] offers more
+/// settings.
 ///
-/// The scheme chooses [the store](crate::guide::stores), which needs its feature. Three or five
-/// URLs with spaces between them make a [`Quorum`](crate::Quorum), of which a majority must answer.
-/// Spaces, line ends, a byte order mark and quotes around a URL are ignored, and so is the case of
-/// the scheme.
+/// The scheme selects [the store](crate::guide::stores), whose Cargo feature must be enabled. Three
+/// or five URLs separated by spaces form a [`Quorum`](crate::Quorum), of which a majority must
+/// respond. Spaces, newlines, a byte order mark and quotes around a URL are ignored, and the scheme
+/// is case-insensitive.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -49,9 +50,9 @@ pub use store::Store;
 ///
 /// | Kind | Cause |
 /// |---|---|
-/// | [`Invalid`](BackendErrorKind::Invalid) | the URL is empty or invalid, this build has no store for it, or the URLs are no quorum |
-/// | [`Transient`](BackendErrorKind::Transient) | there is no connection |
-/// | [`Permanent`](BackendErrorKind::Permanent) | the server refuses the credentials |
+/// | [`Invalid`](BackendErrorKind::Invalid) | the URL is empty or invalid, this build has no store for it, or the URLs do not form a quorum |
+/// | [`Transient`](BackendErrorKind::Transient) | the connection fails |
+/// | [`Permanent`](BackendErrorKind::Permanent) | the server rejects the credentials |
 /// | [`Unsupported`](BackendErrorKind::Unsupported) | the store cannot do what the URL asks for |
 ///
 /// No error contains a password.
@@ -63,7 +64,8 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
     Ok(Connector::new(url).connect().await?.locks())
 }
 
-/// [`connect`] with the settings that several stores share. The builder of a store has the others.
+/// Like [`connect`], with the settings that several stores have in common. The other settings are
+/// on each store's own builder.
 ///
 /// ```no_run
 /// use fencelock::Connector;
@@ -81,18 +83,18 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
 ///
 /// # TLS
 ///
-/// The guide has [the features and the modes](crate::guide::stores#tls). Connections use the crypto
-/// provider that your program has installed in rustls, or else ring. ring has no post-quantum key
-/// exchange. To use aws-lc-rs in its place, enable `redis-tls` or `postgres-tls` instead of `tls`,
-/// and run `cargo add rustls@0.23`.
+/// The guide lists [the features and the modes](crate::guide::stores#tls). Connections use the
+/// crypto provider that your program has installed in rustls, or else ring. ring has no
+/// post-quantum key exchange. To use aws-lc-rs, enable `redis-tls` or `postgres-tls` instead of
+/// `tls`, and run `cargo add rustls@0.23`.
 ///
-/// The clients of Redis and Kubernetes can only use the installed provider. If there is none, their
+/// The Redis and Kubernetes clients can only use the installed provider. If there is none, their
 /// first connection installs ring, or aws-lc-rs in a build without ring. To choose yourself, call
-/// `install_default()` on a provider of rustls before you connect.
+/// `install_default()` on a rustls provider before you connect.
 ///
 /// On PostgreSQL, MySQL and etcd, key and certificate files are read again for each connection, so
-/// you can rotate them. Each such file in a URL, and a password file, may have up to 4 MiB. A
-/// kubeconfig file, the files that it names, and token files of AWS and Azure may have 64 MiB.
+/// you can rotate them. Each such file in a URL, and a password file, may be up to 4 MiB. A
+/// kubeconfig file, the files that it names, and AWS and Azure token files may be up to 64 MiB.
 #[derive(Clone)]
 #[must_use = "call connect"]
 pub struct Connector {
@@ -101,13 +103,13 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// For one URL, or several with spaces between them, as for [`connect`].
+    /// Creates a connector for one URL, or for several separated by spaces, as for [`connect`].
     pub fn new(url: impl AsRef<str>) -> Self {
         Self::from_urls([url])
     }
 
-    /// For a list of URLs, such as the arguments of a command. Each item is read as by
-    /// [`new`](Self::new).
+    /// Creates a connector for a list of URLs, such as command-line arguments. Each item is parsed
+    /// as by [`new`](Self::new).
     ///
     /// ```
     /// # use fencelock::Connector;
@@ -131,15 +133,15 @@ impl Connector {
         self.urls.len()
     }
 
-    /// Asks for user and password each time that a connection is opened: for passwords that expire
-    /// or are rotated. An empty user stands for the one of the URL. Leave the password out of the
-    /// URL. All stores of a quorum get the same credentials.
+    /// Calls `ask` for the user and password each time that a connection is opened. Use it for
+    /// passwords that expire or are rotated. If the user is empty, the URL's user applies. Leave
+    /// the password out of the URL. All stores of a quorum get the same credentials.
     ///
     /// Only Redis, PostgreSQL, MySQL, MongoDB and etcd take a password. The other stores never call
     /// `ask`.
     ///
-    /// The error of the function becomes a part of a [`Transient`](BackendErrorKind::Transient)
-    /// error, so it must not contain a secret.
+    /// The callback's error becomes part of a [`Transient`](BackendErrorKind::Transient) error, so
+    /// it must not contain a secret.
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
     where
         R: Future<Output = Result<(String, String), E>> + Send + 'static,
@@ -152,37 +154,39 @@ impl Connector {
         self
     }
 
-    /// Waiters are not woken by the server, but poll. For servers, users and
-    /// poolers that do not pass messages on.
+    /// Makes waiters poll instead of being woken by the server. Use it for servers, users and
+    /// connection poolers that cannot deliver notifications.
     pub const fn without_wakeups(mut self) -> Self {
         self.settings.without_wakeups = true;
         self
     }
 
-    /// Wakes waiters over a connection to `url`. For a pooler of PostgreSQL, which passes no
-    /// messages on: `url` leads to the server itself. Other stores and quorums refuse it.
+    /// Wakes waiters over a separate connection to `url`. Use it behind a PostgreSQL connection
+    /// pooler that does not forward notifications: `url` must point to the server itself. Other
+    /// stores and quorums reject this setting.
     pub fn with_wakeup_url(mut self, url: impl AsRef<str>) -> Self {
         self.settings.wakeup_url = Some(urls::split(url.as_ref()).join(" "));
         self
     }
 
-    /// Counts fencing tokens without the server's clock, on stores whose server may refuse to tell
-    /// the time. Other stores ignore it.
+    /// Generates fencing tokens without the server's clock, on stores whose server may deny access
+    /// to its time. Other stores ignore this setting.
     ///
-    /// **Warning:** If the server loses its data, tokens begin at 1 again. All processes that share
+    /// **Warning:** If the server loses its data, tokens restart at 1. All processes that share
     /// locks must use this, or none.
     pub const fn without_server_clock(mut self) -> Self {
         self.settings.without_server_clock = true;
         self
     }
 
-    /// Refuses `memory://`, whose locks do not exclude other processes.
+    /// Rejects `memory://`, whose locks do not exclude other processes.
     pub const fn for_several_processes(mut self) -> Self {
         self.settings.for_several_processes = true;
         self
     }
 
-    /// Connects. Of a quorum, a majority must answer. Its other stores connect at their first call.
+    /// Connects to the store. In a quorum, a majority must respond, and the other stores connect on
+    /// first use.
     ///
     /// # Errors
     ///
@@ -205,19 +209,19 @@ impl Connector {
         if let [target] = targets.as_slice() {
             return Store::new(vec![target.connect().await?]);
         }
-        // This refuses invalid URLs and lists before anything is sent.
+        // This rejects invalid URLs and lists before anything is sent.
         let members = open_lazily(&targets)?;
         Store::new(members.clone())?;
         Store::new(connect_majority(&targets, members).await?)
     }
 
-    /// Returns a store that connects at its first call, so that an application can start before its
-    /// server. While there is no connection, [`acquire`](crate::DistributedLock::acquire) tries
-    /// again until its wait ends.
+    /// Returns a store that connects on first use, so that an application can start before its
+    /// server. While there is no connection, [`acquire`](crate::DistributedLock::acquire) retries
+    /// until its wait times out.
     ///
     /// # Errors
     ///
-    /// Those of [`connect`] that concern the URL.
+    /// The errors of [`connect`] that concern the URL.
     ///
     /// ```
     /// # use fencelock::Connector;
@@ -280,8 +284,8 @@ fn for_each_url<'a, U, T>(
     results.collect()
 }
 
-/// Connects to all targets at the same time, until a majority has answered or cannot do so any
-/// more. Each connected store replaces its lazy one in `members`.
+/// Connects to all targets concurrently, until a majority has connected or failed. Each connected
+/// store replaces its lazy one in `members`.
 async fn connect_majority(
     targets: &[Target<'_>],
     mut members: Vec<Member>,

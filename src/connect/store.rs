@@ -43,8 +43,9 @@ impl Store {
         })
     }
 
-    /// Makes a store of any backend, such as one of your own. It then has [`check`](Self::check),
-    /// [`details`](Self::details), and the lists and forced releases of [`members`](Self::members).
+    /// Creates a store from any backend, such as one of your own. It supports
+    /// [`check`](Self::check), [`details`](Self::details), and the lists and forced releases of
+    /// [`members`](Self::members).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -80,11 +81,11 @@ impl Store {
         Arc::clone(&self.backend)
     }
 
-    /// For operators: the backend of each URL, in their order. It can list locks, and take one from
-    /// its holder.
+    /// For operators: the backend of each URL, in the order of the URLs. A backend can list locks
+    /// and force-release them.
     ///
-    /// **Warning:** On a quorum, delete the entries of a majority at the same time. The holder sets
-    /// a single missing entry again.
+    /// **Warning:** On a quorum, delete the entries of a majority at the same time. The holder
+    /// recreates a single missing entry.
     #[must_use]
     pub fn members(&self) -> Vec<Arc<dyn ForceRelease>> {
         let members = self.members.iter();
@@ -92,12 +93,13 @@ impl Store {
     }
 
     /// Creates what the store needs and does not have yet, such as the table on PostgreSQL and its
-    /// migration. Locks stay held meanwhile. In production a migration of the application can do
-    /// this, so that its user needs no permission to create tables.
+    /// migration. Locks stay held meanwhile. In production, the application's own migrations can do
+    /// this instead, so that its database user needs no permission to create tables.
     ///
     /// # Errors
     ///
-    /// If a server refuses it or does not answer. The other stores of a quorum are still set up.
+    /// Fails if a server rejects the request or does not respond. The other stores of a quorum are
+    /// still set up.
     ///
     /// # Cancel safety
     ///

@@ -7,7 +7,7 @@ const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“',
 /// An empty text is one empty URL.
 pub(super) fn split(text: &str) -> Vec<String> {
     let text = trim(text);
-    // In `"a" "b"`, the first and the last quote are no pair.
+    // In `"a" "b"`, the first and the last quote are not a pair.
     let text = match quoted(text) {
         Some((inner, quote)) if !inner.contains(quote) => inner,
         _ => text,
@@ -55,8 +55,8 @@ pub(super) fn has_setting(text: &str, setting: &str) -> bool {
     is_settings(text) && names.any(|name| setting.strip_suffix('=') == Some(name))
 }
 
-/// Whether another URL follows a comma, a semicolon or a bar. A store would take it for the name of
-/// a database or of a socket, and print it with its password.
+/// Whether another URL follows a comma, a semicolon or a pipe. A store would mistake it for the
+/// name of a database or of a socket, and print it with its password.
 pub(super) fn is_list(url: &str) -> bool {
     // Celery writes `sentinel://a;sentinel://b` for one deployment.
     let is_sentinel = |url| scheme(url).is_some_and(|scheme| scheme.ends_with("sentinel"));
@@ -97,7 +97,7 @@ fn trim(text: &str) -> &str {
     text.trim_matches(is_blank)
 }
 
-/// A byte order mark and a space of zero width are as invisible as a space.
+/// A byte order mark and a zero-width space are as invisible as a space.
 const fn is_blank(c: char) -> bool {
     c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}')
 }
@@ -131,7 +131,7 @@ mod tests {
             let urls = ["redis://a", "unix:/b", "postgres://c"];
             assert_eq!(split(text), urls, "{text:?}");
         }
-        // A parser of URLs would drop the line end, and connect to the host `ab`.
+        // A URL parser would drop the newline, and connect to the host `ab`.
         assert_eq!(split("redis://a\nb"), ["redis://a", "b"]);
     }
 

@@ -1,5 +1,5 @@
-//! Small programs for common tasks. They are in the folder `examples/` too, and tested. The
-//! services need tokio's feature `signal`, and the web services also need axum.
+//! Small programs for common tasks. They are also in the `examples/` directory, and are tested. The
+//! services need tokio's `signal` feature, and the web services also need axum.
 //!
 //! The example `shop` is a web service with nine routes, which show different ways to handle a busy
 //! lock.
@@ -7,7 +7,7 @@
 //! # Answer 409 while a payment is under way
 //!
 //! `Retry-After` is the usual duration of this route's work, and at most `holder.remaining`. Do not
-//! use `remaining` alone: it says when the lock ends if its holder dies, which is up to 30 s.
+//! use `remaining` alone: it says when the lock expires if its holder dies, which is up to 30 s.
 //!
 //! [One whole service](crate::guide::service#what-each-part-leaves-to-you) explains what `charge`
 //! must do, and why the program calls [`Locks::drain`](crate::Locks::drain).
@@ -27,8 +27,8 @@
 //! # Skip work that is under way
 //!
 //! With `wait = "0s"` and `on_busy = "skip"`, the attribute `#[locked]` (feature `macros`) returns
-//! `Ok(None)` at once if another process has the lock. With a longer wait, the function runs after
-//! the other one.
+//! `Ok(None)` immediately if another process holds the lock. With a longer wait, the function runs
+//! after the other one.
 //!
 //! ```
 //! # #[cfg(feature = "macros")]
@@ -47,8 +47,8 @@
 //!
 //! # Shut down without leaving locks behind
 //!
-//! SIGTERM ends a program without dropping its guards, so their locks stay for a ttl. Handle the
-//! signal, and call [`Locks::shutdown`]. See [the end of a
+//! SIGTERM terminates a program without dropping its guards, so their locks stay held until their
+//! ttl expires. Handle the signal, and call [`Locks::shutdown`]. See [the end of a
 //! program](crate::guide::operations#the-end-of-a-program).
 //!
 #![doc = "```no_run"]
@@ -65,8 +65,8 @@
 //!
 //! # Take several locks at once
 //!
-//! [`Locks::all`] takes all of them or none. All callers take them in the same order, so they never
-//! wait for each other in a circle. If one of the locks is lost, the code under them is dropped.
+//! [`Locks::all`] acquires all of the locks or none. All callers acquire them in the same order, so
+//! they cannot deadlock. If one of the locks is lost, the code under them is dropped.
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/transfer.rs")]
@@ -92,7 +92,7 @@
 //! [readers](crate::guide::read_write_locks), so they all continue together when the load ends.
 //!
 //! If the load fails, only its caller gets the error. The others then try one after the other,
-//! until one of them succeeds or their wait of 30 s ends.
+//! until one of them succeeds or their wait times out after 30 s.
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/single_flight.rs")]
@@ -135,12 +135,12 @@
 //!
 //! # Keep the order of jobs
 //!
-//! Several processes get jobs, for example from a message queue, and those of one account must run
-//! one after the other. The order is that in which the processes ask for the lock. The store must
-//! [keep a queue](crate::guide::fairness).
+//! Several processes get jobs, for example from a message queue, and the jobs of one account must
+//! run one after the other. The jobs run in the order in which the processes request the lock
+//! (FIFO). The store must [keep a queue](crate::guide::fairness).
 //!
-//! **Warning:** If a process dies or loses its lock, the next job runs. The unfinished job comes
-//! last when it is tried again.
+//! **Warning:** If a process dies or loses its lock, the next job runs. The unfinished job goes to
+//! the back of the queue when it is retried.
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/in_order.rs")]
@@ -148,9 +148,9 @@
 //!
 //! # Jobs and several locks in blocking code
 //!
-//! The module `blocking` has single locks. For a job or a set of locks, call the async API through
-//! `Runtime::block_on`. The guards are renewed in the background while the thread computes or
-//! sleeps.
+//! The `blocking` module supports only single locks. For a job or a set of locks, call the async
+//! API through `Runtime::block_on`. The guards are renewed in the background while the thread
+//! computes or sleeps.
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/blocking_code.rs")]
@@ -180,7 +180,7 @@
 //! }
 //! ```
 //!
-//! **Warning:** A function that gets an open transaction from its caller must not take the lock
+//! **Warning:** A function that gets an open transaction from its caller must not acquire the lock
 //! itself, and must not have the attribute `#[locked]`. The lock is released when the function
 //! returns, but the caller commits later. In between, another holder reads the old data.
 //!
@@ -189,8 +189,8 @@
 //!
 //! # A lock around your own migration
 //!
-//! The table of the locks must exist before your migration runs. [`Store::set_up`] creates it, also
-//! if all replicas call it at once.
+//! The lock table must exist before your migration runs. [`Store::set_up`] creates it, even if all
+//! replicas call it concurrently.
 //!
 //! ```
 //! # async fn migrate() -> std::io::Result<()> { Ok(()) }
@@ -227,7 +227,7 @@
 //! # Beside your own connection pool
 //!
 //! Give the locks connections of their own. If a renewal had to wait for the application's pool, an
-//! exhausted pool would cost you the locks.
+//! exhausted pool would make you lose the locks.
 //!
 //! - **sqlx on PostgreSQL:** use `PostgresBackend::from_sqlx(&pool)`, as in the next recipe. It
 //!   takes the pool's settings, and opens its own connections.
