@@ -101,7 +101,8 @@ impl Parse for Arguments {
 }
 
 impl Arguments {
-    /// Refuses what does not go with `once_per`, or needs it. `seen` are the names of the options.
+    /// Rejects options that conflict with `once_per`, or that require it when it is missing. `seen`
+    /// has the names of the given options.
     fn check_once_per(&self, seen: &[Ident]) -> Result<()> {
         let find = |names: &[&str]| seen.iter().find(|it| names.iter().any(|name| *it == name));
         let Some(per) = &self.once_per else {

@@ -7,14 +7,14 @@ use humantime::DurationError;
 
 const ADVICE: &str = "use numbers with units, such as \"300s\", \"1m30s\", \"12h\" or \"7days\"";
 
-/// Returns the duration, or advice for the compiler message. A number alone is seconds.
+/// Returns the duration, or advice for the compiler message. A number without a unit means seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, &'static str> {
     let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
     let unit = if is_number { "s" } else { "" };
     // humantime panics if the parts add up to exactly 2^64 s. A macro's panics always unwind.
     let parsed = catch_unwind(|| humantime::parse_duration(&format!("{text}{unit}")));
     match parsed {
-        // A macro cannot warn.
+        // A macro cannot emit a warning, so the ambiguous unit is an error.
         Ok(Ok(_)) if text.contains('M') => {
             Err("`M` means months, and `m` minutes: write \"10min\" or \"10months\"")
         }

@@ -98,8 +98,8 @@ fn under_lock(
         },
         None => quote!(::core::result::Result::Ok(#guard) => #guard,),
     };
-    // The body keeps its braces because it may begin with attributes. The compiler would call the
-    // braces of a body on one line unnecessary.
+    // The body keeps its braces because it may begin with attributes. The compiler would warn that
+    // the braces of a one-line body are unnecessary.
     Ok(quote! {
         let #returns = #support::returns::<#output>();
         let #lock = #lock_or_error;
@@ -176,7 +176,7 @@ fn duration(duration: std::time::Duration) -> TokenStream {
     quote!(::core::time::Duration::new(#secs, #nanos))
 }
 
-/// Refuses an option that skips calls, unless the function can return `Ok(None)`.
+/// Rejects an option that skips calls, unless the function can return `Ok(None)`.
 fn check_skipping(arguments: &Arguments, function: &Function) -> Result<()> {
     let once = arguments.once_per.as_ref().map(Ident::span);
     let Some(span) = arguments.skip.or(once) else {
@@ -207,8 +207,8 @@ fn name(template: &Template, support: &TokenStream, known: &[Ident]) -> Result<T
     Ok(quote!([#(#pieces),*]))
 }
 
-/// The expression `argument.field.field`. It has the position of the key, so that compiler errors
-/// point there.
+/// The expression `argument.field.field`. It has the span of the key, so that compiler errors point
+/// there.
 fn path(value: &Value, known: &[Ident], span: Span) -> Result<TokenStream> {
     let Value { argument, fields } = value;
     let Some(binding) = known.iter().find(|known| known.unraw() == argument) else {
