@@ -1,31 +1,31 @@
-//! What a store may offer beyond mutual exclusion, and a fixture must declare to have it tested.
+//! Optional features of a store, which a fixture must declare to have them tested.
 
 use lock_core::Capabilities;
 
-/// Something that a store offers and other stores need not have. Declare it in
-/// [`Fixture::ALSO`](crate::Fixture::ALSO) to run its cases.
+/// An optional feature of a store. Declare it in [`Fixture::ALSO`](crate::Fixture::ALSO) to run its
+/// cases.
 ///
-/// Without that, they do not run, so a fixture also passes with a version of this crate that tests
-/// more abilities.
+/// Undeclared abilities are not tested, so a fixture keeps passing when a later version of this
+/// crate adds abilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Ability {
-    /// Any number of readers can have a lock together: [`Capabilities::shared`], tested by
+    /// Any number of readers can hold a lock at the same time: [`Capabilities::shared`], tested by
     /// [`cases::shared`](crate::cases::shared).
     Shared,
-    /// A limited number of holders can have a lock together: [`Capabilities::counted`], tested by
-    /// [`cases::counted`](crate::cases::counted).
+    /// A limited number of holders can hold a lock at the same time: [`Capabilities::counted`],
+    /// tested by [`cases::counted`](crate::cases::counted).
     Counted,
-    /// The [operator](crate::Fixture::operator) sees a holder's age and the waiters, and forces a
-    /// release with a condition. Tested by [`cases::mending`](crate::cases::mending).
+    /// The [operator](crate::Fixture::operator) sees a holder's age and the waiters, and can force
+    /// a release conditionally. Tested by [`cases::mending`](crate::cases::mending).
     Mending,
-    /// The operator also sees each holder of a semaphore, and ends one of them. Tested by
-    /// [`cases::each_holder`](crate::cases::each_holder).
+    /// The operator also sees each holder of a semaphore, and can force-release a single one.
+    /// Tested by [`cases::each_holder`](crate::cases::each_holder).
     EachHolder,
     /// A release reports that its lock was lost, even if other clients have held the lock since.
     /// Tested by [`cases::past_loss`](crate::cases::past_loss).
     ///
-    /// A store of lock-record needs `RecordStore::write_with_outcome` for this.
+    /// A `lock-record` store needs `RecordStore::write_with_outcome` for this.
     PastLoss,
 }
 

@@ -16,8 +16,8 @@ pub struct Case {
     pub promise: &'static str,
     /// The name by which programs find the case. It never changes, and also names the function.
     pub name: &'static str,
-    /// The name in the documentation and in the output of tests. For some cases it is a clearer one
-    /// than [`name`](Self::name).
+    /// The name in the documentation and in the output of tests. For some cases it is clearer than
+    /// [`name`](Self::name).
     pub test: &'static str,
     /// What the store and its fixture must support.
     pub needs: &'static [Gap],

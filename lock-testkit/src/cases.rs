@@ -11,7 +11,7 @@
 //!
 //! Cases run against real servers, in real time, on busy machines. So a case never asserts that
 //! something happened soon, only that it happened within seconds. It compares the remaining time of
-//! an entry with the time since before the request.
+//! an entry with the time elapsed since just before the request.
 //!
 //! # Long runs
 //!
@@ -28,7 +28,7 @@
 //!
 //! # What no case tests
 //!
-//! A conformance case cannot bring about the following, or no backend can break it:
+//! A conformance case cannot trigger the following, or no backend can break it:
 //!
 //! | Behaviour | Why there is no case |
 //! |---|---|
@@ -37,7 +37,7 @@
 //! | owners are distinct | lock-core creates them |
 //! | databases of one server are separate | not every store has them; [`names`] tests prefixes |
 //! | permanent errors, and the source of an error | no hook makes a store fail permanently; [`errors`] tests the other kinds |
-//! | a waker or a tracing subscriber panics | lock-core contains the panic |
+//! | a waker or a tracing subscriber panics | lock-core catches the panic |
 //! | memory, connections and keys stay within a budget | each store has its own budget; [`scale`] counts tasks |
 //! | nothing is left in the server | only a store's own tests can look into its server; [`scale`] has the soak test |
 //! | a process forks without `exec` | that needs `unsafe` in Rust; [`processes`] starts separate processes |

@@ -12,7 +12,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Polls `is_done` until it returns true, on tokio's clock.
 ///
-/// The pause between two calls is 5 ms, and up to 100 ms after a slow call.
+/// The delay between two calls is 5 ms, and up to 100 ms after a slow call.
 ///
 /// # Panics
 ///
@@ -55,12 +55,12 @@ pub fn eventually_blocking(what: &str, mut is_done: impl FnMut() -> bool) {
     }
 }
 
-/// Like [`eventually()`], with another time limit and a fixed pause. Returns `false` at the limit.
+/// Like [`eventually()`], with another time limit and a fixed delay. Returns `false` at the limit.
 pub(crate) async fn happens_within(bound: Duration, is_done: impl AsyncFnMut() -> bool) -> bool {
     poll(bound, MIN_PAUSE, is_done).await
 }
 
-/// The last call begins after `bound`, so that a process that has stalled asks once more.
+/// The last call begins after `bound`, so that a process that has stalled checks once more.
 async fn poll(
     bound: Duration,
     max_pause: Duration,

@@ -28,8 +28,8 @@ const PATIENCE: Duration = Duration::from_secs(48 * 3600);
 
 /// A backend that forwards each call to another one, except where an [`Effect`] says otherwise.
 ///
-/// Put it around a real backend to test what its callers see when the network fails.
-/// [`Scripted`](crate::Scripted) puts it around an in-memory store, for tests in virtual time.
+/// Wrap it around a real backend to test what its callers see when the network fails.
+/// [`Scripted`](crate::Scripted) wraps it around an in-memory store, for tests in virtual time.
 /// Without effects, it keeps every promise that the inner backend keeps.
 ///
 /// Clones are handles of one client. Give one to the code under test, and keep another.
@@ -57,7 +57,7 @@ const PATIENCE: Duration = Duration::from_secs(48 * 3600);
 /// ```
 ///
 /// With [`Effect::Ask`], later requests can overtake a request. The test keeps the [`Call`] and
-/// [applies](Call::apply) it when it likes.
+/// [applies](Call::apply) it at any later time.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -82,7 +82,7 @@ pub struct Faulty<B> {
     interceptor: Arc<Interceptor>,
 }
 
-/// Stands between the callers and an inner backend of any type.
+/// Sits between the callers and an inner backend of any type.
 struct Interceptor {
     inner: Arc<dyn LockBackend>,
     state: Mutex<State>,
@@ -155,12 +155,12 @@ impl<B> Faulty<B> {
         }
     }
 
-    /// Waits for the next call that is kept for the test: see [`Effect::Ask`] and [`Effect::Copy`].
+    /// Waits for the next call that is held for the test: see [`Effect::Ask`] and [`Effect::Copy`].
     /// Calls come in the order in which they were made.
     ///
     /// # Panics
     ///
-    /// If there is none within 48 hours. In a paused test, they pass at once.
+    /// If there is none within 48 hours. In a paused test, that time passes immediately.
     pub async fn next_call(&self) -> Call {
         let next = async {
             loop {
@@ -175,7 +175,7 @@ impl<B> Faulty<B> {
             .expect("the test expects another call")
     }
 
-    /// The next call that is kept for the test, if there is one now.
+    /// The next call that is held for the test, if there is one now.
     #[must_use]
     pub fn try_next_call(&self) -> Option<Call> {
         let (sent, reply) = self.interceptor.state().kept_calls.pop_front()?;
@@ -205,8 +205,8 @@ impl<B> Faulty<B> {
         self.interceptor.state().records.clear();
     }
 
-    /// Sets whether calls are forwarded without effects, latency and records. This is for
-    /// preparations that are not part of the test.
+    /// Sets whether calls are forwarded without effects, latency and records. This is for setup
+    /// that is not part of the test.
     pub fn pass_straight(&self, bypassed: bool) {
         self.interceptor.state().bypassed = bypassed;
     }

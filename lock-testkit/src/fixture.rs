@@ -12,8 +12,8 @@ use crate::gap::Gap;
 /// A store under test, and everything that must live as long as the test, such as a server process
 /// or a directory.
 ///
-/// Each case starts its own fixture and drops it at the end. Several cases run at the same time.
-/// Their fixtures may share a server, because each case uses its own keys.
+/// Each case starts its own fixture and drops it at the end. Several cases run concurrently. Their
+/// fixtures may share a server, because each case uses its own keys.
 ///
 /// The hooks, such as [`evict`](Self::evict), do to the store what a client cannot do. A hook that
 /// is not implemented returns `false` or `None`. Declare it as a [`Gap`] in [`GAPS`](Self::GAPS),
@@ -35,9 +35,9 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 
     /// Whether the backend is a `RecordBackend` of lock-record. Default: `false`.
     ///
-    /// It then has [`Gap::Order`] and [`Gap::Expire`] besides its [`GAPS`](Self::GAPS). By default,
-    /// it also has [`Gap::Wakeups`], a resolution of 500 ms, and all [abilities](Self::ALSO) except
-    /// [`Ability::PastLoss`].
+    /// It then has [`Gap::Order`] and [`Gap::Expire`] in addition to its [`GAPS`](Self::GAPS). By
+    /// default, it also has [`Gap::Wakeups`], a resolution of 500 ms, and all
+    /// [abilities](Self::ALSO) except [`Ability::PastLoss`].
     ///
     /// | Item | What a record store sets |
     /// |---|---|
@@ -60,7 +60,7 @@ pub trait Fixture: Sized + Send + Sync + 'static {
         &[]
     };
 
-    /// What the store offers beyond the usual, such as shared locks. Default: nothing.
+    /// The store's optional features, such as shared locks. Default: nothing.
     ///
     /// The cases of an [`Ability`] run only if it is declared here, and fail if the store lacks it.
     const ALSO: &'static [Ability] = if Self::RECORD_STORE {
@@ -71,15 +71,16 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 
     /// The unit in which the store counts time, at most two seconds. Default: 1 ms.
     ///
-    /// The store may round a ttl up to a multiple of this unit, and report as much less remaining
-    /// time. An entry that lasts longer than that, or ends before its ttl, fails the case.
+    /// The store may round a ttl up to a multiple of this unit, and under-report the remaining time
+    /// by up to one unit. An entry that lasts longer than that, or expires before its ttl, fails
+    /// the case.
     const RESOLUTION: Duration = Duration::from_millis(if Self::RECORD_STORE { 500 } else { 1 });
 
-    /// How often a lock passes from waiter to waiter within one process before other processes get
-    /// a turn. Default: up to 64 times within 5 ms, as in applications.
+    /// How many times a lock is handed off between waiters within one process before other
+    /// processes get a turn. Default: up to 64 times within 5 ms, as in applications.
     const PASSING_ON: LocalHandoff = LocalHandoff::at_most(64);
 
-    /// Whether a request costs the store milliseconds of processor time. Default: `false`.
+    /// Whether a request costs the store milliseconds of CPU time. Default: `false`.
     ///
     /// The cases that send thousands of requests then send a sixth of them, unless `FENCELOCK_LONG`
     /// is set. They run one at a time, and so do the cases that pause or restart the store. The
@@ -87,7 +88,8 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     const SLOW: bool = false;
 
     /// Whether the cases that send thousands of requests are skipped, for a quick run on a
-    /// [slow](Self::SLOW) store. Default: `false`. Only a run with these cases proves a store.
+    /// [slow](Self::SLOW) store. Default: `false`. Only a run with these cases shows that a store
+    /// conforms.
     const SKIPS_HEAVY_CASES: bool = false;
 
     /// Whether the store is available here. If not, the cases are skipped. Default: `true`.
@@ -103,7 +105,7 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// Panics if it cannot, so that a missing server never skips a test in CI.
     fn start() -> impl Future<Output = Self> + Send;
 
-    /// Like [`start`](Self::start), for one case. Default: calls `start`.
+    /// Like [`start`](Self::start), but receives the case that will run. Default: calls `start`.
     ///
     /// If the store takes long to start, cases can share one, except for [those that disturb
     /// it](Case::disturbs).
@@ -133,7 +135,7 @@ pub trait Fixture: Sized + Send + Sync + 'static {
         async { false }
     }
 
-    /// Ends the entry of `key` as if its ttl had passed.
+    /// Expires the entry of `key` as if its ttl had passed.
     fn expire(&self, key: &LockKey) -> impl Future<Output = bool> + Send {
         let _ = key;
         async { false }
@@ -157,32 +159,32 @@ pub trait Fixture: Sized + Send + Sync + 'static {
         async { false }
     }
 
-    /// Stops the store from answering while `stalled` is true. Connections stay open. When the
+    /// Stops the store from responding while `stalled` is true. Connections stay open. When the
     /// store continues, it processes the requests that have arrived meanwhile.
     fn stall(&self, stalled: bool) -> impl Future<Output = bool> + Send {
         let _ = stalled;
         async { false }
     }
 
-    /// Cuts the connections of all clients. They may reconnect at once.
+    /// Cuts the connections of all clients. They may reconnect immediately.
     fn cut_connections(&self) -> impl Future<Output = bool> + Send {
         async { false }
     }
 
-    /// A client that can take a lock from its holder: the backend, if it implements
-    /// [`ForceRelease`].
+    /// A client that can force-release a lock: the backend, if it implements [`ForceRelease`].
     fn operator(&self) -> impl Future<Output = Option<Arc<dyn ForceRelease>>> + Send {
         async { None }
     }
 
     /// The address at which other processes of this machine find the store. They pass it to
-    /// [`join`](Self::join). Default: `None`, other processes cannot use the store.
+    /// [`join`](Self::join). Default: `None`, which means that other processes cannot use the
+    /// store.
     fn address(&self) -> Option<String> {
         None
     }
 
     /// Creates the fixture of another process, for the store at `address`. It neither starts nor
-    /// ends the store.
+    /// stops the store.
     fn join(address: String) -> impl Future<Output = Option<Self>> + Send {
         let _ = address;
         async { None }

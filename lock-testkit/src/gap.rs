@@ -24,7 +24,7 @@ pub enum Gap {
     AnyTtl,
     /// The store loses its entries when it restarts: [`Capabilities::survives_restart`].
     SurvivesRestart,
-    /// The client may repeat a request after its connection was cut: [`Capabilities::resends`].
+    /// The client may resend a request after its connection was cut: [`Capabilities::resends`].
     SendsOnce,
     /// There is no [`Fixture::evict`](crate::Fixture::evict).
     Evict,
@@ -40,17 +40,16 @@ pub enum Gap {
     Stall,
     /// There is no [`Fixture::cut_connections`](crate::Fixture::cut_connections).
     CutConnections,
-    /// There is no [`Fixture::operator`](crate::Fixture::operator): no lock can be taken from its
-    /// holder.
+    /// There is no [`Fixture::operator`](crate::Fixture::operator): locks cannot be force-released.
     ForceRelease,
     /// There is no [`Fixture::address`](crate::Fixture::address): other processes cannot use the
     /// store.
     Processes,
-    /// The test cannot stop and continue another process, because it does not run on Unix or there
+    /// The test cannot pause and resume another process, because it does not run on Unix or there
     /// are no [other processes](Self::Processes).
     Signals,
-    /// The store does not timestamp its writes. A client sees the end of an entry only after it has
-    /// watched the entry for its whole ttl.
+    /// The store does not timestamp its writes. A client knows that an entry has expired only after
+    /// it has watched the entry for its whole ttl.
     Clock,
 }
 

@@ -27,8 +27,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 pub struct HeldLocks(Vec<LockGuard>);
 
 impl HeldLocks {
-    /// Takes half of `count` locks at once, and the others evenly within `span`. So the renewals of
-    /// the first half come in a burst, and those of the second half do not fall due together.
+    /// Acquires half of `count` locks immediately, and the others evenly spread over `span`. So the
+    /// renewals of the first half come in a burst, and those of the second half are staggered.
     ///
     /// # Panics
     ///
@@ -36,7 +36,7 @@ impl HeldLocks {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future releases the locks that it has taken.
+    /// Dropping the future releases the locks that it has acquired.
     pub async fn take(locks: &Locks, count: u32, span: Duration) -> Self {
         let (start, owner) = (Moment::now(), owner());
         let take = async |number: u32| {

@@ -20,7 +20,7 @@ pub use check::Violation;
 /// one write.
 ///
 /// Timestamps are nanoseconds of `CLOCK_BOOTTIME` (clock_gettime(2)). All processes of a machine
-/// share this clock, and it continues while the machine is suspended. On other systems than Linux,
+/// share this clock, and it continues while the machine is suspended. On systems other than Linux,
 /// and with [`in_paused_time`](Self::in_paused_time), timestamps count from the start of the
 /// history. No two timestamps of one history are equal, so the order is kept even if time stands
 /// still.
@@ -80,7 +80,7 @@ pub struct Hold {
     pub called: u64,
     /// When the grant was received.
     pub granted: u64,
-    /// When the hold ends by itself, as far as its holder last knew.
+    /// When the hold expires, as far as its holder last knew.
     pub valid_until: u64,
     /// When the holder released the lock or learned that it was lost. `None` if neither was
     /// recorded.
@@ -102,7 +102,7 @@ pub(crate) struct LimitedHold {
 /// How a hold ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// No end was recorded. The hold ends with its validity.
+    /// No end was recorded. The hold ends when its validity expires.
     Open,
     /// The holder released the lock.
     Released,
@@ -199,7 +199,7 @@ impl History {
     ///
     /// # Errors
     ///
-    /// Errors of reading, and `InvalidData` for a line that no history wrote.
+    /// I/O errors, and `InvalidData` for a line that no history wrote.
     pub fn read(&self, mut log: impl BufRead) -> io::Result<()> {
         let (mut line, mut read) = (String::new(), Vec::<LimitedHold>::new());
         while log.read_line(&mut line)? > 0 && line.ends_with('\n') {
@@ -264,7 +264,7 @@ impl History {
         self.state().holds.clone()
     }
 
-    /// Finds moments at which a key had too many holders, and fencing tokens that do not rise.
+    /// Finds moments at which a key had too many holders, and fencing tokens that do not increase.
     /// Takes O(n log n) time if few holds overlap.
     ///
     /// Holds that are not exclusive may have the same token, because a lock has one for as long as
@@ -344,7 +344,7 @@ pub struct Attempted {
 impl Attempted {
     /// Sets how many holders the lock may have at the same time, this one included: the number that
     /// was passed to [`DistributedLock::at_most`](lock_core::DistributedLock::at_most), or
-    /// [`UNLIMITED`](lock_core::backend::UNLIMITED) for a reader. The smallest limit of all present
+    /// [`UNLIMITED`](lock_core::backend::UNLIMITED) for a reader. The smallest limit of all current
     /// holders applies.
     #[must_use = "it is recorded when it is granted"]
     pub fn at_most(mut self, holders: u32) -> Self {
@@ -396,8 +396,8 @@ impl Attempted {
     }
 }
 
-/// A hold that was recorded. If this is dropped, the hold ends with its validity, as if the holder
-/// had been killed.
+/// A hold that was recorded. If this is dropped, the hold ends when its validity expires, as if the
+/// holder had been killed.
 #[derive(Debug)]
 pub struct Held {
     history: History,

@@ -13,7 +13,7 @@ mod store;
 
 pub use store::HonestStore;
 
-/// A correct store as plain data. Every method is one step that does not wait.
+/// A correct store as plain data. Every method is atomic and never waits.
 ///
 /// Compare a backend with it in a property test, or build a broken backend from it. Keys are full
 /// keys, including the prefix. Time is [`Moment`], so it is virtual in a paused test.
@@ -21,7 +21,7 @@ pub use store::HonestStore;
 pub struct Honest {
     /// The entries of each key, one for each holder.
     kept: BTreeMap<String, Vec<StoredEntry>>,
-    /// The number of keys at which those without a living entry are removed.
+    /// The number of keys at which those without a live entry are removed.
     sweep_at: usize,
     newest: u64,
     without_fencing: bool,
@@ -61,7 +61,7 @@ impl StoredEntry {
         self.ends.left(&Moment::now())
     }
 
-    /// The entry as a test sees it at `now`. `None` if it has ended.
+    /// The entry as a test sees it at `now`. `None` if it has expired.
     fn at(&self, now: &Moment) -> Option<Entry> {
         let remaining = self.ends.left(now);
         (!remaining.is_zero()).then(|| Entry {
@@ -108,10 +108,10 @@ impl Honest {
         self.in_order = in_order;
     }
 
-    /// Sets how long a queued waiter may be silent. Default: 36 seconds.
+    /// Sets how long a queued waiter may go without an attempt. Default: 36 seconds.
     ///
-    /// A waiter that is silent for longer is skipped until it tries again. The store tells all
-    /// waiters to try again three times as often.
+    /// A waiter that is inactive for longer is skipped until it retries. The store tells all
+    /// waiters to retry three times within this timeout.
     pub const fn set_patience(&mut self, patience: Duration) {
         self.patience = patience;
     }
@@ -227,7 +227,7 @@ impl Honest {
         thief
     }
 
-    /// The entries that have not ended, by full key. If a lock has several holders, this is the
+    /// The entries that have not expired, by full key. If a lock has several holders, this is the
     /// entry that lasts longest.
     #[must_use]
     pub fn entries(&self) -> BTreeMap<String, Entry> {
@@ -236,13 +236,13 @@ impl Honest {
             .collect()
     }
 
-    /// The entry of `key` that lasts longest, unless it has ended.
+    /// The entry of `key` that lasts longest, unless it has expired.
     #[must_use]
     pub fn entry(&self, key: &str) -> Option<Entry> {
         self.living(key).last()?.at(&Moment::now())
     }
 
-    /// The entries of `key` that have not ended. The last one lasts longest.
+    /// The entries of `key` that have not expired. The last one lasts longest.
     fn living(&self, key: &str) -> Vec<&StoredEntry> {
         let now = Moment::now();
         let mut living: Vec<_> = self.kept.get(key).into_iter().flatten().collect();
@@ -296,7 +296,7 @@ impl Honest {
         busy.with_place(place).with_recheck(self.patience / 3)
     }
 
-    /// Adds an entry. Holders at the same time have the same tokens.
+    /// Adds an entry. Concurrent holders have the same tokens.
     fn put(&mut self, key: &str, owner: &Owner, ttl: Duration, tokens: u16, at_most: u32) -> Grant {
         let now = Moment::now();
         self.remove_ended(key);
@@ -353,7 +353,7 @@ impl Honest {
             .with_fencing(kept.grant.fencing.map(|range| range.last()))
     }
 
-    /// Removes the entries of `key` that have ended. Other keys can wait for the next grant,
+    /// Removes the entries of `key` that have expired. Other keys can wait for the next grant,
     /// because there may be thousands.
     fn remove_ended(&mut self, key: &str) {
         let Some(holders) = self.kept.get_mut(key) else {

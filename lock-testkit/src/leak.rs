@@ -5,7 +5,7 @@ use std::time::Duration;
 use lock_core::Moment;
 use tokio::runtime::Handle;
 
-/// The pause between two counts.
+/// The interval between two counts.
 const STEP: Duration = Duration::from_millis(1);
 
 /// Counts the tasks of the current runtime, to check later that none was left behind.

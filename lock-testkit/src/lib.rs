@@ -1,6 +1,6 @@
 //! Conformance tests for fencelock backends, and tools to test code that uses locks.
 //!
-//! **Warning:** this crate is for tests only. It reports failures by panicking.
+//! **Warning:** This crate is for tests only. It reports failures by panicking.
 //!
 //! # Test a backend
 //!
@@ -15,7 +15,7 @@
 //! use lock_core::Capabilities;
 //! use lock_testkit::{Fixture, Gap, Scripted};
 //!
-//! struct MyFixture(Scripted); // What must live as long as a test: a server, a directory.
+//! struct MyFixture(Scripted); // Holds what must live as long as a test: a server, a directory.
 //!
 //! impl Fixture for MyFixture {
 //!     type Backend = Scripted; // Your backend.
@@ -41,13 +41,13 @@
 //!
 //! | Command | Effect |
 //! |---|---|
-//! | `FENCELOCK_STRICT=1 cargo test conformance -- --test-threads 16` | runs every case as a test of its own. Most cases wait for time and not for a core, so more threads save minutes |
+//! | `FENCELOCK_STRICT=1 cargo test conformance -- --test-threads 16` | runs every case as a test of its own. Most cases mainly sleep and use little CPU, so more threads save minutes |
 //! | `cargo test conformance::renewal` | runs the cases of one promise |
 //! | `cargo test conformance::report -- --nocapture` | lists which cases run, which are skipped, and why |
 //!
 //! The name of a failed test is the promise that the backend breaks. Its documentation in [`cases`]
-//! says more. If the panic is in `steps.rs`, set `RUST_BACKTRACE=1` to see the line of the case. A
-//! new version of this crate brings its new cases along.
+//! has the details. If the panic is in `steps.rs`, set `RUST_BACKTRACE=1` to see the line of the
+//! case. A new version of this crate adds its new cases to your tests automatically.
 //!
 //! # Strict mode
 //!
@@ -56,11 +56,11 @@
 //! | Situation | Strict mode | Otherwise |
 //! |---|---|---|
 //! | A case misses a time limit while the machine stalls. | It fails with a message that begins with `INCONCLUSIVE`. | It is skipped. |
-//! | The store is slow. | A case runs all its rounds. Its time limit of two minutes counts from its last progress. | A case may leave out rounds. Its time limit counts from its start. |
+//! | The store is slow. | A case runs all its rounds. Its time limit of two minutes counts from its last progress. | A case may skip rounds. Its time limit counts from its start. |
 //! | A case needs a declared gap, or an undeclared ability. | It prints `NOT APPLICABLE`. | It prints `SKIPPED`. |
 //!
 //! Run an inconclusive test once more, alone, with `cargo test -- --exact NAME`, and take that
-//! result as final. A second holder is a plain failure in both modes.
+//! result as final. A violation of mutual exclusion is an ordinary failure in both modes.
 //!
 //! The test harness counts a case that does not run as passed. Subtract the lines on stderr that
 //! begin with `NOT APPLICABLE` or `SKIPPED`.
@@ -83,12 +83,13 @@
 //! - [`server`] starts real servers as child processes. Redis and Valkey run standalone, with
 //!   replicas, as a cluster, behind Sentinel, or with TLS. PostgreSQL runs alone, behind PgBouncer,
 //!   or with TLS. Its `Process` starts and stops the server of any other store. (Unix only.)
-//! - [`tcp_proxy`] stands between a client and a server of any protocol. It adds latency, makes
+//! - [`tcp_proxy`] sits between a client and a server of any protocol. It adds latency, makes
 //!   connections silent, and delivers requests after their connection broke.
-//! - [`proxy`] stands between a Redis client and a real server. It loses, delays, holds or replaces
+//! - [`proxy`] sits between a Redis client and a real server. It loses, delays, holds or replaces
 //!   the requests and replies that the test selects.
-//! - [`nemesis`] injects faults into several processes, their network and their server, as a seed
-//!   determines. Afterwards it checks that the locks excluded each other. (Linux only.)
+//! - [`nemesis`] injects faults into several processes, their network and their server, on a
+//!   schedule that a seed determines. Afterwards it checks that the locks excluded each other.
+//!   (Linux only.)
 //!
 //! | Also here | Purpose |
 //! |---|---|
@@ -109,33 +110,34 @@
 //! steps. With a [`TcpFixture`], [`backend_tests!`] replaces the last two, and the declarations of
 //! gaps and abilities. [`lock_core::backend::kit`] has parts for connections, logins and wake-ups.
 //!
-//! **Step 1: check the store.** It needs an atomic step that reads and writes: a script, a
+//! **Step 1: check the store.** It needs an atomic read-modify-write operation: a script, a
 //! transaction, a compare-and-swap or a file lock. It also needs a clock that all clients share:
-//! its own, or that of the one machine on which all clients run. There is no lock without the
-//! first, and no ttl without the second.
+//! its own, or that of the one machine on which all clients run. The lock depends on the first, and
+//! its ttl on the second.
 //!
 //! **Step 2: write the methods.** Implement [`lock_core::LockBackend`] with `lock-core` and
 //! `async-trait` as dependencies. For files, an embedded database or another client that blocks,
 //! implement [`BlockingBackend`](lock_core::threaded::BlockingBackend), and run it in
-//! [`Threaded`](lock_core::threaded::Threaded). Each method is one step of the store. lock-core
-//! does the retries, waiting, renewal, timeouts and logs. An entry consists of an owner and an end:
+//! [`Threaded`](lock_core::threaded::Threaded). Each method is one atomic operation of the store.
+//! lock-core does the retries, waiting, renewal, timeouts and logs. An entry consists of an owner
+//! and an expiry time:
 //!
-//! | Method | No entry, or it has ended | The owner's entry | Another owner's entry |
+//! | Method | No entry, or it has expired | The owner's entry | Another owner's entry |
 //! |---|---|---|---|
 //! | `try_acquire` | create it, return `Granted` | return the same grant, change nothing | return `Busy`, change nothing |
 //! | `try_acquire` with `from` | return `Busy` with an empty holder | return the same grant | replace it if `from` owns it, otherwise return `Busy` |
-//! | `renew` | return `Absent`, never recreate it | set its end, return `Held` | return `Taken` |
+//! | `renew` | return `Absent`, never recreate it | set its expiry time, return `Held` | return `Taken` |
 //! | `release` | return `Absent` | delete it, return `Held` | return `Taken` |
 //! | `inspect` | return `None` | return its holder | return its holder |
 //!
-//! An entry that has ended may still exist, as a row or a file. It counts as absent for everyone,
-//! also for its last owner and for a hand-over from that owner.
+//! An expired entry may still exist, as a row or a file. It counts as absent for everyone, even for
+//! its last owner and for a hand-over from that owner.
 //!
-//! A holder, also in `Busy`, consists of:
+//! A holder, including the one in `Busy`, consists of:
 //!
 //! - the label in the owner's text: [`Owner::label_in`](lock_core::Owner::label_in)
 //! - the remaining time of the entry, which is required
-//! - the last fencing token of its grant, or a greater token that was given, if the store has
+//! - the last fencing token of its grant, or a greater token that was issued, if the store has
 //!   tokens
 //! - a number for the owner's text, by which a [`Quorum`](lock_core::Quorum) tells holders apart:
 //!   [`Owner::id_of`](lock_core::Owner::id_of)
@@ -146,8 +148,9 @@
 //!
 //! **Step 4: declare the capabilities.** Start with
 //! [`Capabilities::new`](lock_core::Capabilities::new), which declares nothing, and add fencing
-//! tokens first. Tokens must rise even after the entry was deleted and after the store lost its
-//! data. The greater of the last token + 1 and the store's time in microseconds does.
+//! tokens first. Tokens must increase even after the entry was deleted and after the store lost its
+//! data. To achieve that, use the greater of the last token + 1 and the store's time in
+//! microseconds.
 //!
 //! Locks with several holders are optional too. The store then has one entry for each holder, and
 //! the section *Locks with several holders* of [`LockBackend`](lock_core::LockBackend) says what
@@ -172,17 +175,18 @@
 //!
 //! A client whose calls work on any tokio runtime declares
 //! [`any_runtime`](field@lock_core::Capabilities::any_runtime), so that locks stay held while the
-//! application blocks its own one. Connections that belong to a runtime do not work on others.
+//! application blocks its own runtime. Connections that belong to one runtime do not work on
+//! others.
 //!
-//! A client that may repeat a request by itself declares
+//! A client that may resend a request by itself declares
 //! [`resends`](field@lock_core::Capabilities::resends), and its fixture declares
-//! [`Gap::SendsOnce`]. No case tests whether it really repeats requests. To let operators take a
+//! [`Gap::SendsOnce`]. No case tests whether it really resends requests. To let operators take a
 //! lock from a stuck holder, also implement [`lock_core::ForceRelease`].
 //!
 //! **Step 5: write the fixture,** and run the cases. If the store counts in units longer than a
 //! millisecond, set [`Fixture::RESOLUTION`]. The store may round a ttl up to this unit; nothing
-//! else may make an entry longer. The cases allow for stores that take up to 300 ms per request. A
-//! failure with `no answer to acquire within` means that the store is slower.
+//! else may make an entry last longer. The cases allow for stores that take up to 300 ms per
+//! request. A failure with `no answer to acquire within` means that the store is slower.
 //!
 //! **Step 6: add the deployment cases,** if the store is behind a network address. Implement the
 //! three required methods of [`Deployment`](deployment::Deployment), and name the topics in
@@ -190,7 +194,7 @@
 //!
 //! **Beyond the cases.** Some failures are specific to your store. Simulate failed calls with
 //! [`Faulty`], and cause failures of the network and of the store itself. Let several processes
-//! take locks meanwhile, record them in a [`History`] and [check](History::check) it. Then break
+//! acquire locks meanwhile, record them in a [`History`] and [check](History::check) it. Then break
 //! each command of your backend on purpose, and make sure that a case fails.
 //!
 //! # Finding your way in the code

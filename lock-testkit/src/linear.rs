@@ -1,4 +1,4 @@
-//! Checks that the answers to concurrent calls are linearizable: that a lock which processes one
+//! Checks that the responses to concurrent calls are linearizable: that a lock which processes one
 //! call at a time could have given them. The entries of these histories do not expire.
 
 use std::collections::HashSet;
@@ -23,8 +23,8 @@ pub(crate) enum Operation {
 /// may be free by then.
 pub(crate) const UNNAMED: usize = usize::MAX;
 
-/// The answer to a client. Clients are numbers. `Some` other number is a holder that is none of the
-/// clients, except for [`UNNAMED`].
+/// The response to a client. Clients are numbers. `Some` other number is a holder that is none of
+/// the clients, except for [`UNNAMED`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answer {
     Granted,
@@ -86,7 +86,7 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// Runs `call` and records its answer.
+    /// Runs `call` and records its response.
     pub(crate) async fn record(
         &self,
         client: usize,
@@ -112,8 +112,8 @@ impl Calls {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// Whether some order of the calls explains all answers. Each call takes effect at one instant
-    /// between its start and its end, and the lock is free at first.
+    /// Whether some order of the calls explains all responses. Each call takes effect at one
+    /// instant between its start and its end, and the lock is free at first.
     ///
     /// This is the algorithm of Wing and Gong, with Lowe's improvement of remembering the states
     /// that were already reached.

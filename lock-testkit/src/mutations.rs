@@ -40,8 +40,8 @@ pub fn mutations(valid: &str) -> impl Iterator<Item = String> {
     mutate(valid, 1, COUNT)
 }
 
-/// Like [`mutations`], but the changes follow from the [`seed`](crate::seed()) of the run. With the
-/// environment variable `FENCELOCK_LONG`, there are 200,000 copies.
+/// Like [`mutations`], but the changes are derived from the [`seed`](crate::seed()) of the run.
+/// With the environment variable `FENCELOCK_LONG`, there are 200,000 copies.
 ///
 /// # Panics
 ///

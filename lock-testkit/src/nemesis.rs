@@ -10,7 +10,7 @@
 //! | [`Schedule`] | the faults |
 //!
 //! [`unleash`] runs the schedule. Afterwards, [`Audit`] checks what the processes believed and
-//! wrote. The program `nemesis` in the repository's folder `tools` is a complete run.
+//! wrote. The program `nemesis` in the repository's folder `tools` is a complete example.
 //!
 //! Only faults that [lose data](Fault::loses_data) may break mutual exclusion. The schedule depends
 //! only on the seed. The operating system decides when exactly a fault hits a process.
@@ -99,14 +99,14 @@ pub async fn unleash_on_processes(
     .await
 }
 
-/// The present time, in nanoseconds on the clock of [`History::new`](crate::History::new).
+/// The current time, in nanoseconds on the clock of [`History::new`](crate::History::new).
 #[must_use]
 pub fn now() -> u64 {
     history::now()
 }
 
 /// Makes the system kill this process when the thread that started it ends, even if this process is
-/// stopped then.
+/// stopped at that time.
 ///
 /// # Errors
 ///

@@ -15,16 +15,16 @@ thread_local! {
     static CURRENT: RefCell<Progress> = RefCell::default();
 }
 
-/// Whether a loop that began at `start` leaves out its remaining rounds, because it has used up its
+/// Whether a loop that began at `start` skips its remaining rounds, because it has used up its
 /// `budget`. In strict mode it never does.
 pub(crate) fn is_out_of_time(start: Moment, budget: Duration) -> bool {
     start.elapsed() > budget && !is_strict()
 }
 
 /// Reports that the current case has reached the next of a fixed number of rounds. In strict mode,
-/// its time limit begins again.
+/// its time limit restarts.
 ///
-/// **Warning:** a loop that retries must not call this, or a case that hangs would never end.
+/// **Warning:** A loop that retries must not call this, or a case that hangs would never end.
 pub(crate) fn report_progress() {
     CURRENT.with_borrow(|progress| progress.0.notify_one());
 }

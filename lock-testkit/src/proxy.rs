@@ -100,7 +100,7 @@ impl Proxy {
     }
 
     /// Starts a proxy for the server at `address`. While there is no server, the connections of
-    /// clients close at once.
+    /// clients close immediately.
     ///
     /// # Panics
     ///
@@ -163,19 +163,18 @@ impl Proxy {
         self.shared.settings().slice = (bytes > 0).then_some(bytes);
     }
 
-    /// Sets whether messages of subscriptions are lost. Confirmations and other replies still
-    /// arrive.
+    /// Sets whether pub/sub messages are lost. Confirmations and other replies still arrive.
     pub fn lose_messages(&self, lose: bool) {
         self.shared.settings().loses_messages = lose;
     }
 
-    /// Freezes all current connections. They stay open, but nothing passes any more, not even their
-    /// end.
+    /// Freezes all current connections. They stay open, but nothing passes any more, not even a
+    /// close.
     pub fn blackhole(&self) {
         self.relay.silence();
     }
 
-    /// Resets all current connections, also frozen ones.
+    /// Resets all current connections, including frozen ones.
     pub fn reset_all(&self) {
         self.relay.cut();
     }
@@ -189,7 +188,7 @@ impl Proxy {
         self.relay.admit(NewConnections::Refused).await;
     }
 
-    /// Accepts new connections from now on, but never answers on them.
+    /// Accepts new connections from now on, but never responds on them.
     ///
     /// # Panics
     ///

@@ -59,7 +59,7 @@ impl Report {
     }
 
     /// The cases that are skipped, and the gaps that cause it. If the store is [not
-    /// available](Fixture::is_here), all cases are skipped, also those without gaps.
+    /// available](Fixture::is_here), all cases are skipped, even those without gaps.
     ///
     /// The cases of an [`Ability`] that the fixture does not declare are neither tested nor
     /// skipped.

@@ -49,7 +49,7 @@ impl Case {
 ///   declare it as a gap, or declares it as an ability
 pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnOnce(F) -> Fut) {
     const {
-        // The cases wait for an entry's end for at most ten seconds.
+        // The cases wait for an entry to expire for at most ten seconds.
         assert!(
             F::RESOLUTION.as_millis() <= 2000,
             "`Fixture::RESOLUTION` must be at most two seconds"
@@ -95,7 +95,7 @@ pub(crate) fn block_on(
     builder.worker_threads(2).enable_all().start_paused(paused);
     let progress = Progress::default();
     progress.attach_thread();
-    // No stall of the machine moves virtual time.
+    // A stall of the machine does not advance virtual time.
     let watch = (!paused).then(StallWatch::start).unwrap_or_default();
     let (progress_of_workers, watch_of_workers) = (progress.clone(), watch.clone());
     builder.on_thread_start(move || {

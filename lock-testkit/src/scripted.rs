@@ -1,4 +1,4 @@
-//! An in-memory backend that answers as the test says.
+//! An in-memory backend whose responses the test controls.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use lock_core::{Capabilities, LockBackend, Owner};
 use crate::faulty::{Effect, Faulty, Op};
 use crate::honest::{Entry, HonestStore};
 
-/// An in-memory backend in which the test can answer, fail, delay or ignore each call: [`Faulty`]
-/// around an [`HonestStore`].
+/// An in-memory backend in which the test can respond to, fail, delay or ignore each call:
+/// [`Faulty`] around an [`HonestStore`].
 ///
-/// - [`Scripted::honest`] answers like a correct store, except where an [`Effect`] says otherwise.
-/// - [`Scripted::new`] passes every call to the test as a [`Call`](crate::Call) and waits for its
-///   answer.
+/// - [`Scripted::honest`] responds like a correct store, except where an [`Effect`] says otherwise.
+/// - [`Scripted::new`] passes every call to the test as a [`Call`](crate::Call) and waits for the
+///   test's response.
 ///
 /// [`on`](Faulty::on) changes this for one method.
 ///
@@ -45,7 +45,7 @@ use crate::honest::{Entry, HonestStore};
 pub type Scripted = Faulty<HonestStore>;
 
 impl Scripted {
-    /// Creates a backend in which every call waits for the test's answer: see
+    /// Creates a backend in which every call waits for the test's response: see
     /// [`next_call`](Self::next_call).
     #[must_use]
     #[allow(
@@ -60,10 +60,10 @@ impl Scripted {
         backend
     }
 
-    /// Creates a backend that answers every call at once, like a correct store.
+    /// Creates a backend that responds to every call immediately, like a correct store.
     ///
-    /// It supports everything except surviving a restart. It serves waiters in order only if that
-    /// is [declared](Self::with_capabilities).
+    /// It supports everything except surviving a restart. It serves waiters in FIFO order only if
+    /// that is [declared](Self::with_capabilities).
     #[must_use]
     pub fn honest() -> Self {
         Self::around(HonestStore::new())
@@ -96,7 +96,7 @@ impl Scripted {
         self.inner().with_model(|model| model.evict(key))
     }
 
-    /// Ends the entry of `key` as if its ttl had passed. Returns whether there was one.
+    /// Expires the entry of `key` as if its ttl had passed. Returns whether there was one.
     pub fn expire(&self, key: &str) -> bool {
         self.evict(key)
     }

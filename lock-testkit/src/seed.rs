@@ -4,8 +4,8 @@
 ///
 /// The environment variable `FENCELOCK_SEED` sets the seed, so that a failed run can be repeated.
 /// Otherwise the seed is random. In virtual time, the variable also fixes the jitter of retries and
-/// renewals, and the hashes of keys. `FENCELOCK_PAUSED_DATE`, in seconds since 1970, fixes the date
-/// at which such a test begins.
+/// renewals, and the hashes of keys. `FENCELOCK_PAUSED_DATE`, in seconds since the Unix epoch,
+/// fixes the date at which such a test begins.
 ///
 /// # Panics
 ///

@@ -14,9 +14,9 @@ thread_local! {
 
 /// Marks the current test as skipped. The test then returns.
 ///
-/// Prints `SKIPPED: <test>, because <why>` to stderr, past the capture of the test harness. A test
-/// prints at most one such line, so a script can subtract these lines from the passed tests. Call
-/// it on the thread of the test.
+/// Prints `SKIPPED: <test>, because <why>` to stderr, bypassing the test harness's output capture.
+/// A test prints at most one such line, so a script can subtract these lines from the passed tests.
+/// Call it on the thread of the test.
 ///
 /// ```
 /// fn locks_work_in_the_cloud() {
@@ -53,7 +53,7 @@ pub(crate) fn not_applicable_as(name: impl Display, why: impl Display) {
 
 fn mark(verdict: &str, name: impl Display, why: impl Display) {
     if !IS_MARKED.replace(true) {
-        // One write, because other tests print at the same time.
+        // Use a single write, because other tests print at the same time.
         let line = format!("{verdict}: {name}, because {why}\n");
         let _ = std::io::stderr().write_all(line.as_bytes());
     }

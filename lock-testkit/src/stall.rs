@@ -27,15 +27,15 @@ use tokio::time::sleep;
 use crate::skip::skip;
 use crate::strict::is_strict;
 
-/// The pause between two measurements.
+/// The interval between two measurements.
 const TICK: Duration = Duration::from_millis(20);
 
-/// The pause between two requests that measure a store. More would be load for a small server.
+/// The interval between two requests that probe a store. A shorter one would load a small server.
 const STORE_TICK: Duration = Duration::from_millis(250);
 
 /// Runs `work`, and returns its output and the longest delay of a timer meanwhile.
 ///
-/// **Warning:** the time in which `work` blocks its thread counts as a stall.
+/// **Warning:** The time in which `work` blocks its thread counts as a stall.
 ///
 /// # Cancel safety
 ///
@@ -44,8 +44,8 @@ pub async fn measure<T>(work: impl Future<Output = T>) -> (T, Duration) {
     measure_with(work, || async {}).await
 }
 
-/// Like [`measure`], and the time of `probe` counts too. It is called every 20 ms. A probe that
-/// sends a request detects a stall of the server.
+/// Like [`measure`], but the duration of `probe` also counts as a stall. The probe is called every
+/// 20 ms. A probe that sends a request detects a stall of the server.
 ///
 /// # Cancel safety
 ///
@@ -72,8 +72,9 @@ pub async fn measure_with<T, Probe: Future>(
     (output, longest.max(tick.elapsed()).saturating_sub(TICK))
 }
 
-/// Like [`measure`], and the slowest answer of a store counts too. `control` inspects a key four
-/// times a second. It must be a client of its own, which the faults of the test do not reach.
+/// Like [`measure`], but the store's slowest response also counts as a stall. `control` inspects a
+/// key four times a second. It must be a separate client, which the faults of the test do not
+/// reach.
 ///
 /// # Cancel safety
 ///
@@ -83,7 +84,7 @@ pub async fn measure_store<T>(
     work: impl Future<Output = T>,
 ) -> (T, Duration) {
     let key = LockKey::new("stall-probe").expect("a valid key");
-    // The first request may have to log in, which is no stall.
+    // The first request may have to log in, which is not a stall.
     let _ = control.inspect(&key).await;
     let (mut sent, mut slowest) = (None, Duration::ZERO);
     let requests = async {
@@ -130,7 +131,8 @@ pub fn measure_blocking<T: Send>(
 /// proves nothing: the test fails as inconclusive in [strict mode](crate#strict-mode), and is
 /// marked as [skipped](skip()) otherwise.
 ///
-/// **Warning:** use it only for missed time limits. No stall excuses a second holder.
+/// **Warning:** Use it only for missed time limits. A stall never excuses a violation of mutual
+/// exclusion.
 ///
 /// # Panics
 ///

@@ -1,9 +1,11 @@
-//! Drops a future at each of its await points in turn. The cuts are the same every time.
+//! Drops a future at each of its await points in turn. Each such drop is called a cut, and the cuts
+//! are deterministic.
 
 use std::pin::pin;
 use std::task::Poll;
 
-/// Runs a future again and again, and drops it a little later each time, until a run completes.
+/// Runs a future repeatedly, and drops it a little later each time, until a run completes. Each
+/// drop is called a cut.
 ///
 /// The first cut drops the future before its first poll. Then each wait gets two cuts: one as soon
 /// as the future waits, and one after it was woken, before it is polled again. Everything else on
@@ -11,14 +13,14 @@ use std::task::Poll;
 ///
 /// - `make(n)` creates the future for cut `n`, counted from 0.
 /// - `check(n)` runs after cut `n`, and after the run that completes. It waits until nothing is in
-///   progress and asserts what must hold. The output of the future is dropped before.
+///   progress and asserts what must hold. The output of the future is dropped first.
 ///
 /// Returns the number of cuts: 1 plus twice the number of waits in a complete run. Assert a lower
 /// bound, so that a future that never waits does not pass the test.
 ///
 /// The future need not be `Send`.
 ///
-/// **Warning:** await the sweep in the test's own task. The other branches of `select!` or `join!`
+/// **Warning:** Await the sweep in the test's own task. The other branches of `select!` or `join!`
 /// would wake the future too.
 ///
 /// ```

@@ -1,5 +1,6 @@
 //! A proxy between a client and a server of any protocol. It adds latency, limits the server's
-//! capacity, makes connections silent, cuts or answers them, and delivers late copies.
+//! capacity, makes connections silent, cuts them or responds in place of the server, and delivers
+//! late copies.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -74,7 +75,7 @@ impl TcpProxy {
     }
 
     /// Starts a proxy for the server at `server`. While there is no server, the connections of
-    /// clients close at once.
+    /// clients close immediately.
     ///
     /// # Panics
     ///
@@ -119,15 +120,15 @@ impl TcpProxy {
         *self.network.delay() = each_way;
     }
 
-    /// Lets each new connection pass nothing for this long, from now on. With the time of a round
-    /// trip, this is the cost of TCP's handshake, which [`set_delay`](Self::set_delay) leaves out.
+    /// Blocks all data on each new connection for this long, from now on. Set it to the round-trip
+    /// time to simulate the TCP handshake, which [`set_delay`](Self::set_delay) does not include.
     pub fn set_handshake_time(&self, time: Duration) {
         *self.network.handshake_time() = time;
     }
 
     /// Makes the server serve one write at a time, from now on. The writes of all connections wait
     /// in one FIFO queue, and each reaches the server after `time` at its head. A write stays in
-    /// the queue if the client closes its connection. Zero ends the limit for new writes.
+    /// the queue if the client closes its connection. Zero removes the limit for new writes.
     ///
     /// The proxy knows no protocol: a write is the data of one read from the client's socket, at
     /// most 64 KiB. So a batch of requests costs as much as one request, and so does each message
@@ -136,35 +137,36 @@ impl TcpProxy {
         self.network.queue().service_time = time;
     }
 
-    /// Makes all current connections silent, as a firewall does that has forgotten them. They stay
-    /// open, but nothing passes any more, not even their end. New connections work.
+    /// Makes all current connections silent, like a firewall that has dropped their state. They
+    /// stay open, but nothing passes any more, not even a close. New connections work.
     pub fn silence(&self) {
         self.relay.silence();
     }
 
-    /// Closes all current connections, also silent ones. Data on its way is lost, except for late
-    /// copies. New connections work.
+    /// Closes all current connections, including silent ones. Data in flight is lost, except for
+    /// late copies. New connections work.
     pub fn cut(&self) {
         self.relay.cut();
     }
 
-    /// Parts all current connections from the server, and answers the data of each read from the
-    /// client with `answer`, as a broken node does. Data on its way is lost. New connections work.
+    /// Disconnects all current connections from the server, and replies to each read from the
+    /// client with the output of `answer`, like a broken node. Data in flight is lost. New
+    /// connections work.
     pub fn answer_with(&self, answer: fn(&[u8]) -> Vec<u8>) {
         self.network.answer.send_replace(Some(answer));
     }
 
-    /// Leads new connections to the server at `server`. Current connections stay.
+    /// Routes new connections to the server at `server`. Current connections are not affected.
     pub fn redirect(&self, server: SocketAddr) {
         self.relay.redirect(server);
     }
 
-    /// Keeps the next data of the client that contains `needle`, and closes that connection for the
-    /// client. The server's side stays open until the copy is delivered or dropped.
+    /// Holds back the next data from the client that contains `needle`, and closes that connection
+    /// for the client. The server's side stays open until the copy is delivered or dropped.
     ///
     /// `needle` also matches its own hex digits in lower case, and an empty one matches any data.
-    /// The proxy searches each read from the socket alone, and keeps all of it. Several calls wait
-    /// for their data in the order of the calls.
+    /// The proxy searches each read from the socket separately, and holds back the whole read.
+    /// Several calls wait for their data in the order of the calls.
     #[must_use = "dropping the late copy cancels the fault"]
     pub fn keep_next(&self, needle: impl AsRef<[u8]>) -> LateCopy {
         self.intercept(needle.as_ref(), 0, Interception::Cut)
@@ -201,8 +203,8 @@ impl TcpProxy {
         self.network.bytes_from_server.load(Ordering::SeqCst)
     }
 
-    /// How often the client has begun to send: first on a connection, or after data of the server.
-    /// Requests that it sends without waiting for a reply count as one round trip.
+    /// How many times the client has started sending, either on a new connection or after data from
+    /// the server. Requests that it sends without waiting for a reply count as one round trip.
     #[must_use]
     pub fn round_trips(&self) -> usize {
         self.network.round_trips.load(Ordering::SeqCst)

@@ -26,7 +26,7 @@ thread_local! {
 }
 
 /// Measures the longest stall during one case. It has its own thread, so a backend that blocks the
-/// case's runtime is no stall. The default measures nothing.
+/// case's runtime does not count as a stall. The default measures nothing.
 #[derive(Clone, Default)]
 pub(crate) struct StallWatch(Option<Arc<Mutex<Ticks>>>);
 

@@ -6,7 +6,7 @@ use lock_core::{LockBackend, Locks, RenewalPolicy};
 
 use crate::cases::steps::{BOUND, BRIEF, HOLD, hold};
 
-/// Returns the time since 1970.
+/// Returns the time since the Unix epoch.
 pub type WallClock = fn() -> Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -102,7 +102,7 @@ pub async fn a_cancelled_acquire_of_a_free_lock_leaves_nothing_behind<F: Fixture
 /// subscription behind.
 pub async fn a_cancelled_wait_leaves_the_holder_alone<F: Fixture>(fixture: F) {
     let (client, locks) = distant_locks(&fixture).await;
-    // If the last attempt is not answered, the error is not "busy".
+    // If the last attempt gets no response, the error is not "busy".
     let locks = locks.with_op_timeout(ANSWER);
     let (oracle, key, holder) = (fixture.client().await, key(&fixture, "k"), owner());
     let asked = Moment::now();
@@ -127,7 +127,7 @@ pub async fn a_cancelled_wait_leaves_the_holder_alone<F: Fixture>(fixture: F) {
     comes_free(&oracle, &key).await;
 }
 
-/// Dropping a wait for a lock that is released meanwhile leaves nothing behind, also between the
+/// Dropping a wait for a lock that is released meanwhile leaves nothing behind, even between the
 /// grant and its receipt.
 pub async fn a_cancelled_wait_for_a_lock_that_comes_free_leaves_nothing_behind<F: Fixture>(
     fixture: F,
@@ -162,12 +162,12 @@ pub async fn a_cancelled_wait_for_a_lock_that_comes_free_leaves_nothing_behind<F
 }
 
 /// Dropping `extend` or `renew_for` at any await point keeps the lock. The guard's deadline is
-/// never later than the end of the entry.
+/// never later than the expiry of the entry.
 pub async fn a_cancelled_extension_leaves_a_deadline_that_is_safe<F: Fixture>(fixture: F) {
     let ((_client, locks), oracle) = (distant_locks(&fixture).await, fixture.client().await);
     for how in ["extend", "prolong", "shorten"] {
         // Each change uses a new guard. After a shortening with an unknown outcome, a guard cannot
-        // be prolonged.
+        // be extended.
         let sweep = async || {
             let guard = hold(&unrenewed(&locks, &key(&fixture, "k"))).await;
             let change = |_| async {
@@ -313,7 +313,7 @@ pub async fn a_storm_of_timeouts_leaves_nothing_behind<F: Fixture>(fixture: F) {
     let gone = async || client.subscriptions() == 0;
     eventually("the subscriptions are gone", gone).await;
     leaks.assert_none(BOUND).await;
-    // With the short ttl, it could end before the next attempt.
+    // With the short ttl, it could expire before the next attempt.
     let last = hold(&waiter).await;
     assert!(last.is_held());
     refused(&oracle, &key, &owner()).await;

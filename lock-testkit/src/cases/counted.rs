@@ -1,4 +1,4 @@
-//! A limited number of holders have a lock together: a semaphore. Tests
+//! A limited number of holders hold a lock at the same time: a semaphore. Tests
 //! [`try_acquire`](lock_core::LockBackend::try_acquire) with
 //! [`at_most`](field@lock_core::AcquireRequest::at_most). Only for fixtures that declare
 //! [`Ability::Counted`](crate::Ability::Counted).
@@ -42,7 +42,8 @@ pub async fn there_are_exactly_as_many_holders_as_allowed<F: Fixture>(fixture: F
     }
 }
 
-/// If the holders have different limits, the smallest counts, and so does that of the attempt.
+/// If the holders have different limits, the smallest one applies. The limit of the attempt counts
+/// too.
 pub async fn the_smallest_limit_counts<F: Fixture>(fixture: F) {
     let (client, key) = (fixture.client().await, key(&fixture, "k"));
     let [two, three, five] = [owner(), owner(), owner()];
@@ -66,8 +67,8 @@ pub async fn the_smallest_limit_counts<F: Fixture>(fixture: F) {
     assert!(joins(&client, &key, &owner(), 5).await);
 }
 
-/// If one of two holders has died, a waiter takes its permit when its ttl ends, and not before. The
-/// other holder keeps the lock.
+/// If one of two holders has died, a waiter takes its permit when its ttl expires, and not before.
+/// The other holder keeps the lock.
 pub async fn a_waiter_takes_the_place_of_a_holder_that_died<F: Fixture>(fixture: F) {
     let (client, key) = (fixture.client().await, key(&fixture, "k"));
     let ((dead, living), asked) = ((owner(), owner()), Moment::now());

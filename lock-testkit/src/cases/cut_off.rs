@@ -15,8 +15,8 @@ use crate::fixture::Fixture;
 /// The number of concurrent tasks. With so many, a cut finds some of their calls in progress.
 const TASKS: usize = 16;
 
-/// How often each task repeats its calls in virtual time, which stands still while a store answers
-/// at once.
+/// How often each task repeats its calls in virtual time, which stands still while a store responds
+/// immediately.
 const TIMES: usize = 32;
 
 /// The number of calls of each kind with an unknown outcome that are enough for a case.
@@ -29,7 +29,7 @@ pub(crate) struct Cuts {
     /// Whether a call has failed.
     has_hit: bool,
     /// Whether a cut must interrupt at least one call in the end. Not in virtual time, where a
-    /// store may answer at once. Not if the client repeats interrupted requests, because then
+    /// store may respond immediately. Not if the client resends interrupted requests, because then
     /// no error is visible.
     must_hit: bool,
 }
@@ -148,7 +148,7 @@ pub(crate) async fn acquire_and_release(
     })
 }
 
-/// Waits until the store answers `client` again.
+/// Waits until the store responds to `client` again.
 pub(crate) async fn connected<F: Fixture>(fixture: &F, client: &F::Backend) {
     let key = key(fixture, "k");
     let is_answered = async || client.inspect(&key).await.is_ok();

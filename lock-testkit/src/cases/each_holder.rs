@@ -1,5 +1,5 @@
-//! An operator sees each holder of a semaphore, and ends one of them. Only for fixtures that
-//! declare [`Ability::EachHolder`](crate::Ability::EachHolder).
+//! An operator sees each holder of a semaphore, and force-releases one of them. Only for fixtures
+//! that declare [`Ability::EachHolder`](crate::Ability::EachHolder).
 
 use lock_core::{Attempt, Grant, LockBackend, LockKey, Owner, Ownership, Renew};
 use tokio::time::sleep;
@@ -43,8 +43,8 @@ pub async fn details_list_each_holder<F: Fixture>(fixture: F) {
     assert!(is_true, "a holder has the age of an earlier one: {last:?}");
 }
 
-/// All holders with the label are ended, which makes room. The others keep their entries and their
-/// token. The end of the last holder reserves a greater one.
+/// All holders with the label are force-released, which makes room. The others keep their entries
+/// and their token. Force-releasing the last holder reserves a greater one.
 pub async fn force_with_a_label_leaves_the_other_holders<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");

@@ -37,8 +37,8 @@ pub async fn a_value_that_is_not_a_lock_is_a_conflict<F: Fixture>(fixture: F) {
     }
 }
 
-/// A key that holds something else is reported as a conflict at once by each call on a lock, not as
-/// held or lost.
+/// A key that holds something else is reported as a conflict immediately by each call on a lock,
+/// not as held or lost.
 pub async fn calls_on_a_lock_report_a_conflict_at_once<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
     obstruct(&fixture, &key).await;
@@ -76,7 +76,7 @@ pub async fn a_store_that_is_down_is_a_failure_and_never_busy<F: Fixture>(fixtur
             .await
             .expect_err("the attempt was granted"),
         lock.acquire().await.expect_err("the attempt was granted"),
-        // The `Locks` that hold the key would answer without the store.
+        // The `Locks` that hold the key would respond without the store.
         unrenewed(&others, &key)
             .try_acquire()
             .await
@@ -98,7 +98,8 @@ pub async fn a_store_that_is_down_is_a_failure_and_never_busy<F: Fixture>(fixtur
     }
 }
 
-/// No answer and no client prints an owner, because its text is enough to release the lock.
+/// Neither a response nor a client ever prints an owner, because its text is enough to release the
+/// lock.
 pub async fn no_owner_is_ever_printed<F: Fixture>(fixture: F) {
     let (client, key, holder, other) = (
         fixture.client().await,

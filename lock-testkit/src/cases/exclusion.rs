@@ -18,7 +18,8 @@ use crate::fixture::Fixture;
 use crate::history::History;
 use crate::linear::{Answer, Calls, Operation, UNNAMED};
 
-/// A held key is busy at once for another client, and for another owner of the same client.
+/// A held key is immediately reported as busy for another client, and for another owner of the same
+/// client.
 pub async fn a_held_key_is_busy_for_everybody_else<F: Fixture>(fixture: F) {
     let (a, b, key, holder) = (
         fixture.client().await,
@@ -34,7 +35,7 @@ pub async fn a_held_key_is_busy_for_everybody_else<F: Fixture>(fixture: F) {
     assert_eq!(release(&a, &key, &holder).await, Ownership::Held);
 }
 
-/// A refused attempt does not prolong, shorten or take the entry.
+/// A rejected attempt does not extend, shorten or take over the entry.
 pub async fn a_busy_answer_touches_nothing<F: Fixture>(fixture: F) {
     let (a, b, key, holder) = (
         fixture.client().await,
@@ -234,9 +235,9 @@ pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
     skip_if_incomplete(holds, 16 * rounds);
 }
 
-/// The answers to up to five concurrent clients of one key are linearizable.
+/// The responses to up to five concurrent clients of one key are linearizable.
 ///
-/// The case searches for an order of the calls that explains all answers. Tests of this crate
+/// The case searches for an order of the calls that explains all responses. Tests of this crate
 /// compare its verdicts with those of stateright's tester.
 pub async fn small_histories_are_linearizable<F: Fixture>(fixture: F) {
     let (fixture, mut clients) = (Arc::new(fixture), Vec::new());
@@ -289,7 +290,7 @@ async fn ask<F: Fixture>(
     owner: &Owner,
     operation: Operation,
 ) -> Answer {
-    // A label that is no number never matches a client. (Another case tests that a busy answer
+    // A label that is not a number never matches a client. (Another case tests that a busy response
     // names the holder.)
     let number = |holder: Holder| match holder.label {
         None => UNNAMED,

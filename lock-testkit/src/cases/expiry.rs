@@ -1,5 +1,5 @@
-//! Every entry ends by itself, and none ends early. Tests what
-//! [`LockBackend`] says about the end of an entry.
+//! Every entry expires, and none expires early. Tests what [`LockBackend`] says about the expiry of
+//! an entry.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use crate::fixture::Fixture;
 /// same speed.
 const DRIFT: Duration = Duration::from_millis(302);
 
-/// An entry that is not renewed ends, and the next client gets the key.
+/// An entry that is not renewed expires, and the next client gets the key.
 pub async fn an_entry_ends_by_itself<F: Fixture>(fixture: F) {
     let (a, b, key, holder) = (
         fixture.client().await,
@@ -38,7 +38,7 @@ pub async fn an_entry_ends_by_itself<F: Fixture>(fixture: F) {
     take(&fixture, &b, &key, &owner(), HOLD).await;
 }
 
-/// No entry ends before its ttl, counted from its grant or its renewal, also if the ttl is not a
+/// No entry expires before its ttl, counted from its grant or its renewal, even if the ttl is not a
 /// multiple of the store's resolution.
 pub async fn an_entry_lasts_at_least_its_ttl<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
@@ -48,7 +48,7 @@ pub async fn an_entry_lasts_at_least_its_ttl<F: Fixture>(fixture: F) {
         (SHORT, 2),
     ];
     for (ttl, times) in ttls {
-        // If this process stands still while the entry ends, that shows nothing. A slow store never
+        // If this process stalls while the entry expires, that shows nothing. A slow store never
         // shows it.
         let (mut time, mut retries) = (0, 10);
         while time < times {
@@ -66,12 +66,12 @@ pub async fn an_entry_lasts_at_least_its_ttl<F: Fixture>(fixture: F) {
             if time % 2 == 1 {
                 sleep(3 * MILLISECOND).await;
                 let before = Moment::now();
-                // The entry may have ended by now.
+                // The entry may have expired by now.
                 if renew(&fixture, &a, &key, &me, ttl, Renew::AtLeast).await == Ownership::Held {
                     asked = before;
                 }
             }
-            // An entry that ends even earlier is noticed too.
+            // An entry that expires even earlier is noticed too.
             sleep(ttl * 3 / 4).await;
             let mut last_busy = asked;
             loop {
@@ -98,7 +98,7 @@ pub async fn an_entry_lasts_at_least_its_ttl<F: Fixture>(fixture: F) {
     }
 }
 
-/// After a grant, and after each kind of renewal, the entry has the end that was asked for.
+/// After a grant, and after each kind of renewal, the entry has the requested expiry time.
 pub async fn every_entry_has_an_end<F: Fixture>(fixture: F) {
     let (client, key, owner) = (fixture.client().await, key(&fixture, "k"), owner());
     let asked = Moment::now();
@@ -114,7 +114,7 @@ pub async fn every_entry_has_an_end<F: Fixture>(fixture: F) {
     }
 }
 
-/// An attempt that is dropped at any await point leaves no entry, or one that ends.
+/// An attempt that is dropped at any await point leaves no entry, or one that expires.
 pub async fn a_dropped_attempt_leaves_no_entry_without_a_ttl<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
     let (mut keys, owner) = (Vec::new(), owner());
@@ -136,11 +136,11 @@ pub async fn a_dropped_attempt_leaves_no_entry_without_a_ttl<F: Fixture>(fixture
     }
 }
 
-/// The entry never ends before the guard's deadline, however late the grant arrived.
+/// The entry never expires before the guard's deadline, however late the grant arrived.
 pub async fn an_entry_outlives_its_guard<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let oracle = fixture.client().await;
-    // Longer than a guard ends before its entry. The last attempt follows an answer that took so
+    // Longer than a guard ends before its entry. The last attempt follows a response that took so
     // long.
     let delay = 2 * SHORT;
     for (effect, late) in [
@@ -158,14 +158,14 @@ pub async fn an_entry_outlives_its_guard<F: Fixture>(fixture: F) {
     let guard = hold(&brief(&locks, &key(&fixture, "k"))).await;
     while guard.is_held() {
         let is_free = is_free(&oracle, guard.key()).await;
-        // Check the guard after the answer has arrived.
+        // Check the guard after the response has arrived.
         assert!(!is_free || !guard.is_held(), "{guard:?} has no entry");
         sleep(MILLISECOND).await;
     }
 }
 
-/// The entry belongs to its owner, not to a client or connection. It stays until its ttl ends, and
-/// its owner can renew and release it through another client.
+/// The entry belongs to its owner, not to a client or connection. It stays until its ttl expires,
+/// and its owner can renew and release it through another client.
 pub async fn an_entry_outlives_the_client_that_took_it<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
     let (key, me, asked) = (key(&fixture, "k"), owner(), Moment::now());
@@ -208,7 +208,8 @@ pub async fn a_ttl_counts_from_the_attempt_that_was_granted<F: Fixture>(fixture:
     assert_eq!(guard.release().await.ok(), Some(Released::Released));
 }
 
-/// The lock of a holder that is gone comes free when its ttl ends: not before, and not much later.
+/// The lock of a holder that is gone becomes free when its ttl expires: not before, and not much
+/// later.
 pub async fn a_lock_whose_holder_is_gone_comes_free_after_its_ttl<F: Fixture>(fixture: F) {
     let (a, b, key) = (
         locks(&fixture).await,
@@ -230,7 +231,7 @@ pub async fn a_lock_whose_holder_is_gone_comes_free_after_its_ttl<F: Fixture>(fi
     assert!(took < BRIEF + BOUND, "the lock came free after {took:?}");
 }
 
-/// A guard that is left to expire is neither renewed nor released. The entry ends with its ttl.
+/// A guard that is left to expire is neither renewed nor released. The entry expires with its ttl.
 pub async fn a_guard_that_is_left_to_expire_ends_with_its_ttl<F: Fixture>(fixture: F) {
     let (client, a) = watched_locks(&fixture).await;
     let (b, key) = (locks(&fixture).await, key(&fixture, "k"));
@@ -248,7 +249,7 @@ pub async fn a_guard_that_is_left_to_expire_ends_with_its_ttl<F: Fixture>(fixtur
     assert!(renewals <= 1, "renewed {renewals} times");
 }
 
-/// The longest allowed ttl works. A ttl out of bounds is refused before anything is sent.
+/// The longest allowed ttl works. A ttl out of bounds is rejected before anything is sent.
 pub async fn the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
@@ -275,7 +276,7 @@ pub async fn the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused<F: Fixture
     assert_outlives(&fixture, &oracle, &guard).await;
 }
 
-/// Locks with the shortest ttls end and leave nothing behind, and their renewals have pauses
+/// Locks with the shortest ttls expire and leave nothing behind, and their renewals have delays
 /// between them.
 ///
 /// Thirty rounds; a thousand with `FENCELOCK_LONG`.
@@ -291,7 +292,7 @@ pub async fn the_shortest_ttls_end_and_leave_nothing<F: Fixture>(fixture: F) {
                 match lock.try_acquire().await {
                     Ok(guard) if renewal == RenewalPolicy::never() => {
                         let found = inspect(&oracle, &key).await;
-                        // On a busy machine, the entry may have ended by now.
+                        // On a busy machine, the entry may have expired by now.
                         let left = found.and_then(|holder| holder.remaining);
                         let left = left.unwrap_or_default();
                         assert!(

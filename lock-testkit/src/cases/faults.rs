@@ -24,8 +24,8 @@ fn refusal() -> BackendError {
     BackendError::transient("part of the case")
 }
 
-/// If the answer to an attempt is lost, its outcome is unknown, and its grant is released. A wait
-/// goes on after it, and ends in time if the store never answers.
+/// If the response to an attempt is lost, its outcome is unknown, and its grant is released. A wait
+/// continues after it, and ends in time if the store never responds.
 pub async fn a_grant_whose_answer_is_lost_is_released<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (watched_locks(&fixture).await, fixture.client().await);
     let is_unknown = |error: LockError| {
@@ -55,7 +55,7 @@ pub async fn a_grant_whose_answer_is_lost_is_released<F: Fixture>(fixture: F) {
     take(&fixture, &oracle, &key, &owner(), HOLD).await;
 }
 
-/// A wait ends in time although the store does not answer, and the error is not "busy".
+/// A wait ends in time although the store does not respond, and the error is not "busy".
 pub async fn a_wait_ends_in_time_while_the_store_is_stalled<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
     let lock = locks.lock(key.name()).with_ttl(HOLD).with_op_timeout(OP);
@@ -181,7 +181,7 @@ pub async fn an_extension_that_arrives_twice_is_applied_once<F: Fixture>(fixture
     assert!(is_free(&oracle, &key).await);
 }
 
-/// A late copy of an attempt or a renewal does not shorten an entry that was prolonged since.
+/// A late copy of an attempt or a renewal does not shorten an entry that was extended since.
 pub async fn a_late_copy_shortens_nothing<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (resending(&fixture).await, fixture.client().await);
     for op in [Op::Acquire, Op::Renew] {
@@ -225,8 +225,8 @@ pub async fn a_late_copy_leaves_the_next_holder_alone<F: Fixture>(fixture: F) {
     assert_eq!(release(&oracle, &key, &next).await, Ownership::Held);
 }
 
-/// A late copy of an attempt may take a lock that was released since. Such an entry ends with its
-/// ttl.
+/// A late copy of an attempt may take a lock that was released since. Such an entry expires with
+/// its ttl.
 pub async fn a_late_copy_that_takes_the_lock_ends_with_its_ttl<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (resending(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
@@ -245,7 +245,7 @@ pub async fn a_late_copy_that_takes_the_lock_ends_with_its_ttl<F: Fixture>(fixtu
     assert!(token.is_none() || next.fencing_token() > token);
 }
 
-/// If the answer to a hand-over is lost, the lock is released. A hand-over that arrives twice has
+/// If the response to a hand-over is lost, the lock is released. A hand-over that arrives twice has
 /// the effect of one.
 pub async fn a_hand_over_is_applied_once_and_released_if_its_answer_is_lost<F: Fixture>(
     fixture: F,
@@ -269,8 +269,8 @@ pub async fn a_hand_over_is_applied_once_and_released_if_its_answer_is_lost<F: F
     }
 }
 
-/// If one renewal fails, loses its reply or is never answered, another one succeeds before the
-/// entry ends.
+/// If one renewal fails, loses its reply or never gets a response, another one succeeds before the
+/// entry expires.
 pub async fn a_failed_renewal_is_repeated_before_the_entry_ends<F: Fixture>(fixture: F) {
     tokio::join!(
         assert_renewed_after(&fixture, Effect::FailBefore(refusal())),
@@ -299,8 +299,8 @@ async fn assert_renewed_after<F: Fixture>(fixture: &F, effect: Effect) {
     comes_free(&oracle, &key).await;
 }
 
-/// If all renewals fail, the holder learns of the loss before its entry ends. Then the lock comes
-/// free.
+/// If all renewals fail, the holder learns of the loss before its entry expires. Then the lock
+/// becomes free.
 pub async fn a_lock_that_cannot_be_renewed_is_lost_before_its_entry_ends<F: Fixture>(fixture: F) {
     tokio::join!(
         assert_lost_in_time(&fixture, Effect::FailBefore(refusal())),
@@ -336,7 +336,7 @@ async fn assert_lost_in_time<F: Fixture>(fixture: &F, effect: Effect) {
     take(fixture, &oracle, &key, &owner(), HOLD).await;
 }
 
-/// A release that fails or is not answered returns an error, and is repeated in the background
+/// A release that fails or gets no response returns an error, and is retried in the background
 /// until it is done.
 pub async fn a_release_that_failed_is_done_later<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (watched_locks(&fixture).await, fixture.client().await);
@@ -357,8 +357,8 @@ pub async fn a_release_that_failed_is_done_later<F: Fixture>(fixture: F) {
     }
 }
 
-/// Like [`watched_locks`], with a client that declares that it may repeat requests, and with time
-/// for every answer.
+/// Like [`watched_locks`], with a client that declares that it may resend requests, and with time
+/// for every response.
 async fn resending<F: Fixture>(fixture: &F) -> (Faulty<F::Backend>, Locks) {
     let client = watched_locks(fixture).await.0.with_resends();
     let locks = Locks::new(client.clone()).with_prefix(fixture.prefix());

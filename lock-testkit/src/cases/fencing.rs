@@ -95,7 +95,7 @@ pub async fn a_grant_has_at_least_one_token_and_no_more_than_requested<F: Fixtur
     }
 }
 
-/// The next token is greater after the last entry expired, also for a new client.
+/// The next token is greater after the last entry expired, even for a new client.
 pub async fn tokens_rise_across_expiry<F: Fixture>(fixture: F) {
     let (client, key) = (fixture.client().await, key(&fixture, "k"));
     let mut newest = take_block(&client, &key, &owner(), 3).await.last();
@@ -189,7 +189,7 @@ pub async fn each_guard_carries_a_greater_token<F: Fixture>(fixture: F) {
     tasks.join_all().await;
 }
 
-/// A guard keeps its token when it is extended. Busy answers never report a smaller one, and the
+/// A guard keeps its token when it is extended. Busy responses never report a smaller one, and the
 /// next guard's token is greater.
 pub async fn a_guard_that_is_extended_keeps_its_token<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));

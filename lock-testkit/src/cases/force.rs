@@ -18,7 +18,7 @@ use super::{
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 
-/// A lock that an operator takes from its holder is free, and the answer names the holder without
+/// A lock that an operator takes from its holder is free, and the response names the holder without
 /// its owner. The old holder can neither renew nor release anything.
 pub async fn force_frees_the_lock_and_names_its_holder<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
@@ -74,7 +74,7 @@ pub async fn force_on_a_free_lock_reports_no_holder<F: Fixture>(fixture: F) {
 }
 
 /// The token that is reserved is greater than all earlier ones and smaller than all later ones. A
-/// resource that has seen it refuses the old holder.
+/// resource that has seen it rejects the old holder.
 pub async fn tokens_rise_across_force<F: Fixture>(fixture: F) {
     let (operator, client, key) = (
         operator(&fixture).await,

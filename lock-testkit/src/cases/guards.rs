@@ -123,7 +123,7 @@ pub async fn a_guard_outlives_the_locks_it_came_from<F: Fixture>(fixture: F) {
 }
 
 /// The remaining time of a guard is known without the store. It falls to zero before the entry
-/// ends, although no call is answered.
+/// expires, even if no call gets a response.
 pub async fn a_guard_knows_its_remaining_time_without_the_store<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (watched_locks(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
@@ -239,7 +239,7 @@ pub async fn with_releases_the_lock_however_its_body_ends<F: Fixture>(fixture: F
     );
     comes_free(&oracle, &key).await;
 
-    // A release that fails is repeated, and does not hide the result of the body.
+    // A release that fails is retried, and does not hide the result of the body.
     let lock = lock.with_op_timeout(OP);
     let refused = BackendError::transient("part of the case");
     for body_fails in [false, true] {
@@ -263,12 +263,12 @@ pub async fn with_releases_the_lock_however_its_body_ends<F: Fixture>(fixture: F
     }
 }
 
-/// If the lock is lost, `with` drops its body and returns an error, also if the body completed
+/// If the lock is lost, `with` drops its body and returns an error, even if the body completed
 /// without noticing.
 pub async fn with_says_that_the_lock_was_lost<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");
-    // The calls must not time out: a release without an answer does not report the loss.
+    // The calls must not time out: a release without a response does not report the loss.
     let lock = renewed(&fixture, &locks, &key);
 
     let outlives = lock.with(async |_| {

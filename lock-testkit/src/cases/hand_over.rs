@@ -1,4 +1,4 @@
-//! A hand-over passes a held lock to another owner in one step. Tests
+//! A hand-over passes a held lock to another owner atomically. Tests
 //! [`try_acquire`](lock_core::LockBackend::try_acquire) with `from`.
 
 use lock_core::{
@@ -56,7 +56,7 @@ pub async fn a_hand_over_from_a_stranger_is_refused<F: Fixture>(fixture: F) {
     assert_eq!(release(&client, &key, &holder).await, Ownership::Held);
 }
 
-/// A hand-over of a free lock is refused with an empty holder, and the lock stays free.
+/// A hand-over of a free lock is rejected with an empty holder, and the lock stays free.
 pub async fn a_hand_over_of_a_free_key_is_refused<F: Fixture>(fixture: F) {
     let (client, key) = (fixture.client().await, key(&fixture, "k"));
     let Attempt::Busy(busy) = hand_over(&client, &key, &owner(), &owner()).await else {
@@ -74,7 +74,7 @@ pub async fn a_hand_over_of_a_free_key_is_refused<F: Fixture>(fixture: F) {
     assert!(is_free(&client, &key).await);
 }
 
-/// A hand-over that is sent again, because its answer was lost, gets the same grant.
+/// A hand-over that is sent again, because its response was lost, gets the same grant.
 pub async fn a_repeated_hand_over_answers_the_same_grant<F: Fixture>(fixture: F) {
     let (client, key, old, new) = (fixture.client().await, key(&fixture, "k"), owner(), owner());
     take(&fixture, &client, &key, &old, HOLD).await;

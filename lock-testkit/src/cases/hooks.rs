@@ -35,7 +35,7 @@ pub(crate) async fn evict<F: Fixture>(fixture: &F, key: &LockKey) {
     assert!(fixture.evict(key).await, "{}", Gap::Evict.advice());
 }
 
-/// Ends the entry of `key` early. Panics if the fixture cannot.
+/// Expires the entry of `key` early. Panics if the fixture cannot.
 pub(crate) async fn expire<F: Fixture>(fixture: &F, key: &LockKey) {
     assert!(fixture.expire(key).await, "{}", Gap::Expire.advice());
 }

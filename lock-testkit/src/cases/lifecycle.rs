@@ -23,11 +23,11 @@ use crate::fixture::Fixture;
 use crate::gap::Gap;
 use crate::leak::LeakCheck;
 
-/// A copy of a granted attempt gets the same grant, and does not shorten an entry that was
-/// prolonged since.
+/// A copy of a granted attempt gets the same grant, and does not shorten an entry that was extended
+/// since.
 ///
 /// A copy asks for as many fencing tokens as the first, perhaps for none, so a store need not
-/// remember how many it gave. A copy that arrives after the entry ended is a new attempt.
+/// remember how many it gave. A copy that arrives after the entry expired is a new attempt.
 pub async fn a_repeated_attempt_answers_the_same_grant_and_touches_nothing<F: Fixture>(fixture: F) {
     let (a, b, key, owner) = (
         fixture.client().await,
@@ -75,7 +75,7 @@ pub async fn a_repeated_attempt_answers_the_same_grant_and_touches_nothing<F: Fi
     assert_eq!(release(&a, &key, &other).await, Ownership::Held);
 }
 
-/// A busy answer has the holder's label, however long, the remaining time, and an upper bound of
+/// A busy response has the holder's label, however long, the remaining time, and an upper bound of
 /// the fencing token.
 pub async fn a_busy_answer_names_the_holder<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
@@ -113,7 +113,7 @@ pub async fn a_busy_answer_names_the_holder<F: Fixture>(fixture: F) {
     }
 }
 
-/// An inspection returns the same holder as a busy answer, or nothing for a free key, and changes
+/// An inspection returns the same holder as a busy response, or nothing for a free key, and changes
 /// nothing.
 pub async fn an_inspection_returns_the_holder_and_changes_nothing<F: Fixture>(fixture: F) {
     let (a, b, key, holder) = (
@@ -199,7 +199,7 @@ pub async fn a_dropped_call_leaves_the_store_usable<F: Fixture>(fixture: F) {
         key(&fixture, "k"),
         owner(),
     );
-    // A dropped attempt may be applied after the release. Then its ttl ends it.
+    // A dropped attempt may be applied after the release. Its entry then expires with its ttl.
     let free_again = async |_: usize| {
         eventually("the key is usable again", async || {
             release(&a, &key, &me).await;
@@ -248,7 +248,7 @@ pub async fn a_status_tells_who_holds_the_lock<F: Fixture>(fixture: F) {
     assert_eq!(status().await, None);
 }
 
-/// A shutdown releases all held locks and tells their holders, ends all waits, and refuses later
+/// A shutdown releases all held locks and tells their holders, ends all waits, and rejects later
 /// calls.
 pub async fn a_shutdown_releases_held_locks_and_refuses_later_calls<F: Fixture>(fixture: F) {
     let (locks, oracle, next) = (locks(&fixture).await, fixture.client().await, owner());
@@ -360,9 +360,9 @@ pub async fn losses_leave_no_task_behind<F: Fixture>(fixture: F) {
     leaks.assert_none(BOUND).await;
 }
 
-/// After a runtime with fifty held locks and fifty waiters is shut down in the background,
-/// nothing panics or hangs, and each lock comes free after its guard is gone, at the latest with
-/// its ttl. If the locks are renewed on that runtime, the guards report the loss.
+/// After a runtime with fifty held locks and fifty waiters is shut down in the background, nothing
+/// panics or hangs, and each lock becomes free after its guard is gone, at the latest with its ttl.
+/// If the locks are renewed on that runtime, the guards report the loss.
 pub async fn a_runtime_that_is_shut_down_leaves_no_lock_behind<F: Fixture>(fixture: F) {
     let (fixture, ttl) = (Arc::new(fixture), TERM);
     let keys: Vec<_> = (0..50).map(|_| key(&*fixture, "k")).collect();
@@ -405,7 +405,7 @@ pub async fn a_runtime_that_is_shut_down_leaves_no_lock_behind<F: Fixture>(fixtu
     // Drop the guards one by one, and the locks before the last guard.
     let mut guards = guards.into_iter();
     let last = guards.next_back();
-    // These entries end with their ttl, even if the library's thread releases the others.
+    // These entries expire with their ttl, even if the library's thread releases the others.
     for guard in guards.by_ref().take(25) {
         guard.leave_to_expire();
     }

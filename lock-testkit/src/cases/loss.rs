@@ -70,8 +70,8 @@ pub async fn a_lock_that_was_deleted_is_lost_and_not_brought_back<F: Fixture>(fi
     drop(hold(&unrenewed(&locks, &key)).await);
 }
 
-/// If its entry ended early, for example because the store's clock was set ahead, a holder reports
-/// the loss.
+/// If its entry expired early, for example because the store's clock was set ahead, a holder
+/// reports the loss.
 pub async fn a_lock_that_ended_early_is_lost<F: Fixture>(fixture: F) {
     let (locks, oracle, key) = (
         locks(&fixture).await,
@@ -79,7 +79,7 @@ pub async fn a_lock_that_ended_early_is_lost<F: Fixture>(fixture: F) {
         key(&fixture, "k"),
     );
     let guard = hold(&renewed(&fixture, &locks, &key)).await;
-    // A renewal may come first and prolong the entry again.
+    // A renewal may come first and extend the entry again.
     eventually("the entry ends", async || {
         expire(&fixture, &key).await;
         is_free(&oracle, &key).await
@@ -122,7 +122,7 @@ pub async fn a_lost_lock_can_be_taken_again_beside_the_old_guard<F: Fixture>(fix
         !client.calls_of(Op::Release).is_empty()
     })
     .await;
-    // Longer than any answer and any renewal takes. Without renewals, less time would remain by
+    // Longer than any response and any renewal takes. Without renewals, less time would remain by
     // then, at any resolution of the store.
     sleep(600 * MILLISECOND + 2 * resolution(&fixture)).await;
     eventually("the new guard is renewed", async || {

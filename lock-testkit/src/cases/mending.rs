@@ -1,6 +1,6 @@
-//! An operator sees since when a lock is held and who waits, and ends only the holder that is
-//! meant. Tests [`ForceRelease::details`] and [`ForceRelease::force_release_if`]. Only for fixtures
-//! that declare [`Ability::Mending`](crate::Ability::Mending).
+//! An operator sees since when a lock is held and who waits, and force-releases only the intended
+//! holder. Tests [`ForceRelease::details`] and [`ForceRelease::force_release_if`]. Only for
+//! fixtures that declare [`Ability::Mending`](crate::Ability::Mending).
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub async fn the_age_of_a_holder_counts_from_its_grant<F: Fixture>(fixture: F) {
     }
 }
 
-/// The details have each waiter of the store's queue, until it is served.
+/// The details list each waiter of the store's queue, until it is served.
 pub async fn details_list_the_waiters<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
     let (key, me, served) = (key(&fixture, "k"), owner(), Arc::default());
@@ -60,7 +60,8 @@ pub async fn details_list_the_waiters<F: Fixture>(fixture: F) {
     eventually("no waiter is listed", async || count().await == Some(0)).await;
 }
 
-/// The token of a holder that has gone ends no other holder, even one with the same label.
+/// A forced release with the token of a former holder does not affect another holder, even one with
+/// the same label.
 pub async fn force_with_a_token_spares_the_next_holder<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
     let (key, old, next) = (key(&fixture, "k"), labelled("web"), labelled("web"));
@@ -124,7 +125,7 @@ pub async fn tokens_rise_across_force_with_a_condition<F: Fixture>(fixture: F) {
     }
 }
 
-/// Subscribers hear of it as of a release.
+/// A conditional forced release wakes subscribers, like an ordinary release.
 pub async fn force_with_a_condition_wakes_the_waiters<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
     let key = key(&fixture, "k");

@@ -34,7 +34,7 @@ const ODD: [&str; 20] = [
     "{tag}:k",
 ];
 
-/// A key with any name can be taken, refused, inspected and released.
+/// A key with any name can be acquired, found busy, inspected and released.
 pub async fn keys_with_unusual_characters_work<F: Fixture>(fixture: F) {
     let (a, b) = (fixture.client().await, fixture.client().await);
     for odd in ODD {
@@ -132,7 +132,7 @@ pub async fn the_longest_key_works<F: Fixture>(fixture: F) {
     }
 }
 
-/// An empty name, or one that is too long, is refused before anything is sent. The longest allowed
+/// An empty name, or one that is too long, is rejected before anything is sent. The longest allowed
 /// name works.
 pub async fn an_empty_or_too_long_name_is_refused_before_it_is_sent<F: Fixture>(fixture: F) {
     let ((client, locks), start) = (watched_locks(&fixture).await, key(&fixture, ""));
@@ -171,8 +171,8 @@ pub async fn an_empty_or_too_long_name_is_refused_before_it_is_sent<F: Fixture>(
     }
 }
 
-/// A lock with any name can be taken, waited for and released by guards, and no name forges a line
-/// in a message.
+/// A lock with any name can be taken, waited for and released by guards, and no name can inject a
+/// line into a message.
 pub async fn guards_work_for_names_with_unusual_characters<F: Fixture>(fixture: F) {
     let (a, b) = (
         locks(&fixture).await.with_label("me"),

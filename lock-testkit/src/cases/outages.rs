@@ -16,7 +16,7 @@ use super::{
 use crate::faulty::Op;
 use crate::fixture::Fixture;
 
-/// A renewed lock is kept although all connections are cut again and again.
+/// A renewed lock is kept although all connections are cut repeatedly.
 pub async fn a_held_lock_outlives_cut_connections<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
     let guard = hold(&renewed(&fixture, &locks, &key)).await;
@@ -36,8 +36,8 @@ pub async fn a_held_lock_outlives_cut_connections<F: Fixture>(fixture: F) {
     assert_eq!(guard.release().await.ok(), Some(Released::Released));
 }
 
-/// A subscription goes on after its connection was cut, or wakes its waiter in doubt. No release is
-/// missed.
+/// A subscription keeps working after its connection was cut, or wakes its waiter as a precaution.
+/// No release is missed.
 pub async fn a_subscription_outlives_cut_connections<F: Fixture>(fixture: F) {
     let (client, key) = (fixture.client().await, key(&fixture, "k"));
     let mut wakeup = subscribe(&client, &key).await;
@@ -83,7 +83,7 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
         let oracle = fixture.client().await;
         for FailedCall { op, key, error, .. } in failed {
             match (op, error.may_have_been_applied()) {
-                // The entry may exist until its ttl ends.
+                // The entry may exist until its ttl expires.
                 (Op::Acquire, true) => attempts += 1,
                 (_, true) => releases += 1,
                 (Op::Acquire, false) => {
@@ -101,7 +101,7 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
 }
 
 /// A client without [`Capabilities::resends`](field@lock_core::Capabilities::resends) does not
-/// repeat a request after its connection was cut: an attempt that was released since does not come
+/// resend a request after its connection was cut: an attempt that was released since does not come
 /// back.
 pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
@@ -136,7 +136,7 @@ pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(
     }
 }
 
-/// While the store does not answer, calls fail after their timeouts. What the store applies later
+/// While the store does not respond, calls fail after their timeouts. What the store applies later
 /// leaves nothing behind.
 pub async fn calls_to_a_stalled_store_fail_after_their_timeout<F: Fixture>(fixture: F) {
     let (locks, key, other) = (
@@ -215,7 +215,7 @@ pub async fn a_lock_outlives_a_restart<F: Fixture>(fixture: F) {
     assert_eq!(guard.release().await.ok(), Some(Released::Released));
 }
 
-/// Fencing tokens rise even if the restarted store lost all data.
+/// Fencing tokens increase even if the restarted store lost all data.
 pub async fn tokens_rise_across_a_restart<F: Fixture>(fixture: F) {
     let (locks, key) = (locks(&fixture).await, key(&fixture, "k"));
     let lock = unrenewed(&locks, &key);

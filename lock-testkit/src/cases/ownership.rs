@@ -11,7 +11,7 @@ use super::{
 };
 use crate::fixture::Fixture;
 
-/// After a release, the key is free at once for all clients.
+/// After a release, the key is immediately free for all clients.
 pub async fn a_release_frees_the_key<F: Fixture>(fixture: F) {
     let (a, b, key, holder) = (
         fixture.client().await,
@@ -96,7 +96,7 @@ pub async fn the_whole_owner_is_compared<F: Fixture>(fixture: F) {
     assert_eq!(release(&client, &key, &holder).await, Ownership::Held);
 }
 
-/// After the end of its ttl, a holder does not release the next holder's entry, also if both use
+/// After its ttl has expired, a holder does not release the next holder's entry, even if both use
 /// one client.
 pub async fn a_late_release_leaves_the_next_holder_alone<F: Fixture>(fixture: F) {
     let (client, key, late, next) = (fixture.client().await, key(&fixture, "k"), owner(), owner());
@@ -110,7 +110,7 @@ pub async fn a_late_release_leaves_the_next_holder_alone<F: Fixture>(fixture: F)
     assert_eq!(release(&client, &key, &next).await, Ownership::Held);
 }
 
-/// A guard can be released by another task than the one that took it, or dropped on a thread
+/// A guard can be released by a task other than the one that took it, or dropped on a thread
 /// without a runtime.
 pub async fn a_guard_may_go_to_other_tasks_and_threads<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);

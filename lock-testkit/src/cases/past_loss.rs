@@ -28,7 +28,8 @@ pub async fn run_reports_a_loss_after_other_holders_came_and_went<F: Fixture>(fi
         });
         match run.await {
             Err(LockError::Lost { .. }) => {}
-            // A client that resends requests takes a free lock for the result of its first copy.
+            // A client that resends requests interprets a free lock as the result of its first
+            // copy.
             Ok(()) if last_holder.is_none() && rival.capabilities().resends => {}
             result => panic!("the lock was lost, and `run` returned {result:?}"),
         }

@@ -86,8 +86,8 @@ pub async fn holds_of_several_processes_do_not_overlap<F: Fixture>(fixture: F) {
     );
 }
 
-/// The lock of a process that is killed, aborts or exits comes free when its ttl ends: not before,
-/// and not much later.
+/// The lock of a process that is killed, aborts or exits becomes free when its ttl expires: not
+/// before, and not much later.
 pub async fn the_lock_of_a_process_that_was_killed_comes_free_after_its_ttl<F: Fixture>(
     fixture: F,
 ) {
@@ -117,7 +117,7 @@ pub async fn the_lock_of_a_process_that_was_killed_comes_free_after_its_ttl<F: F
     let (oracle, locks) = (fixture.client().await, locks(&fixture).await);
     let keys = [0, 1, 2].map(|number| key_of(&fixture, &here, number));
     // How long each entry lasts at least. This is asked before the processes end, because they may
-    // take longer to end than the ttl. Until then, renewals only prolong the entries.
+    // take longer to end than the ttl. Until then, renewals only extend the entries.
     let mut lasting = Vec::new();
     for key in &keys {
         refused(&oracle, key, &owner()).await;

@@ -12,8 +12,8 @@ use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 
-/// A released lock is free at once for all clients, and the release reports that it was held until
-/// then.
+/// A released lock is immediately free for all clients, and the release reports that it was held
+/// until then.
 pub async fn a_release_frees_the_lock_and_says_so<F: Fixture>(fixture: F) {
     let (a, b, key) = (
         locks(&fixture).await,
@@ -40,7 +40,7 @@ pub async fn a_release_reports_that_the_entry_was_lost<F: Fixture>(fixture: F) {
             take(&fixture, &oracle, &key, &next, HOLD).await;
             Released::TakenOver
         } else if oracle.capabilities().resends {
-            // This may be the answer to a repeated request.
+            // This may be the response to a resent request.
             Released::Released
         } else {
             Released::Expired
@@ -54,8 +54,8 @@ pub async fn a_release_reports_that_the_entry_was_lost<F: Fixture>(fixture: F) {
     }
 }
 
-/// Releasing or dropping a guard after its ttl ended does not affect the next holder, also if both
-/// came from the same lock.
+/// Releasing or dropping a guard after its ttl expired does not affect the next holder, even if
+/// both came from the same lock.
 pub async fn a_stale_guard_leaves_the_next_holder_alone<F: Fixture>(fixture: F) {
     let (locks, oracle) = (locks(&fixture).await, fixture.client().await);
     for is_dropped in [false, true] {
@@ -84,8 +84,8 @@ pub async fn a_stale_guard_leaves_the_next_holder_alone<F: Fixture>(fixture: F) 
     }
 }
 
-/// If the answer to a release is lost, its outcome is unknown, and it is sent again. The copy does
-/// not affect the next holder.
+/// If the response to a release is lost, its outcome is unknown, and it is sent again. The copy
+/// does not affect the next holder.
 pub async fn a_release_that_is_sent_again_leaves_the_next_holder_alone<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key, next) = (fixture.client().await, key(&fixture, "k"), owner());

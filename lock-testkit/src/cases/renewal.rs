@@ -1,4 +1,4 @@
-//! A renewal prolongs an entry that is held, and does nothing else. Tests
+//! A renewal extends an entry that is held, and does nothing else. Tests
 //! [`renew`](lock_core::LockBackend::renew).
 
 use std::panic::resume_unwind;
@@ -101,7 +101,7 @@ pub async fn renewing_after_an_eviction_does_not_resurrect<F: Fixture>(fixture: 
     assert_stays_away(&fixture, &client, &key, &owner).await;
 }
 
-/// A late renewal changes neither the owner nor the end of the next holder's entry.
+/// A late renewal changes neither the owner nor the expiry time of the next holder's entry.
 pub async fn renewing_after_a_takeover_leaves_the_new_holder_alone<F: Fixture>(fixture: F) {
     let (a, b, key) = (
         fixture.client().await,
@@ -136,7 +136,7 @@ pub async fn a_renewal_with_at_least_never_shortens_an_entry<F: Fixture>(fixture
     }
 }
 
-/// A renewal with `Exactly` sets the end of the entry, earlier or later.
+/// A renewal with `Exactly` sets the expiry time of the entry, earlier or later.
 pub async fn a_renewal_with_exactly_can_shorten_an_entry<F: Fixture>(fixture: F) {
     let (client, key, owner) = (fixture.client().await, key(&fixture, "k"), owner());
     take(&fixture, &client, &key, &owner, HOLD).await;
@@ -150,9 +150,10 @@ pub async fn a_renewal_with_exactly_can_shorten_an_entry<F: Fixture>(fixture: F)
     }
 }
 
-/// A thousand renewals in one call are answered in order, for keys that are held, free and taken.
+/// A thousand renewals in one call get their results in order, for keys that are held, free and
+/// taken.
 ///
-/// A key may be in the batch for its owner and for an earlier one. An empty batch gets no answers.
+/// A key may be in the batch for its owner and for an earlier one. An empty batch gets no results.
 pub async fn a_thousand_renewals_are_answered_in_order<F: Fixture>(fixture: F) {
     // Some stores take a while to grant a thousand keys.
     const TTL: Duration = Duration::from_secs(300);
@@ -161,7 +162,7 @@ pub async fn a_thousand_renewals_are_answered_in_order<F: Fixture>(fixture: F) {
     let (mut keys, mut held) = (Vec::new(), Vec::new());
     for n in 0..affordable(&fixture, 1000) {
         let key = key(&fixture, "k");
-        // The pattern is irregular, so that answers in the wrong place differ.
+        // The pattern is irregular, so that results in the wrong place differ.
         let expected = match n * n % 7 {
             0 | 1 => Ownership::Held,
             2 => Ownership::Taken,
@@ -234,11 +235,11 @@ pub async fn one_key_that_fails_does_not_keep_the_others_from_being_renewed<F: F
 /// A renewed guard keeps its lock for longer than its ttl, and is renewed no more often than
 /// configured.
 pub async fn a_held_lock_is_renewed_for_as_long_as_it_is_held<F: Fixture>(fixture: F) {
-    // Real time is expensive. There, it is enough that the end of the entry moves.
+    // Real time is expensive. There, it is enough that the expiry time of the entry moves.
     if is_paused(&fixture) {
         let (asked, oracle) = (Moment::now(), fixture.client().await);
         assert!(is_free(&oracle, &key(&fixture, "k")).await);
-        // The shortest ttl that a client at this distance from the store can renew.
+        // The shortest ttl that a client with this latency to the store can renew.
         let ttl = (LEASE / 100).max(8 * asked.elapsed());
         assert_kept(&fixture, ttl, 3, LEASE.min(10 * ttl)).await;
         assert_kept(&fixture, LEASE, 100, 10 * LEASE).await;
@@ -253,7 +254,7 @@ async fn assert_kept<F: Fixture>(fixture: &F, ttl: Duration, often: u32, long: D
     let key = key(fixture, "k");
     let lock = locks.lock(key.name()).with_ttl(ttl);
     let lock = lock.with_op_timeout(ttl / 2);
-    // Renewals may begin before this task goes on.
+    // Renewals may begin before this task continues.
     let start = Moment::now();
     let guard = hold(&lock.with_renewal(RenewalPolicy::per_ttl(often))).await;
     let asked = Moment::now();
@@ -282,8 +283,8 @@ async fn assert_kept<F: Fixture>(fixture: &F, ttl: Duration, often: u32, long: D
     assert!(is_free(&oracle, &key).await);
 }
 
-/// If the answer to a renewal is lost, it is repeated. The lock is kept, and the entry lasts no
-/// longer than asked.
+/// If the response to a renewal is lost, the renewal is retried. The lock is kept, and the entry
+/// lasts no longer than asked.
 pub async fn a_renewal_whose_answer_is_lost_is_repeated<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
@@ -307,9 +308,9 @@ pub async fn a_renewal_whose_answer_is_lost_is_repeated<F: Fixture>(fixture: F) 
     assert_eq!(guard.release().await.ok(), Some(Released::Released));
 }
 
-/// A guard can be prolonged and shortened, and its lock is never free in between.
+/// A guard can be extended and shortened, and its lock is never free in between.
 ///
-/// Only a client that may send requests again cannot prolong a guard that it has shortened.
+/// Only a client that may resend requests cannot extend a guard that it has shortened.
 pub async fn a_guard_is_prolonged_and_shortened_and_never_free<F: Fixture>(fixture: F) {
     let (locks, oracle, key) = (
         locks(&fixture).await,
@@ -476,7 +477,7 @@ fn runtime(workers: usize) -> Runtime {
     builder.build().expect("a runtime can be started")
 }
 
-/// Returns whether `key` stays held, and the longest time in which another client had no answer.
+/// Returns whether `key` stays held, and the longest time in which another client had no response.
 fn is_kept_while_computing<F: Fixture>(
     fixture: &F,
     key: &LockKey,

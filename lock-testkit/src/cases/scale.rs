@@ -1,5 +1,5 @@
-//! Many locks at once, and many one after the other in all ways: none is lost, and nothing is left
-//! behind.
+//! Many locks at the same time, and many one after the other in all ways: none is lost, and nothing
+//! is left behind.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::history::History;
 use crate::leak::{LeakCheck, resident};
 use crate::seed::seed;
 
-/// One client holds and renews 256 locks at once, without a task for each.
+/// One client holds and renews 256 locks at the same time, without a task for each.
 ///
 /// With `FENCELOCK_LONG` there are ten thousand, for three ttls. Run the case alone then: all cases
 /// of a process share the thread that renews locks.
@@ -72,14 +72,14 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
     leaks.assert_none(BOUND).await;
 }
 
-/// Twelve tasks take locks in all ways while calls fail, come late or are not answered. No two
+/// Twelve tasks take locks in all ways while calls fail, arrive late or get no response. No two
 /// holds overlap, and afterwards no entry, subscription or task is left, and memory does not keep
 /// growing.
 ///
 /// This takes two seconds, or five minutes with `FENCELOCK_LONG`. Memory is measured on Linux; as a
-/// test, the case runs in a process of its own for that. All choices are random and follow from a
-/// seed, which is printed. With `FENCELOCK_SEED` set to it, each task makes the same choices again,
-/// but the result also depends on timing.
+/// test, the case runs in a process of its own for that. All choices are random and are derived
+/// from a seed, which is printed. With `FENCELOCK_SEED` set to it, each task makes the same choices
+/// again, but the result also depends on timing.
 pub async fn random_faults_give_no_overlap_and_leave_nothing_behind<F: Fixture>(fixture: F) {
     soak(fixture, async |_| {}).await;
 }

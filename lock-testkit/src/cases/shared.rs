@@ -26,7 +26,7 @@ use super::{
 use crate::fixture::Fixture;
 
 /// Any number of readers hold the lock together. A writer gets it only after the last of them, and
-/// no reader gets it beside a writer.
+/// no reader gets it while a writer holds it.
 pub async fn readers_hold_it_together_and_never_with_a_writer<F: Fixture>(fixture: F) {
     let (a, b, key) = (
         fixture.client().await,
@@ -83,8 +83,8 @@ pub async fn concurrent_readers_and_writers_do_not_meet<F: Fixture>(fixture: F) 
     }
 }
 
-/// A reader with a short ttl ends alone, whether it came before or after one with a long ttl. The
-/// renewal of one reader does not prolong the other.
+/// A reader with a short ttl expires independently, whether it came before or after one with a long
+/// ttl. The renewal of one reader does not extend the other.
 pub async fn each_reader_has_its_own_ttl<F: Fixture>(fixture: F) {
     let client = fixture.client().await;
     for is_short_first in [true, false] {
@@ -114,8 +114,8 @@ pub async fn each_reader_has_its_own_ttl<F: Fixture>(fixture: F) {
     }
 }
 
-/// A release ends one reader, and the lock is free after the last one. An owner that does not hold
-/// the lock, or has released it, can neither renew nor release anything.
+/// A release removes one reader, and the lock is free after the last one. An owner that does not
+/// hold the lock, or has released it, can neither renew nor release anything.
 pub async fn a_release_ends_one_reader<F: Fixture>(fixture: F) {
     let (a, b, key) = (
         fixture.client().await,
@@ -161,7 +161,7 @@ pub async fn a_repeated_attempt_adds_no_reader<F: Fixture>(fixture: F) {
     assert!(is_free(&client, &key).await);
 }
 
-/// Readers that hold the lock together have the same fencing token, also if they did not all come
+/// Readers that hold the lock together have the same fencing token, even if they did not all come
 /// at the same time. It is greater than that of the writer before, and smaller than that of the
 /// next.
 pub async fn readers_share_a_token_and_the_next_writer_gets_a_greater_one<F: Fixture>(fixture: F) {
@@ -273,7 +273,7 @@ pub async fn an_inspection_counts_the_other_readers<F: Fixture>(fixture: F) {
     }
 }
 
-/// Taking the lock by force ends all readers.
+/// A forced release removes all readers.
 pub async fn force_ends_all_readers<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
     let (key, readers) = (key(&fixture, "k"), [owner(), owner(), owner()]);

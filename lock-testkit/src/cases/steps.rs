@@ -23,16 +23,16 @@ use crate::strict::is_strict;
 use crate::sweep::cancel_sweep;
 use crate::timeouts::time_out;
 
-/// A ttl that does not end during a case.
+/// A ttl that does not expire during a case.
 pub(crate) const HOLD: Duration = Duration::from_secs(30);
 
 /// A ttl that is short enough to wait for.
 pub(crate) const SHORT: Duration = Duration::from_millis(300);
 
-/// An op timeout that a case can wait for. A busy or distant server still answers within it.
+/// An op timeout that a case can wait for. A busy or high-latency server still responds within it.
 pub(crate) const OP: Duration = Duration::from_secs(1);
 
-/// The op timeout of calls that must get an answer, however busy the machine is.
+/// The op timeout of calls that must get a response, however busy the machine is.
 pub(crate) const ANSWER: Duration = Duration::from_secs(5);
 
 /// How long to wait for something that is certain to happen.
@@ -220,7 +220,7 @@ pub(crate) fn brief(locks: &Locks, key: &LockKey) -> DistributedLock {
         .with_min_validity(MILLISECOND)
 }
 
-/// Whether the release of a [`brief`] guard, which was sent at `asked`, was not answered in time. A
+/// Whether the release of a [`brief`] guard, which was sent at `asked`, got no response in time. A
 /// busy machine can cause that.
 pub(crate) fn is_late(released: &Result<Released, LockError>, asked: Moment) -> bool {
     matches!(released, Err(LockError::Unknown { .. })) && asked.elapsed() >= BRIEF * 4 / 5
@@ -236,7 +236,7 @@ pub(crate) async fn hold(lock: &DistributedLock) -> LockGuard {
     })
 }
 
-/// Checks that the entry of `guard` does not end before the guard's deadline.
+/// Checks that the entry of `guard` does not expire before the guard's deadline.
 pub(crate) async fn assert_outlives<F: Fixture>(
     fixture: &F,
     backend: &impl LockBackend,
@@ -266,9 +266,9 @@ pub(crate) fn labelled(label: &str) -> Owner {
     Owner::fresh(Some(label)).expect("a valid label")
 }
 
-/// Makes an attempt that must be answered. After a transient failure it is repeated, because it was
-/// not applied. For example, a store waits for its replicas only for a part of the ttl, which may
-/// be too short on a busy machine.
+/// Makes an attempt that must get a response. After a transient failure it is retried, because it
+/// was not applied. For example, a store waits for its replicas only for a part of the ttl, which
+/// may be too short on a busy machine.
 pub(crate) async fn attempt(
     backend: &impl LockBackend,
     key: &LockKey,
@@ -290,7 +290,7 @@ pub(crate) async fn answered(backend: &impl LockBackend, request: AcquireRequest
     }
 }
 
-/// Checks that a request that was first made at `start` may be repeated after this failure.
+/// Checks that a request that was first made at `start` may be retried after this failure.
 fn assert_passes(request: &str, error: &BackendError, start: Moment) {
     let is_transient = error.kind() == BackendErrorKind::Transient;
     let again = is_transient && start.elapsed() < BOUND;
@@ -314,8 +314,8 @@ pub(crate) async fn take<F: Fixture>(
     }
 }
 
-/// Checks that an entry has an end, and that it is not later than requested, apart from rounding.
-/// This follows each grant and each renewal, in every case.
+/// Checks that an entry has an expiry time, and that it is not later than requested, apart from
+/// rounding. This follows each grant and each renewal, in every case.
 async fn assert_ends<F: Fixture>(
     fixture: &F,
     backend: &impl LockBackend,
@@ -323,7 +323,7 @@ async fn assert_ends<F: Fixture>(
     ttl: Duration,
 ) {
     let Some(holder) = inspect(backend, key).await else {
-        // The entry has already ended.
+        // The entry has already expired.
         return;
     };
     let left = holder.remaining;
@@ -334,7 +334,7 @@ async fn assert_ends<F: Fixture>(
     );
 }
 
-/// Makes an attempt that must be refused.
+/// Makes an attempt that must be rejected as busy.
 pub(crate) async fn refused(backend: &impl LockBackend, key: &LockKey, owner: &Owner) -> Busy {
     match attempt(backend, key, owner, HOLD).await {
         Attempt::Busy(busy) => busy,
@@ -342,7 +342,7 @@ pub(crate) async fn refused(backend: &impl LockBackend, key: &LockKey, owner: &O
     }
 }
 
-/// Renews one entry, in a batch of its own. After a transient failure, this is repeated as in
+/// Renews one entry, in a batch of its own. After a transient failure, this is retried as in
 /// [`attempt`].
 pub(crate) async fn renew<F: Fixture>(
     fixture: &F,
@@ -381,7 +381,7 @@ pub(crate) async fn release(backend: &impl LockBackend, key: &LockKey, owner: &O
         .expect("a release is answered")
 }
 
-/// Makes an inspection that must be answered. After a transient failure it is repeated: a quorum
+/// Makes an inspection that must get a response. After a transient failure it is retried: a quorum
 /// with a member that is down cannot tell the state while only one other member has the entry.
 pub(crate) async fn inspect(backend: &impl LockBackend, key: &LockKey) -> Option<Holder> {
     let start = Moment::now();
@@ -398,7 +398,7 @@ pub(crate) async fn is_free(backend: &impl LockBackend, key: &LockKey) -> bool {
     inspect(backend, key).await.is_none()
 }
 
-/// The remaining time of the entry of `key`, which must exist and have an end.
+/// The remaining time of the entry of `key`, which must exist and have an expiry time.
 pub(crate) async fn remaining(backend: &impl LockBackend, key: &LockKey) -> Duration {
     let holder = backend
         .inspect(key)
@@ -432,7 +432,7 @@ pub(crate) async fn assert_lasts<F: Fixture>(
 }
 
 /// Runs [`cancel_sweep`]. In real time, repeats it until a complete run has waited, because a
-/// server may answer before the client waits.
+/// server may respond before the client waits.
 ///
 /// If connections can be cut, at least one future must be dropped while it waits.
 pub(crate) async fn sweep<F: Fixture, Fut: Future>(
@@ -460,8 +460,8 @@ pub(crate) async fn sweep<F: Fixture, Fut: Future>(
     );
 }
 
-/// Takes `key` for `owner`, and waits until the entry has ended. Not with the fixture's hook, which
-/// may delete what the store keeps of an entry that has ended.
+/// Acquires `key` for `owner`, and waits until the entry has expired. It does not use the fixture's
+/// hook, which may delete what the store keeps of an expired entry.
 pub(crate) async fn take_and_let_end<F: Fixture>(
     fixture: &F,
     backend: &F::Backend,
@@ -471,7 +471,7 @@ pub(crate) async fn take_and_let_end<F: Fixture>(
     let grant = take(fixture, backend, key, owner, SHORT).await;
     sleep(SHORT).await;
     eventually("the entry ends", async || is_free(backend, key).await).await;
-    // Other clients may see the end later.
+    // Other clients may see the expiry later.
     sleep(resolution(fixture)).await;
     grant
 }

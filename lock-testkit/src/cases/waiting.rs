@@ -143,8 +143,8 @@ pub async fn a_hundred_waiters_are_all_served<F: Fixture>(fixture: F) {
     }
     sleep(50 * MILLISECOND).await;
     assert_eq!(release(&holder, &key, &me).await, Ownership::Held);
-    // Each must be served before the ttl of a holder ends. Then all waiters would try again without
-    // a wake-up.
+    // Each must be served before the ttl of a holder expires. Then all waiters would try again
+    // without a wake-up.
     let mut served = 0;
     let next = async |waiters: &mut JoinSet<()>| timeout(BOUND, waiters.join_next()).await;
     while let Some(waiter) = next(&mut waiters).await.expect("all waiters are served") {
@@ -253,7 +253,7 @@ pub async fn a_wait_of_zero_is_one_attempt<F: Fixture>(fixture: F) {
     };
     assert!(is_at_once, "a wait of zero took {took:?}");
     let mut calls = client.calls();
-    // With a queue in the store, the waiter gives its place up in the background.
+    // With a queue in the store, the waiter leaves the queue in the background.
     calls.retain(|call| call.op != Op::Leave);
     assert_eq!(calls.len(), 1, "{calls:?}");
     assert_eq!(calls[0].op, Op::Acquire);
@@ -294,7 +294,7 @@ pub async fn attempts_follow_the_retry_policy<F: Fixture>(fixture: F) {
     assert_eq!(release(&holder, &key, &me).await, Ownership::Held);
 }
 
-/// If the holder has died, its waiters get the lock when its ttl ends, and not before.
+/// If the holder has died, its waiters get the lock when its ttl expires, and not before.
 pub async fn a_waiter_is_served_when_the_holder_has_died<F: Fixture>(fixture: F) {
     let (key, holder) = (key(&fixture, "k"), fixture.client().await);
     let asked = Moment::now();
@@ -498,8 +498,8 @@ pub(super) async fn start_waiter<F: Fixture>(
         sleep(5 * MILLISECOND).await;
         guard.release().await.expect("a release is answered");
     });
-    // It is queued when its second attempt was answered. A third one follows only after that, or it
-    // is served.
+    // It is queued when its second attempt has got a response. A third one follows only after that,
+    // or it is served.
     let waits = async || {
         client.wake(key.as_str());
         client.calls_of(Op::Acquire).len() > 2 || waiter.is_finished()

@@ -11,7 +11,7 @@ pub async fn a_first_address_that_refuses_is_skipped(servers: Servers) {
     works_although_dead(&servers, DeadPort::refusing()).await;
 }
 
-/// The first address accepts connections and never answers, so the time limit for an address must
+/// The first address accepts connections and never responds, so the time limit for an address must
 /// include the login. Locks, renewals and wake-ups work.
 ///
 /// A later connection does not wait for the dead address again: an attempt that needs one succeeds

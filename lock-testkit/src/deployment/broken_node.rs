@@ -1,11 +1,11 @@
-//! A client leaves a node that fails in a way that it does not know.
+//! A client abandons a node that returns errors which the client does not recognize.
 
 use super::Servers;
 use super::steps::*;
 
-/// The node behind the open connections answers each request with
-/// [an unknown error](super::Deployment::unknown_error), and new connections lead to a good one.
-/// The client renews its held lock, takes others, and gets wake-ups.
+/// The node behind the open connections responds to each request with [an unknown
+/// error](super::Deployment::unknown_error), and new connections lead to a healthy one. The client
+/// renews its held lock, takes others, and gets wake-ups.
 pub async fn a_client_leaves_a_node_that_answers_with_unknown_errors(servers: Servers) {
     let (client, network) = servers.proxied().await;
     let locks = locks(&client);

@@ -1,4 +1,5 @@
-//! A store whose capacity is the limit costs no lock. The case has the default settings.
+//! A store with limited capacity does not cause the loss of a lock. The case has the default
+//! settings.
 
 use std::time::Duration;
 

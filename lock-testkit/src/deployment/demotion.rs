@@ -8,7 +8,7 @@ use crate::cases::steps::{hold, with_all};
 /// then on is busy for a client of the new primary.
 ///
 /// Give the clients the most powerful account: a server may accept its writes although it is
-/// demoted, and then no error tells the client to leave.
+/// demoted, and then no error tells the client to switch servers.
 pub async fn a_demoted_server_grants_no_lock(servers: Servers) {
     let old = locks(&servers.direct().await);
     use_all_connections(&old).await;

@@ -41,7 +41,7 @@ async fn serve(servers: &Servers, distances: &[Duration]) -> Vec<usize> {
     for (number, distance) in distances.iter().enumerate() {
         waiters.push(start_waiter(servers, guard.key(), *distance, number, &events).await);
     }
-    // A failed release is repeated in the background.
+    // A failed release is retried in the background.
     let _ = guard.release().await;
     let are_served = async || waiters.iter().all(JoinHandle::is_finished);
     eventually_within(RECOVERY, "all waiters are served", are_served).await;
@@ -79,7 +79,7 @@ async fn start_waiter(
         guard.release().await.expect("a release is answered");
         drop(network);
     });
-    // It is queued when its second attempt was answered. A third one follows only after that.
+    // It is queued when its second attempt has got a response. A third one follows only after that.
     eventually_within(RECOVERY, "the waiter is queued", async || {
         client.wake(key.as_str());
         client.calls_of(Op::Acquire).len() > 2 || waiter.is_finished()

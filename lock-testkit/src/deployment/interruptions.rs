@@ -71,7 +71,7 @@ pub async fn a_lost_reply_is_not_reported_as_not_applied(servers: Servers) {
     .await;
 }
 
-/// While one request of a call is delayed, the caller's entry ends and another client takes the
+/// While one request of a call is delayed, the caller's entry expires and another client takes the
 /// lock. Neither the rest of the call nor the next renewal replaces that client's entry.
 pub async fn a_delayed_request_leaves_the_next_holder_alone(servers: Servers) {
     each_request(&servers, Interception::Pause, async |round, request| {

@@ -1,5 +1,5 @@
-//! A renewal that is answered well before the deadline counts, even if it takes longer than an
-//! operation timeout. Renewals and timeouts are the defaults for the ttl.
+//! A renewal whose response arrives well before the deadline counts, even if it takes longer than
+//! an operation timeout. Renewals and timeouts are the defaults for the ttl.
 
 use std::time::Duration;
 

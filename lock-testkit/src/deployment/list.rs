@@ -211,7 +211,7 @@ impl Case {
 
     /// The cases of every topic.
     ///
-    /// **Warning:** a later version may add cases that your store fails.
+    /// **Warning:** A later version may add cases that your store fails.
     pub fn of_every_topic() -> impl Iterator<Item = Self> {
         let named = NAMED_TOPICS.iter().copied().flatten().copied();
         Self::all().chain(Self::opt_in()).chain(named)

@@ -1,4 +1,4 @@
-//! A setting that cannot work is reported at once, and puts no load on the server.
+//! A setting that cannot work is reported immediately, and puts no load on the server.
 
 use std::time::Duration;
 
@@ -10,12 +10,13 @@ use super::steps::*;
 use crate::cases::steps::SECOND;
 use crate::erased::Client;
 
-/// Pauses that double from a second allow three logins in this time, and fixed ones eight.
+/// A backoff that doubles from one second allows three logins in this time, and a fixed delay
+/// eight.
 const CALLING: Duration = Duration::from_secs(9);
 
 /// The first call of a [misconfigured client](super::Deployment::misconfigured_clients) fails
-/// without waiting, and names the setting. So do the calls after it, but they log in only after
-/// pauses that double.
+/// without waiting, and names the setting. So do the calls after it, but they retry the login with
+/// exponential backoff.
 pub async fn a_wrong_setting_fails_at_once_and_is_rarely_tried_again(servers: Servers) {
     let network = servers.network();
     // A login may end before the client has sent anything, or use a connection that is open.

@@ -1,6 +1,6 @@
-//! Conformance cases for a store behind a network address: connections that fall silent, addresses
-//! that are dead, a change of the primary, a broken node, a restored backup, a new password, a
-//! wrong setting, late copies, distance, slow answers, and limited capacity.
+//! Conformance cases for a store behind a network address: silent connections, dead addresses, a
+//! failover, a broken node, a restored backup, a new password, a wrong setting, late copies, high
+//! latency, slow responses, and limited capacity.
 //!
 //! [`backend_tests!`](crate::backend_tests) runs the topics that need only a server and a client.
 //! For the others, or with a [`Fixture`](crate::Fixture) of your own, write a [`Deployment`] that
@@ -140,14 +140,14 @@ pub trait Deployment: Sized + Send + Sync + 'static {
     /// Creates a client for these ports, in this order. They lead to those of
     /// [`ports`](Self::ports) through proxies, or are dead.
     ///
-    /// Use the default settings of the client, because applications do. The cases try again after a
+    /// Use the default settings of the client, because applications do. The cases retry after a
     /// transient error.
     fn client(
         &self,
         ports: &[u16],
     ) -> impl Future<Output = Result<Self::Backend, BackendError>> + Send;
 
-    /// Like [`client`](Self::client), for a client that connects at its first call.
+    /// Like [`client`](Self::client), for a client that connects on first use.
     ///
     /// # Errors
     ///
@@ -172,8 +172,8 @@ pub trait Deployment: Sized + Send + Sync + 'static {
         }
     }
 
-    /// The bytes with which a broken node answers `requests`, the data of one read from a client's
-    /// socket: for each request an error of the protocol, with a code that the client does not
+    /// The bytes that a broken node sends in response to `requests`, the data of one read from a
+    /// client's socket: for each request a protocol error, with a code that the client does not
     /// know.
     #[must_use]
     fn unknown_error(requests: &[u8]) -> Vec<u8> {
@@ -192,8 +192,8 @@ pub trait Deployment: Sized + Send + Sync + 'static {
     }
 
     /// Makes another server the primary, with all entries. The old primary is read-only from now on
-    /// and hears of no release, but keeps its connections open. If the store can, it should still
-    /// accept the writes of the clients' account.
+    /// and is not notified of releases, but keeps its connections open. If the store can, it should
+    /// still accept the writes of the clients' account.
     fn demote(&self) -> impl Future<Output = ()> + Send {
         async {
             panic!("implement `Deployment::demote`, or remove the topics `failover` and `demotion`")

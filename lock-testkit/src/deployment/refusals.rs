@@ -1,4 +1,4 @@
-//! A refusal that passes ends no wait.
+//! A temporary rejection by the server does not end a wait.
 
 use tokio::time::sleep;
 
@@ -7,7 +7,7 @@ use super::{Password, Servers};
 use crate::cases::steps::{SECOND, hold, scaled};
 use crate::tcp_proxy::TcpProxy;
 
-/// The server refuses the password of a connected client for 5 s; with `FENCELOCK_LONG`, for a
+/// The server rejects the password of a connected client for 5 s; with `FENCELOCK_LONG`, for a
 /// minute. A caller that waits, as each candidate does, gets the lock afterwards.
 pub async fn a_waiter_outlasts_refused_logins(servers: Servers) {
     let (password, network) = (Password::new("right"), servers.network());

@@ -9,7 +9,8 @@ use crate::cases::steps::{eventually_within, hold};
 use crate::erased::Client;
 
 /// The store restarts with a backup, in which three locks are free and have old tokens. A new, a
-/// lazy and a long-lived client each take one of them, and get a greater token than all before.
+/// lazy and a long-lived client each take one of them, and get a greater token than all earlier
+/// ones.
 ///
 /// Without [`TOKENS_OUTLAST_A_RESTORE`](super::Deployment::TOKENS_OUTLAST_A_RESTORE), they only
 /// have to get their locks.
@@ -49,7 +50,7 @@ async fn token_of(client: &Client, key: &LockKey) -> Option<FencingToken> {
     let lock = locks(client).lock(key.name());
     let guard = hold(&lock).await;
     let token = guard.fencing_token();
-    // A failed release is repeated in the background.
+    // A failed release is retried in the background.
     let _ = guard.release().await;
     let is_free = async || remaining(client, key).await.is_none();
     eventually_within(RECOVERY, "the lock is released", is_free).await;

@@ -1,5 +1,5 @@
-//! A silent connection costs no lock, with a short ttl and with the default one. Renewals and
-//! timeouts are the defaults for that ttl.
+//! A silent connection does not cause the loss of a lock, with a short ttl and with the default
+//! one. Renewals and timeouts are the defaults for that ttl.
 
 use super::Servers;
 use super::steps::*;

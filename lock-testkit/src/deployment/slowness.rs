@@ -1,4 +1,5 @@
-//! A slow store costs no lock. These cases have the default ttl and the default timeouts.
+//! A slow store does not cause the loss of a lock. These cases have the default ttl and the default
+//! timeouts.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -90,7 +91,7 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
             let trial = async {
                 sleep(18 * SECOND).await;
                 with_all(&mut writes, LateCopy::deliver).await;
-                // The server's first answer can come before it has applied the write.
+                // The server's first response can come before it has applied the write.
                 sleep(SECOND).await;
                 let granted = lock.with_wait(9 * SECOND).acquire().await.map(drop);
                 granted.map_err(|error| missed_limit("the process blocks itself", &error))
@@ -101,8 +102,8 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
     skip("the client has repeated its attempt");
 }
 
-/// A proxy closes all connections. For 7 s it accepts new ones and does not answer, as in a
-/// failover. These logins hang for ever, and later ones work. A lock that is renewed ten times per
+/// A proxy closes all connections. For 7 s it accepts new ones and does not respond, as in a
+/// failover. These logins hang forever, and later ones work. A lock that is renewed ten times per
 /// ttl always has a third of it left, which `fencelock run` needs.
 pub async fn a_held_lock_outlasts_logins_that_hang(servers: Servers) {
     let ((client, network), dead) = (servers.proxied().await, DeadPort::silent());

@@ -61,7 +61,7 @@ pub(super) async fn hold_renewed(locks: &Locks) -> LockGuard {
 /// Takes and releases locks of several keys, which may each use another connection.
 pub(super) async fn use_all_connections(locks: &Locks) {
     with_all(0..16, async |_| {
-        // A failed release is repeated in the background.
+        // A failed release is retried in the background.
         let _ = hold(&new_lock(locks)).await.release().await;
     })
     .await;
@@ -91,7 +91,7 @@ pub(super) async fn remaining(other: &Client, key: &LockKey) -> Option<Duration>
     left.map(|left| left.unwrap_or_else(|| panic!("the entry of {key} has no end")))
 }
 
-/// Checks that the entry of `guard`, as another client sees it, does not end before the guard.
+/// Checks that the entry of `guard`, as another client sees it, does not expire before the guard.
 pub(super) async fn assert_entry_outlives(other: &Client, guard: &LockGuard) {
     assert!(guard.is_held(), "the lock is lost: {:?}", guard.check());
     let (asked, believed) = (Moment::now(), guard.remaining());
@@ -190,7 +190,7 @@ impl Subscriber {
     }
 }
 
-/// A port of 127.0.0.1 that this process has bound, and at which no server answers.
+/// A port of 127.0.0.1 that this process has bound, and at which no server responds.
 pub(super) enum DeadPort {
     Refusing(TcpSocket),
     /// The system accepts its connections, and nothing reads them.

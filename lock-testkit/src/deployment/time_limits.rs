@@ -1,4 +1,5 @@
-//! Tells a time limit that a stall of the machine can break from a failure that no stall excuses.
+//! Distinguishes a missed time limit, which a stall of the machine can cause, from a failure that
+//! no stall excuses.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Each rotation of the credentials creates a new user and drops the old one, as Vault does. Many
-//! servers keep the sessions of a dropped user open, and only refuse their requests.
+//! servers keep the sessions of a dropped user open, and only reject their requests.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -20,7 +20,7 @@ use crate::erased::Client;
 pub enum UserChange {
     /// Creates the user, with the permissions for locks.
     Create,
-    /// Takes these permissions away. The user can still log in.
+    /// Revokes these permissions. The user can still log in.
     Revoke,
     /// Deletes the user.
     Drop,
@@ -34,8 +34,8 @@ pub struct User {
 }
 
 impl User {
-    /// The current name and password, as `with_credentials` needs them. Both consist of small ASCII
-    /// letters and digits.
+    /// The current name and password, as `with_credentials` needs them. Both consist of lowercase
+    /// ASCII letters and digits.
     pub fn credentials(&self) -> Ready<Result<(String, String), Infallible>> {
         self.logins.fetch_add(1, Ordering::Relaxed);
         ready(Ok((self.name(), self.name())))
@@ -83,7 +83,7 @@ pub async fn a_holder_and_a_candidate_outlast_three_dropped_users(servers: Serve
         is_renewed(&guard).await;
     }
     assert!(!candidate.is_leader(), "a second holder");
-    // A failed release is repeated in the background.
+    // A failed release is retried in the background.
     let _ = guard.release().await;
     eventually_within(RECOVERY, "the candidate leads", async || {
         candidate.is_leader()
@@ -91,7 +91,7 @@ pub async fn a_holder_and_a_candidate_outlast_three_dropped_users(servers: Serve
     .await;
 }
 
-/// Four tasks go on calling after their user has lost its permissions, for 12 s; with
+/// Four tasks keep calling after their user has lost its permissions, for 12 s; with
 /// `FENCELOCK_LONG`, for almost a minute. The client logs in at most ten times a minute.
 pub async fn a_missing_permission_causes_few_logins(servers: Servers) {
     let user = User::default();

@@ -28,7 +28,7 @@ use crate::child_processes::{ChildContext, ChildProcesses, set_current_test};
 use crate::{Case, Fixture, Gap, run_case, skip};
 
 /// Creates the module `extended`, with a `#[test]` for each case of [`extended`](crate::extended).
-/// Use it beside [`conformance!`](crate::conformance).
+/// Use it together with [`conformance!`](crate::conformance).
 #[macro_export]
 macro_rules! extended_conformance {
     ($fixture:ty) => {
@@ -104,7 +104,7 @@ pub fn __run<F: Fixture, Fut: Future<Output = ()>>(
     );
 }
 
-/// No cache and no replica answers a read.
+/// A read is never served from a cache or a replica.
 pub async fn a_read_sees_the_last_write_of_another_client<F: Fixture>(fixture: F) {
     let (writer, reader) = (fixture.client().await, fixture.client().await);
     let key = key(&fixture, "k");
@@ -117,8 +117,8 @@ pub async fn a_read_sees_the_last_write_of_another_client<F: Fixture>(fixture: F
     }
 }
 
-/// A list has each held lock of its prefix, and no other one. It is skipped for a store that does
-/// not list locks.
+/// A listing contains every held lock with its prefix, and no others. The case is skipped for a
+/// store that does not list locks.
 pub async fn a_list_has_the_held_locks_of_its_prefix<F: Fixture>(fixture: F) {
     let (client, me, base) = (fixture.client().await, owner(), key(&fixture, "k"));
     let keys = ["a1", "a2", "a3", "b"].map(|end| {
@@ -202,7 +202,7 @@ pub async fn a_deleted_entry_cannot_replace_the_next_one<F: Fixture>(fixture: F)
 
 /// The store restarts, and another client takes the lock. The first holder's renewal fails.
 ///
-/// The same writes follow each restart, so a counter that begins again gives both entries the same
+/// The same writes follow each restart, so a counter that restarts gives both entries the same
 /// version, whether the store keeps its data or not.
 pub async fn a_holder_from_before_a_restart_cannot_replace_the_next_one<F: Fixture>(fixture: F) {
     let (unused, key) = (key(&fixture, "unused"), key(&fixture, "k"));
@@ -231,8 +231,8 @@ pub async fn a_holder_from_before_a_restart_cannot_replace_the_next_one<F: Fixtu
     }
 }
 
-/// A process with a wall clock that is ten minutes ahead finds a held lock busy, and one that is as
-/// far behind keeps its lock. It needs `faketime`, and is skipped without it.
+/// A process with a wall clock that is ten minutes ahead finds a held lock busy, and one that is
+/// ten minutes behind keeps its lock. It needs `faketime`, and is skipped without it.
 pub async fn a_client_with_a_wrong_clock_gets_no_held_lock<F: Fixture>(fixture: F) {
     const NAME: &str = "FENCELOCK_CASE_KEY";
     const ADVICE: &str = "entries must begin and end by the store's clock, and not by the client's";
@@ -266,7 +266,7 @@ pub async fn a_client_with_a_wrong_clock_gets_no_held_lock<F: Fixture>(fixture: 
     };
     let (ours, theirs) = (key(&fixture, "ours"), key(&fixture, "theirs"));
     take(&fixture, &fixture.client().await, &ours, &owner(), 8 * HOLD).await;
-    // S3 refuses a skew of 15 minutes.
+    // S3 rejects a skew of 15 minutes.
     assert!(is_busy_with_skew(&ours, "+10m").await, "{ADVICE}");
     assert!(
         !is_busy_with_skew(&theirs, "-10m").await,

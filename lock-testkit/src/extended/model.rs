@@ -1,4 +1,4 @@
-//! Random sequences of requests, and the shortest one that a store answers wrongly.
+//! Random sequences of requests, and the shortest one to which a store responds incorrectly.
 
 use fastrand::Rng;
 use lock_core::backend::UNLIMITED;
@@ -10,9 +10,10 @@ use crate::progress::{is_out_of_time, report_progress};
 use crate::{Fixture, seed};
 
 /// Two clients send random requests for one lock: attempts with limits, hand-overs, renewals,
-/// releases, and steps in the queue. Each gets the answer of the model. No entry expires meanwhile.
+/// releases, and steps in the queue. Each must get the same response as from the model. No entry
+/// expires meanwhile.
 ///
-/// A failure prints a short sequence that repeats it. [`seed()`] chooses the sequences.
+/// A failure prints a short sequence that reproduces it. [`seed()`] chooses the sequences.
 pub async fn random_requests_get_the_answers_of_the_model<F: Fixture>(fixture: F) {
     let (one, other) = (fixture.client().await, fixture.client().await);
     let (mut random, can) = (Rng::with_seed(seed()), one.capabilities());
@@ -22,7 +23,8 @@ pub async fn random_requests_get_the_answers_of_the_model<F: Fixture>(fixture: F
         Box::pin(comparison.run(steps)).await.err()
     };
     let (start, usual) = (Moment::now(), if is_paused(&fixture) { 300 } else { 24 });
-    // Outside strict mode, a distant store gets fewer sequences, to leave time to shorten one.
+    // Outside strict mode, a store with high latency gets fewer sequences, to leave time to shrink
+    // a failing one.
     let sequences = 0..affordable(&fixture, scaled(usual, 10 * usual));
     for _ in sequences.take_while(|_| !is_out_of_time(start, case_timeout() / 4)) {
         let mut steps: Vec<_> = (0..30).map(|_| random_step(&mut random, can)).collect();

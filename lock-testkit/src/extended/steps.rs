@@ -169,7 +169,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Returns the place in a busy answer.
+    /// Returns the place in a busy response.
     async fn attempt(
         &mut self,
         owner: usize,

@@ -65,7 +65,7 @@ impl Interceptor {
                 self.apply(&sent).await
             }
             Effect::Copy => {
-                // The answer to the copy is discarded.
+                // The response to the copy is discarded.
                 let (unheard, _) = oneshot::channel();
                 self.keep(sent.clone(), unheard);
                 self.apply(&sent).await
@@ -114,7 +114,7 @@ impl Interceptor {
         self.call_kept.notify_one();
     }
 
-    /// Forwards a request to the inner backend. The answer may still be lost.
+    /// Forwards a request to the inner backend. The response may still be lost.
     pub(super) async fn apply(self: &Arc<Self>, sent: &SentRequest) -> Reply {
         match &sent.request {
             Request::Acquire {

@@ -1,4 +1,4 @@
-//! A call that waits for the test's answer.
+//! A call that waits for the test's response.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -14,10 +14,9 @@ use tokio::sync::oneshot;
 use super::Interceptor;
 use super::request::{Op, Renewal, Reply, Request, SentRequest};
 
-/// A call that is not answered yet. The test can answer it, fail it, or keep it and let its caller
-/// wait.
+/// A pending call. The test can respond to it, fail it, or keep it and let its caller wait.
 ///
-/// If this is dropped, the call is never answered, and its caller waits forever.
+/// If this is dropped, the call never gets a response, and its caller waits forever.
 pub struct Call {
     pub(super) sent: SentRequest,
     pub(super) reply: oneshot::Sender<Reply>,
@@ -54,7 +53,7 @@ impl Call {
         }
     }
 
-    /// The owner that asks, or the first one of a batch.
+    /// The owner in the request, or the first one of a batch.
     ///
     /// # Panics
     ///
@@ -103,23 +102,23 @@ impl Call {
         self.reply.closed().await;
     }
 
-    /// Forwards the call to the inner backend without answering its caller, even if the caller has
-    /// gone. Returns when the backend has answered.
+    /// Forwards the call to the inner backend without responding to its caller, even if the caller
+    /// has dropped its future. Returns when the backend has responded.
     ///
     /// To lose the reply, call [`fail`](Self::fail) or [`hang`](Self::hang) afterwards.
     pub async fn apply(&self) {
         self.interceptor.apply(&self.sent).await;
     }
 
-    /// Forwards the call to the inner backend, and answers the caller with the result. A
-    /// subscription can only be confirmed like this.
+    /// Forwards the call to the inner backend, and returns the result to the caller. This is the
+    /// only way to confirm a subscription.
     pub async fn reply_honestly(self) {
         let reply = self.interceptor.apply(&self.sent).await;
         self.send(reply);
     }
 
-    /// Answers an attempt with a grant of the fencing tokens `first..=last`. The inner backend does
-    /// not learn of it.
+    /// Responds to an attempt with a grant of the fencing tokens `first..=last`. The inner backend
+    /// does not learn of it.
     pub fn reply_granted(self, tokens: RangeInclusive<u64>) {
         let (first, last) = (
             FencingToken::new(*tokens.start()),
@@ -128,22 +127,22 @@ impl Call {
         self.reply_grant(Grant::new(Some(FencingRange::new(first, last))));
     }
 
-    /// Answers an attempt with a grant; `Grant::default()` is one without fencing tokens.
+    /// Responds to an attempt with a grant; `Grant::default()` is one without fencing tokens.
     pub fn reply_grant(self, grant: Grant) {
         self.send(Reply::Acquire(Ok(Attempt::Granted(grant))));
     }
 
-    /// Answers an attempt with "busy".
+    /// Responds to an attempt with "busy".
     pub fn reply_busy(self, busy: Busy) {
         self.send(Reply::Acquire(Ok(Attempt::Busy(busy))));
     }
 
-    /// Answers a batch of renewals, or a release. A batch may get fewer answers than it has
+    /// Responds to a batch of renewals, or a release. A batch may get fewer results than it has
     /// renewals.
     ///
     /// # Panics
     ///
-    /// If it is another call, or if a release gets more or less than one answer.
+    /// If this is another kind of call, or if a release does not get exactly one result.
     pub fn reply_ownership(self, answers: impl Into<Vec<Ownership>>) {
         let answers = answers.into();
         let reply = match (self.op(), answers.as_slice()) {
@@ -153,25 +152,26 @@ impl Call {
         self.send(reply);
     }
 
-    /// Answers a batch with a result for each renewal. There may be fewer answers than renewals.
+    /// Responds to a batch with a result for each renewal. There may be fewer results than
+    /// renewals.
     pub fn reply_renewals(self, answers: impl Into<Vec<Result<Ownership, BackendError>>>) {
         self.send(Reply::Renew(answers.into()));
     }
 
-    /// Answers an inspection.
+    /// Responds to an inspection.
     pub fn reply_holder(self, holder: Option<Holder>) {
         self.send(Reply::Inspect(Ok(holder)));
     }
 
-    /// Answers with an error. In a batch, each renewal gets a copy of it.
+    /// Responds with an error. In a batch, each renewal gets a copy of it.
     ///
-    /// The call is not applied. For an error after the fact, call [`apply`](Self::apply) first.
+    /// The call is not applied. To fail a call that was applied, call [`apply`](Self::apply) first.
     pub fn fail(self, error: BackendError) {
         let reply = Reply::error(&self.sent.request, error);
         self.send(reply);
     }
 
-    /// Never answers the call. To see whether the caller gives up, keep the call instead.
+    /// Never responds to the call. To see whether the caller gives up, keep the call instead.
     pub fn hang(self) {
         drop(self);
     }
@@ -191,7 +191,7 @@ impl Call {
             "a call of {:?} cannot be answered with {reply:?}",
             self.op()
         );
-        // This fails if the caller has gone.
+        // This fails if the caller has dropped its future.
         let _ = self.reply.send(reply);
     }
 }

@@ -15,36 +15,37 @@ use super::{Interceptor, Op};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Effect {
-    /// Applied, and answered correctly. This is for sequences such as "the second call fails".
+    /// The call is applied and returns its real result. This is for sequences such as "the second
+    /// call fails".
     Honest,
-    /// Kept for the test, which answers it or applies it late: see
+    /// The call is held for the test, which responds to it or applies it late: see
     /// [`Faulty::next_call`](crate::Faulty::next_call).
     Ask,
-    /// Not applied; answered with the error.
+    /// The call is not applied, and returns the error.
     FailBefore(BackendError),
-    /// Applied; answered with the error.
+    /// The call is applied, but returns the error.
     LoseReply(BackendError),
-    /// Not applied, never answered.
+    /// The call is not applied, and never returns.
     HangBefore,
-    /// Applied, never answered.
+    /// The call is applied, but never returns.
     HangAfter,
-    /// Applied after the delay, then answered.
+    /// The call is applied after the delay, and then returns.
     DelayBefore(Duration),
-    /// Applied after the delay *even if the caller drops its future before*, like a request that is
-    /// delayed in the network.
+    /// The call is applied after the delay *even if the caller drops its future first*, like a
+    /// request that is delayed in the network.
     DelayBeforeDetached(Duration),
-    /// Applied at once, answered after the delay.
+    /// The call is applied immediately, and returns after the delay.
     DelayAfter(Duration),
-    /// Applied after the delay, and answered after the same delay again.
+    /// The call is applied after the delay, and returns after the same delay again.
     DelayBoth(Duration),
-    /// Applied twice, as if the client had reconnected and sent the request again. Answered with
-    /// the second result.
+    /// The call is applied twice, as if the client had reconnected and sent the request again. It
+    /// returns the second result.
     Resend,
-    /// Applied, and answered correctly. The test gets a copy of the request, and
-    /// [applies](crate::Call::apply) it when it likes: see
+    /// The call is applied and returns its real result. The test gets a copy of the request, and
+    /// [applies](crate::Call::apply) it at any later time: see
     /// [`Faulty::next_call`](crate::Faulty::next_call).
     Copy,
-    /// Not applied; the call panics.
+    /// The call is not applied, and panics.
     Panic,
 }
 

@@ -1,4 +1,4 @@
-//! The arguments and the answer of a call, as owned data.
+//! The arguments and the response of a call, as owned data.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ pub enum Request {
     Inspect { key: LockKey },
     /// A subscription.
     Subscribe { key: LockKey, place: Option<Place> },
-    /// A waiter that gives up its place.
+    /// A waiter that leaves the wait queue.
     Leave { key: LockKey, place: Place },
 }
 
@@ -99,7 +99,7 @@ pub struct Record {
     pub op: Op,
     /// The full key, including the prefix.
     pub key: String,
-    /// The owner that asked, if the method has one. `Owner::expose` returns its text.
+    /// The owner in the request, if the method has one. `Owner::expose` returns its text.
     pub owner: Option<Owner>,
     /// The requested ttl, if any.
     pub ttl: Option<Duration>,
@@ -234,7 +234,7 @@ impl From<&RenewRequest<'_>> for Renewal {
     }
 }
 
-/// The answer to a call. It always belongs to the same method.
+/// The response to a call. It always belongs to the same method.
 #[derive(Debug)]
 pub(super) enum Reply {
     Acquire(Result<Attempt, BackendError>),
@@ -246,7 +246,7 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    /// The answer if `request` fails. In a batch, each renewal gets the error.
+    /// The response if `request` fails. In a batch, each renewal gets the error.
     pub(super) fn error(request: &Request, error: BackendError) -> Self {
         match request {
             Request::Acquire { .. } => Self::Acquire(Err(error)),

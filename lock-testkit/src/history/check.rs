@@ -24,7 +24,7 @@ pub enum Violation {
         /// The holds, in the order of their grants.
         holds: Vec<Hold>,
     },
-    /// The later hold of a key has the smaller fencing token. A resource would refuse the later
+    /// The later hold of a key has the smaller fencing token. A resource would reject the later
     /// holder and admit the earlier one.
     TokenFell {
         /// The earlier hold.

@@ -14,7 +14,7 @@ use lock_core::{
 use super::Honest;
 use crate::faulty::{Subscribers, Subscription};
 
-/// An in-memory store that keeps every promise and answers at once: the [`Honest`] model as a
+/// An in-memory store that keeps every promise and responds immediately: the [`Honest`] model as a
 /// backend. Clones share the store.
 ///
 /// [`Scripted`](crate::Scripted) adds faults to it. Use it directly to build a broken backend.
@@ -29,7 +29,7 @@ struct State {
 
 impl HonestStore {
     /// Creates an empty store. It supports everything except surviving a restart, and serves
-    /// waiters in order only after that is declared.
+    /// waiters in FIFO order only after that is declared.
     #[must_use]
     pub fn new() -> Self {
         let state = State {

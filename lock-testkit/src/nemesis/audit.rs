@@ -15,7 +15,7 @@ pub struct Audit {
     pub explained: Vec<Breach>,
 }
 
-/// A contradiction to the rules that holds do not overlap and that fencing tokens rise.
+/// A violation of the rules that holds do not overlap and that fencing tokens increase.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Breach {
@@ -45,9 +45,9 @@ pub enum Breach {
     },
     /// A write has a token that its writer was never granted.
     NobodysToken(Write),
-    /// The register refused a write although its writer held the key.
+    /// The register rejected a write although its writer held the key.
     HolderRefused {
-        /// The refused write.
+        /// The rejected write.
         write: Write,
         /// The writer's hold.
         hold: Hold,
@@ -79,7 +79,7 @@ impl Audit {
         }
     }
 
-    /// The number of breaches that the register shows: writes that it wrongly admitted or refused.
+    /// The number of breaches that the register shows: writes that it wrongly admitted or rejected.
     #[must_use]
     pub fn at_the_register(&self) -> usize {
         let at_the_register = |breach: &&Breach| {

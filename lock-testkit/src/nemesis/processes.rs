@@ -8,8 +8,8 @@ use std::time::Duration;
 use lock_core::Moment;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Several child processes. Each has a place, in which the next process follows when it was killed.
-/// Dropping this kills all processes.
+/// Several child processes. Each has an index, its `place`, which its replacement takes over after
+/// it is killed. Dropping this kills all processes.
 ///
 /// A process works until its standard input ends, and then exits with code 0. [`end`](Self::end)
 /// returns what it wrote to standard output, which should be short.
@@ -108,8 +108,8 @@ impl Processes {
     ///
     /// # Errors
     ///
-    /// One line for each process that exited before it was told to, exited with another code than
-    /// 0, or did not exit within `patience`. Processes that were [killed](Self::kill) do not count.
+    /// One line for each process that exited before it was told to, exited with a nonzero code, or
+    /// did not exit within `patience`. Processes that were [killed](Self::kill) do not count.
     pub async fn end(mut self, patience: Duration) -> Result<Vec<String>, Vec<String>> {
         for place in 0..self.places.len() {
             self.check_exit(place, |_| false);

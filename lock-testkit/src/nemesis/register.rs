@@ -1,4 +1,4 @@
-//! A resource that refuses old fencing tokens.
+//! A resource that rejects old fencing tokens.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -14,13 +14,13 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::history;
 
-/// A resource that several processes write to under their locks. For each key, it refuses a write
+/// A resource that several processes write to under their locks. For each key, it rejects a write
 /// if it has already admitted one with a greater token.
 ///
 /// It listens on its own port of 127.0.0.1 until it is dropped. [`Writer`] is its client.
 ///
-/// Checking the token and writing are one step, under one mutex. A resource needs nothing else to
-/// be safe from late holders.
+/// Checking the token and writing are one atomic step, under one mutex. A resource needs nothing
+/// else to be safe from stale holders.
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> std::io::Result<()> {
@@ -60,7 +60,7 @@ pub struct Write {
     /// When the register decided about the write: nanoseconds on the clock of
     /// [`History::new`](crate::History::new).
     pub at: u64,
-    /// Whether the write was admitted. Otherwise it was refused.
+    /// Whether the write was admitted. Otherwise it was rejected.
     pub admitted: bool,
 }
 
@@ -149,8 +149,8 @@ async fn accept(listener: TcpListener, state: Arc<Mutex<State>>) {
     }
 }
 
-/// Answers each line with one line, until the connection ends or a line comes that no [`Writer`]
-/// wrote.
+/// Responds to each line with one line, until the connection ends or a line comes that no
+/// [`Writer`] wrote.
 async fn serve(writer: TcpStream, state: &Mutex<State>) -> io::Result<()> {
     writer.set_nodelay(true)?;
     let mut writer = BufReader::new(writer);
@@ -210,7 +210,7 @@ impl Writer {
             "`key` and `name` must not contain tabs or line breaks"
         );
         // If this future is dropped, the connection is dropped with it. Otherwise the next call
-        // would read the answer to this one.
+        // would read the response to this one.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {

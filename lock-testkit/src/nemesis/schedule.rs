@@ -71,9 +71,9 @@ pub enum Fault {
     },
     /// All connections, old and new, are silent for this time, and none of them closes.
     BlackHole(Duration),
-    /// The next request of this kind within this time suffers this mishap.
+    /// The next request of this kind within this time fails in this way.
     Request(Calls, Mishap, Duration),
-    /// Messages of subscriptions are lost, so no waiter is woken.
+    /// Pub/sub messages are lost, so no waiter is woken.
     LoseMessages(Duration),
     /// The server loses its cached scripts.
     FlushScripts,
@@ -242,8 +242,8 @@ impl Schedule {
     }
 }
 
-/// Picks one fault after the other until the time is over. Kinds are dealt like cards, so that each
-/// kind comes soon.
+/// Picks one fault after the other until the time is over. Kinds are drawn without replacement, so
+/// that each kind occurs early.
 fn track(
     settings: &Settings,
     rng: &mut Rng,

@@ -155,7 +155,7 @@ impl ProxiedConnection {
     async fn forward(&self, request: Vec<u8>, to: &mut OwnedWriteHalf) -> bool {
         let arguments = resp::arguments(&request);
         if arguments.is_empty() {
-            // The server does not answer an empty request either.
+            // The server does not reply to an empty request either.
             return self.write(to, &request).await.is_ok();
         }
         let action = self.shared.decide(&arguments);
@@ -206,7 +206,8 @@ impl ProxiedConnection {
     }
 
     async fn deliver(&self, received: Vec<u8>, client: &mut Option<OwnedWriteHalf>) {
-        // Before the request that the server has answered, there may be requests that it never got.
+        // Before the request that the server has replied to, there may be requests that it never
+        // got.
         self.send_immediate_replies(client).await;
         let kind = self.slots().classify(&received);
         match kind {

@@ -46,8 +46,8 @@ impl Match {
 
     /// The scripts with which fencelock's Redis backends acquire one lock or several. Their keys
     /// are the locks, the fencing counters, and perhaps the wait queues. The first two arguments
-    /// are the owner and the ttl, or two times for several locks. Also `SET` with `NX`, which is
-    /// enough without a fencing token.
+    /// are the owner and the ttl, or two times for several locks. This also matches `SET` with
+    /// `NX`, which is enough without a fencing token.
     #[must_use]
     pub fn acquire() -> Self {
         Self::request(|request| match request {
@@ -56,8 +56,8 @@ impl Match {
         })
     }
 
-    /// The script with which they renew locks. Its keys are the locks, and then perhaps their
-    /// fencing counters. The last two arguments are a ttl, and `1` or nothing.
+    /// The script with which the Redis backends renew locks. Its keys are the locks, and then
+    /// perhaps their fencing counters. The last two arguments are a ttl, and `1` or nothing.
     #[must_use]
     pub fn renew() -> Self {
         Self::script(|keys, arguments| {
@@ -68,8 +68,8 @@ impl Match {
         })
     }
 
-    /// The script with which they release locks. Its keys are the locks and perhaps their wait
-    /// queues, and the last argument is the command that wakes waiters.
+    /// The script with which the Redis backends release locks. Its keys are the locks and perhaps
+    /// their wait queues, and the last argument is the command that wakes waiters.
     #[must_use]
     pub fn release() -> Self {
         Self::script(|keys, arguments| {
@@ -80,8 +80,8 @@ impl Match {
         })
     }
 
-    /// The script with which they inspect a lock. Its keys are the lock and its fencing counter,
-    /// and it has no arguments.
+    /// The script with which the Redis backends inspect a lock. Its keys are the lock and its
+    /// fencing counter, and it has no arguments.
     #[must_use]
     pub fn inspect() -> Self {
         Self::script(|keys, arguments| has_counter(keys) && arguments.is_empty())
@@ -164,8 +164,8 @@ fn has_counter(keys: &[Vec<u8>]) -> bool {
             .any(|key| key.ends_with(b":fencelock:fence") || key.ends_with(b":fencelock:tag:fence"))
 }
 
-/// A rule in construction. It says which of the matching requests the rule applies to. Created by
-/// [`Proxy::on`].
+/// A rule under construction. It says which of the matching requests the rule applies to. Created
+/// by [`Proxy::on`].
 #[derive(Debug)]
 #[must_use = "finish the rule with `action` or `count`"]
 pub struct On<'a> {
@@ -221,7 +221,7 @@ impl On<'_> {
 pub struct Matched(watch::Receiver<u64>);
 
 impl Matched {
-    /// The number of requests that have matched so far, also those without an action.
+    /// The number of requests that have matched so far, including those without an action.
     #[must_use]
     pub fn count(&self) -> u64 {
         *self.0.borrow()
@@ -231,7 +231,7 @@ impl Matched {
     ///
     /// # Panics
     ///
-    /// If there are fewer within ten seconds, or if the rules are [cleared](Proxy::clear) before.
+    /// If there are fewer within ten seconds, or if the rules are [cleared](Proxy::clear) first.
     pub async fn reach(&self, n: u64) {
         let mut counter = self.0.clone();
         let reached = timeout(PATIENCE, counter.wait_for(|seen| *seen >= n)).await;
@@ -342,8 +342,8 @@ impl Action {
         Self::new(RequestAction::Hold(gate.clone()), ReplyAction::Pass, false)
     }
 
-    /// Like [`hold_request`](Self::hold_request), and closes the client's connection at once. The
-    /// server gets the request after the client has given it up.
+    /// Like [`hold_request`](Self::hold_request), and closes the client's connection immediately.
+    /// The server gets the request after the client has given up on it.
     #[must_use]
     pub fn hold_request_and_cut(gate: &Gate) -> Self {
         Self::new(RequestAction::Hold(gate.clone()), ReplyAction::Cut, true)
@@ -365,7 +365,7 @@ impl Action {
         Self::new(RequestAction::Freeze, ReplyAction::Stall, true)
     }
 
-    /// Answers with `reply`, and does not forward the request. A network does not do this, but a
+    /// Responds with `reply`, and does not forward the request. A network does not do this, but a
     /// faulty server may.
     #[must_use]
     pub fn inject(reply: impl Into<Vec<u8>>) -> Self {

@@ -1,4 +1,4 @@
-//! Finds out which reply answers which request of a connection.
+//! Matches the replies on a connection to their requests.
 
 use std::collections::VecDeque;
 
@@ -68,7 +68,7 @@ impl<D> Slots<D> {
     }
 
     /// Finds out what `received` is. All actions that do not wait for the server must have been
-    /// taken out before, because the server answers a later request.
+    /// taken out before, because the server is replying to a later request.
     pub(super) fn classify(&mut self, received: &[u8]) -> Received {
         if let Some(word) = self.push_word(received) {
             let front = self.queue.front();

@@ -86,7 +86,7 @@ impl RedisCluster {
                     .into_iter()
                     .partition(|line| line.flag("handshake"));
                 is_complete &= known.len() == self.nodes.len();
-                // A node gives a handshake up after the node timeout, as on a busy machine.
+                // A node abandons a handshake after the node timeout, as on a busy machine.
                 let others = self.nodes.iter().zip(&self.ids);
                 for (other, id) in others.filter(|_| shaking.is_empty()) {
                     if known.iter().all(|line| line.id != *id) {
@@ -148,7 +148,7 @@ impl RedisCluster {
     ///
     /// # Panics
     ///
-    /// If no node answers.
+    /// If no node responds.
     #[must_use]
     pub fn slot_of(&self, key: &str) -> u16 {
         let node = self.nodes.iter().find(|node| node.is_started());
@@ -197,7 +197,7 @@ impl RedisCluster {
     ///
     /// # Panics
     ///
-    /// If the nodes refuse.
+    /// If the nodes reject the commands.
     pub fn begin_move(&self, slot: u16, to: usize) {
         let from = self.master_of(slot);
         let slot = slot.to_string();
@@ -214,7 +214,7 @@ impl RedisCluster {
     ///
     /// # Panics
     ///
-    /// If the nodes refuse.
+    /// If the nodes reject the commands.
     pub fn move_keys(&self, slot: u16, to: usize, count: u32) -> usize {
         let (from, port) = (&self.nodes[self.master_of(slot)], self.nodes[to].port());
         let keys = from.cli(&[
@@ -232,7 +232,7 @@ impl RedisCluster {
                 "0",
                 "5000",
             ]);
-            // `NOKEY`: the entry has ended since.
+            // `NOKEY`: the entry has expired since.
             assert!(matches!(moved, Reply::Status(_)), "{moved:?}");
         }
         keys.array().len()
@@ -242,7 +242,7 @@ impl RedisCluster {
     ///
     /// # Panics
     ///
-    /// If the nodes refuse.
+    /// If the nodes reject the commands.
     pub fn end_move(&self, slot: u16, to: usize) {
         let (slot, from) = (slot.to_string(), self.master_of(slot));
         for node in [to, from] {
@@ -251,7 +251,7 @@ impl RedisCluster {
         }
     }
 
-    /// Waits until another node than the one at `index` serves `slot`, and all running nodes agree.
+    /// Waits until a node other than the one at `index` serves `slot`, and all running nodes agree.
     ///
     /// # Panics
     ///
@@ -276,7 +276,7 @@ impl RedisCluster {
     ///
     /// # Panics
     ///
-    /// If the master does not answer.
+    /// If the master does not respond.
     pub fn pause_replication(&self, index: usize) {
         self.nodes[index].disconnect_replicas();
     }
@@ -310,7 +310,7 @@ impl NodeLine {
     }
 }
 
-/// The cluster as `node` sees it. Empty if the node does not answer.
+/// The cluster as `node` sees it. Empty if the node does not respond.
 fn lines(node: &RedisServer) -> Vec<NodeLine> {
     let Ok(Reply::Bulk(text)) = node.ask(&[b"CLUSTER", b"NODES"]) else {
         return Vec::new();

@@ -88,7 +88,7 @@ impl EtcdServer {
         self.restart();
     }
 
-    /// Starts `etcd grpc-proxy` before this server.
+    /// Starts `etcd grpc-proxy` in front of this server.
     #[must_use]
     pub fn grpc_proxy(&self) -> Self {
         let mut proxy = Self::new(&[]);
@@ -194,7 +194,7 @@ impl EtcdServer {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// The sum of the metrics that begin with `name`. `None` if the server does not answer.
+    /// The sum of the metrics that begin with `name`. `None` if the server does not respond.
     #[must_use]
     pub fn metric(&self, name: &str) -> Option<f64> {
         let metrics = || {

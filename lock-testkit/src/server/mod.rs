@@ -2,7 +2,7 @@
 //! feature `mongodb`, MongoDB. Redis and Valkey run standalone, with replicas, as a cluster, behind
 //! Sentinel, or with TLS.
 //!
-//! Each server has its own directory and its own ports. It ends when its value is dropped, also if
+//! Each server has its own directory and its own ports. It stops when its value is dropped, even if
 //! the test panics, and when the test process is killed. [`Process`] does the same for the server
 //! of any other store.
 //!

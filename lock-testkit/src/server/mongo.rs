@@ -1,4 +1,4 @@
-//! A server of MongoDB, and a replica set of three.
+//! A MongoDB server, and a replica set of three.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -106,7 +106,7 @@ impl MongodbServer {
         format!("mongodb://{login}127.0.0.1:{port}/{database}?directConnection=true{tls}")
     }
 
-    /// Runs a command as the administrator, and returns its answer.
+    /// Runs a command as the administrator, and returns its response.
     pub fn run(&self, database: &str, command: Document) -> Document {
         let answer = self.try_run(database, command);
         answer.unwrap_or_else(|error| panic!("{error}"))
@@ -116,7 +116,7 @@ impl MongodbServer {
     ///
     /// # Errors
     ///
-    /// The error of the driver.
+    /// The driver's error.
     pub fn try_run(&self, database: &str, command: Document) -> mongodb::error::Result<Document> {
         let url = self.url_of(self.login, "admin");
         let run = async {

@@ -1,4 +1,4 @@
-//! A server of MariaDB or MySQL.
+//! A MariaDB or MySQL server.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

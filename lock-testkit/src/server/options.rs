@@ -79,7 +79,7 @@ impl RedisOptions {
         self
     }
 
-    /// Starts the server and waits until it answers.
+    /// Starts the server and waits until it responds.
     ///
     /// # Panics
     ///

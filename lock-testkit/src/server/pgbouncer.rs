@@ -10,7 +10,7 @@ use super::postgres::{PostgresServer, as_server_user};
 use super::process::{Directory, Port, Process};
 
 /// A pooler that sends each transaction of a client over any of its connections to a server.
-/// Dropping this ends it.
+/// Dropping this stops it.
 ///
 /// It needs the program `pgbouncer`: on Debian `apt-get install pgbouncer`.
 pub struct PgBouncer {
@@ -30,7 +30,7 @@ impl PgBouncer {
         Self::start_with_password(server, "")
     }
 
-    /// Starts a pooler that wants this password of both users, unless it is empty.
+    /// Starts a pooler that requires this password from both users, unless it is empty.
     ///
     /// # Panics
     ///
@@ -55,7 +55,7 @@ impl PgBouncer {
             "users",
             &format!("\"postgres\" \"{password}\"\n\"app\" \"{password}\"\n"),
         );
-        // Debian has it in a folder that only root searches.
+        // Debian installs it in a directory that is only on root's `PATH`.
         let folders = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin";
         let mut command = as_server_user(Path::new("pgbouncer"));
         command.env("PATH", folders);

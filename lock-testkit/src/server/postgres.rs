@@ -38,7 +38,7 @@ const USER: &str = "postgres";
 /// its data.
 ///
 /// It needs the server programs: on Debian `apt-get install postgresql`. The folder in
-/// `FENCELOCK_POSTGRES_BIN` comes before the newest one of the system.
+/// `FENCELOCK_POSTGRES_BIN` takes precedence over the newest installed version.
 pub struct PostgresServer {
     process: Option<Process>,
     port: Port,
@@ -140,7 +140,7 @@ impl PostgresServer {
     ///
     /// # Panics
     ///
-    /// If the server refuses it or does not answer.
+    /// If the server rejects it or does not respond.
     pub fn sql(&self, statement: &str) -> String {
         let mut psql = Command::new(program("psql"));
         psql.args(["--no-psqlrc", "--tuples-only", "--no-align", "--quiet"]);
@@ -153,11 +153,11 @@ impl PostgresServer {
         ]))
     }
 
-    /// Ends the connections of all clients. They may connect again at once.
+    /// Terminates the connections of all clients. They may reconnect immediately.
     ///
     /// # Panics
     ///
-    /// If the server does not answer.
+    /// If the server does not respond.
     pub fn cut_connections(&self) {
         self.sql(
             "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
@@ -165,7 +165,7 @@ impl PostgresServer {
         );
     }
 
-    /// Ends the server as in a crash: without waiting for clients. Its port stays reserved for
+    /// Stops the server as in a crash: without waiting for clients. Its port stays reserved for
     /// [`restart`](Self::restart).
     pub fn stop(&mut self) {
         let Some(mut process) = self.process.take() else {
@@ -173,7 +173,7 @@ impl PostgresServer {
         };
         let first = pid(process.id());
         let _ = kill_process(first, Signal::QUIT);
-        // Processes that are paused would not end.
+        // Paused processes would not exit.
         let _ = kill_process(first, Signal::CONT);
         for pid in processes(process.id()) {
             let _ = kill_process(pid, Signal::CONT);
@@ -198,8 +198,8 @@ impl PostgresServer {
         panic!("PostgreSQL did not start again on port {}", self.port());
     }
 
-    /// Pauses all processes of the server. Connections stay open, and nothing is answered. Only on
-    /// Linux.
+    /// Pauses all processes of the server. Connections stay open, and no request gets a response.
+    /// Only on Linux.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
@@ -275,7 +275,7 @@ fn template() -> PathBuf {
         run(initdb
             .args(["--wal-segsize=1", "-U", USER, "-D"])
             .arg(&data));
-        // In one step. Another process may have done it first.
+        // The rename is atomic. Another process may have done it first.
         let _ = fs::rename(&data, &template);
     }
     template

@@ -37,7 +37,7 @@ until rm -rf "$1" || [ $((tries += 1)) = 100 ]; do sleep 0.1; done"#;
 /// server. So the test process can never be killed at a moment when nothing watches the server.
 const LAUNCH: &str = r#"echo $$ && exec "$@" >output 2>&1"#;
 
-/// A server process that is killed on drop, and also ends if the test process is killed.
+/// A server process that is killed on drop, and also stops if the test process is killed.
 ///
 /// With [`Directory`] and [`Port`], it is the base for the test server of any store:
 ///
@@ -72,11 +72,11 @@ struct Watchdog {
 }
 
 impl Process {
-    /// Starts the program of `command`, with its arguments and variables, in `directory`. The file
-    /// `output` there gets what it prints. If there is no such program, the process exits at once,
-    /// and the output says so.
+    /// Starts the program of `command`, with its arguments and variables, in `directory`. Its
+    /// output goes to the file `output` there. If there is no such program, the process exits
+    /// immediately, and the output says so.
     ///
-    /// **Warning:** if the test process ends first, `directory` is removed with all that it
+    /// **Warning:** If the test process exits first, `directory` is removed with all that it
     /// contains. The process then gets the signal `end`, such as `KILL`.
     ///
     /// # Errors
@@ -148,7 +148,7 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Polls `is_ready` until it returns true. Returns false if the process exits before.
+    /// Polls `is_ready` until it returns true. Returns false if the process exits first.
     ///
     /// # Panics
     ///
@@ -272,7 +272,8 @@ impl Port {
     fn exactly(number: u16) -> io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
         socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, number)))?;
-        // Only now, because with it the port that another test has reserved could be bound too.
+        // Allow address reuse only after binding, because otherwise a port that another test has
+        // reserved could be bound too.
         socket.set_reuseaddr(true)?;
         Ok(Self {
             number,

@@ -152,7 +152,8 @@ impl RedisServer {
         self.restart();
     }
 
-    /// Stops the execution of the server (SIGSTOP). Connections stay open, and nothing is answered.
+    /// Stops the execution of the server (SIGSTOP). Connections stay open, and no request gets a
+    /// response.
     pub fn pause(&self) {
         let server = self.signal(Signal::STOP);
         // On a busy machine, its threads may run for a while after the signal.
@@ -178,7 +179,7 @@ impl RedisServer {
     ///
     /// # Panics
     ///
-    /// If the server does not answer.
+    /// If the server does not respond.
     #[must_use]
     pub fn is_before_redis_7(&self) -> bool {
         let info = self.cli(&["INFO", "server"]).text();
@@ -189,7 +190,7 @@ impl RedisServer {
     ///
     /// # Panics
     ///
-    /// If the server refuses the rules.
+    /// If the server rejects the rules.
     pub fn add_user(&self, name: &str, password: &str, rules: &str) {
         let password = format!(">{password}");
         let mut command = vec!["ACL", "SETUSER", name, "reset", "on", &password];
@@ -205,7 +206,7 @@ impl RedisServer {
     ///
     /// # Panics
     ///
-    /// If the server does not answer.
+    /// If the server does not respond.
     pub fn cli(&self, command: &[&str]) -> Reply {
         let parts: Vec<&[u8]> = command.iter().map(|part| part.as_bytes()).collect();
         self.cli_bytes(&parts)
@@ -215,7 +216,7 @@ impl RedisServer {
     ///
     /// # Panics
     ///
-    /// If the server does not answer.
+    /// If the server does not respond.
     pub fn cli_bytes(&self, command: &[&[u8]]) -> Reply {
         self.ask(command)
             .unwrap_or_else(|error| panic!("the server did not answer: {error}"))
@@ -226,7 +227,7 @@ impl RedisServer {
     ///
     /// # Errors
     ///
-    /// If the server does not answer.
+    /// If the server does not respond.
     pub fn try_cli(&self, command: &[&str]) -> io::Result<Reply> {
         let parts: Vec<&[u8]> = command.iter().map(|part| part.as_bytes()).collect();
         self.ask(&parts)

@@ -66,7 +66,7 @@ impl RedisReplicas {
     ///
     /// # Panics
     ///
-    /// If the primary does not answer.
+    /// If the primary does not respond.
     pub fn pause_replication(&self) {
         self.primary.disconnect_replicas();
     }
@@ -86,7 +86,7 @@ impl RedisReplicas {
     ///
     /// # Panics
     ///
-    /// If there is no such replica, or if it does not answer.
+    /// If there is no such replica, or if it does not respond.
     pub fn promote(&self, index: usize) -> &RedisServer {
         let replica = &self.replicas[index];
         replica.cli(&["REPLICAOF", "NO", "ONE"]);

@@ -105,7 +105,7 @@ impl RedisSentinel {
     ///
     /// # Panics
     ///
-    /// If no sentinel answers.
+    /// If no sentinel responds.
     #[must_use]
     pub fn primary(&self) -> &RedisServer {
         &self.servers[self.primary_index()]
@@ -132,14 +132,14 @@ impl RedisSentinel {
     ///
     /// # Panics
     ///
-    /// If no sentinel answers.
+    /// If no sentinel responds.
     pub fn kill_primary(&mut self) -> usize {
         let index = self.primary_index();
         self.servers[index].stop();
         index
     }
 
-    /// Waits until the sentinels name another primary than the server at `index`, and it accepts
+    /// Waits until the sentinels name a primary other than the server at `index`, and it accepts
     /// writes.
     ///
     /// # Panics
@@ -159,7 +159,7 @@ impl RedisSentinel {
     ///
     /// # Panics
     ///
-    /// If the primary does not answer.
+    /// If the primary does not respond.
     pub fn pause_replication(&self) {
         self.primary().disconnect_replicas();
     }

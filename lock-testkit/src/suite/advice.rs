@@ -19,7 +19,7 @@ impl Drop for OnFailure {
     }
 }
 
-/// A `RecordBackend` brings the rules of a lock, so its store can only break the contract or
+/// A `RecordBackend` implements the rules of a lock, so its store can only break the contract or
 /// mishandle connections. The test `contract` has the advice in its message.
 fn advice(path: &str, is_record_store: bool) -> Option<String> {
     let (rule, cause) = rule_and_cause(path)?;

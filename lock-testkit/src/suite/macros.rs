@@ -27,7 +27,7 @@ use super::profile::RecordFacts;
 /// The store declares no gaps. The kit takes them from the backend's capabilities, and tries each
 /// hook once. A failed test prints the rule that it checks, and the usual cause.
 ///
-/// **Warning:** a later version of this crate may add cases that your store fails.
+/// **Warning:** A later version of this crate may add cases that your store fails.
 #[macro_export]
 macro_rules! backend_tests {
     ($fixture:ty) => {

@@ -1,4 +1,4 @@
-//! All suites for a store behind a TCP port, from the command of its server and a client.
+//! Runs all suites for a store behind a TCP port, given only its server command and a client.
 //!
 //! | File | Job |
 //! |---|---|
@@ -31,12 +31,13 @@ pub use runner::{Store, Suite};
 /// A store whose server is one program that listens on a TCP port. Pass the type to
 /// [`backend_tests!`](crate::backend_tests).
 ///
-/// The kit starts the server, and derives all faults of the server and the network: restarts,
-/// stops, stalls, cut connections, delayed requests and lost replies. Tests that do not disturb the
-/// server share one. Each server ends with the test program.
+/// The kit starts the server, and injects all server and network faults itself: restarts, stops,
+/// stalls, cut connections, delayed requests and lost replies. Tests that do not disturb the server
+/// share one. Each server stops when the test program exits.
 ///
 /// The optional hooks do to the store what no client can do. A hook returns `true` after it has
-/// done that. Without it, the tests that need it do not run, and the last test lists them.
+/// done that. If a hook is missing, the tests that need it do not run, and the last test lists
+/// them.
 ///
 /// "Write a backend", the crate documentation of `lock-record`, has a complete example.
 pub trait TcpFixture: 'static {
@@ -63,13 +64,14 @@ pub trait TcpFixture: 'static {
     /// A [transient](BackendError::transient) error if the server cannot be reached.
     fn connect(port: u16) -> impl Future<Output = Result<Self::Backend, BackendError>> + Send;
 
-    /// Deletes all that the store keeps for `key`, without the clients' knowledge.
+    /// Deletes everything that the store keeps for `key`, without the clients' knowledge.
     fn evict(port: u16, key: &LockKey) -> impl Future<Output = bool> + Send {
         let _ = (port, key);
         async { false }
     }
 
-    /// Ends the entry of `key` as if its ttl had passed. A `RecordBackend` does not need this hook.
+    /// Expires the entry of `key` as if its ttl had passed. A `RecordBackend` does not need this
+    /// hook.
     fn expire(port: u16, key: &LockKey) -> impl Future<Output = bool> + Send {
         let _ = (port, key);
         async { false }

@@ -16,7 +16,7 @@ use crate::deployment::steps::{ROUNDING, new_key};
 use crate::gap::Gap;
 use crate::tcp_proxy::{Interception, TcpProxy};
 
-/// What a `RecordBackend` says about itself: how much later than its ttl an entry may end, or
+/// What a `RecordBackend` says about itself: how much later than its ttl an entry may expire, or
 /// `None` without a clock, and whether the store reports certain rejections.
 pub(super) type RecordFacts = (Option<Duration>, bool);
 

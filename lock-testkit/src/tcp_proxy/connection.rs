@@ -20,7 +20,7 @@ const READ_BYTES: usize = 1 << 16;
 /// The maximum number of reads that are on their way in each direction.
 const READS_IN_TRANSIT: usize = 4096;
 
-/// Makes the answer to the data of one read.
+/// Builds the response to the data of one read.
 type Answer = fn(&[u8]) -> Vec<u8>;
 
 /// The settings and counters that the proxy shares with its connections.

@@ -7,10 +7,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 
-/// How long a delivery waits for the server's answer.
+/// How long a delivery waits for the server's response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Data of a client that [`TcpProxy::keep_next`](super::TcpProxy::keep_next) keeps back. If it is
+/// Data from a client that [`TcpProxy::keep_next`](super::TcpProxy::keep_next) holds back. If it is
 /// dropped before it is delivered, the server never gets the data.
 #[derive(Debug)]
 pub struct LateCopy {
@@ -71,18 +71,18 @@ impl LateCopy {
     ///
     /// # Panics
     ///
-    /// If the proxy was dropped before.
+    /// If the proxy is dropped first.
     pub async fn kept(&mut self) {
         self.reach(Stage::Kept).await;
     }
 
-    /// Sends the data to the server as soon as it is kept. Returns when the server has begun to
-    /// answer, has closed the connection, or was silent for 20 s. The connection to the server
-    /// stays open until this value is dropped.
+    /// Sends the data to the server as soon as the proxy has intercepted it. Returns when the
+    /// server has begun to respond, has closed the connection, or was silent for 20 s. The
+    /// connection to the server stays open until this value is dropped.
     ///
     /// # Panics
     ///
-    /// If the proxy was dropped before.
+    /// If the proxy is dropped first.
     pub async fn deliver(&mut self) {
         if let Some(deliver) = self.deliver.take() {
             let _ = deliver.send(());
@@ -143,7 +143,7 @@ impl Trap {
     pub(super) async fn keep(mut self, data: &[u8], client: TcpStream, mut server: TcpStream) {
         self.stage.send_replace(Stage::Kept);
         let _client = (self.interception == Interception::Stall).then_some(client);
-        // Replies to earlier requests must not count as the answer to the copy.
+        // Replies to earlier requests must not count as the response to the copy.
         let mut ignored = [0; 4096];
         let is_wanted = loop {
             tokio::select! {
@@ -159,7 +159,7 @@ impl Trap {
             }
         }
         self.stage.send_replace(Stage::Delivered);
-        // The first answer can be a ping, and gRPC cancels the requests of a closed connection.
+        // The first response can be a ping, and gRPC cancels the requests of a closed connection.
         let drain = async { while let Ok(1..) = server.read(&mut ignored).await {} };
         tokio::select! {
             () = drain => {}

@@ -1,5 +1,5 @@
-//! A request reaches the server after its connection broke, and after the client has gone on. No
-//! such copy gives a second holder, and an entry without a holder ends within one ttl.
+//! A request reaches the server after its connection broke, and after the client has moved on. Such
+//! a late copy never creates a second holder, and an entry without a holder expires within one ttl.
 //!
 //! Each case runs over a connection that is in use, and over one that was idle for some seconds.
 //! There is no case for [`ForceRelease`](lock_core::ForceRelease), which names no owner: its late
@@ -58,7 +58,7 @@ pub async fn a_late_attempt_leaves_the_next_holder_alone(servers: Servers) {
 }
 
 /// The copy of an attempt arrives while the lock is free. It may create an entry that nobody
-/// releases, so that entry must end.
+/// releases, so that entry must expire.
 pub async fn a_late_attempt_for_a_free_lock_ends_with_its_ttl(servers: Servers) {
     each_kind_of_attempt(&servers, async |stage, locks| {
         let (mut late, guards) = stage.cut_off_attempts(&locks).await;
@@ -98,7 +98,8 @@ pub async fn a_late_hand_over_takes_the_lock_from_no_holder(servers: Servers) {
     .await;
 }
 
-/// A waiter leaves the store's queue. The copy of that arrives when its process holds the lock.
+/// A waiter leaves the store's queue. The copy of that request arrives when its process holds the
+/// lock.
 pub async fn a_late_request_to_leave_the_queue_changes_no_held_lock(servers: Servers) {
     let declared = declared(&servers).await;
     if !(declared.order && declared.wakeups) {
@@ -155,7 +156,7 @@ pub async fn a_late_renewal_neither_shortens_nor_creates_an_entry(servers: Serve
 }
 
 /// The holder shortens its lock, and then asks for more time. The copy of the first request arrives
-/// last, and shortens the entry again. So the guard must not trust the second answer.
+/// last, and shortens the entry again. So the guard must not trust the second response.
 ///
 /// A client fails this if it sends the first request again and reports success, but does not
 /// declare [`Capabilities::resends`].

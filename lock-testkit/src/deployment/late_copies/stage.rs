@@ -29,7 +29,7 @@ pub(super) struct Stage {
 }
 
 /// Runs `scenario` over a connection that is in use, and over one that was idle. A client may
-/// repeat more requests after an idle time.
+/// resend more requests after an idle time.
 pub(super) async fn busy_and_idle(servers: &Servers, scenario: impl AsyncFn(&Stage)) {
     with_all([Duration::ZERO, IDLE], async |idle| {
         let stage = Box::pin(Stage::new(servers, idle)).await;
@@ -82,7 +82,7 @@ impl Stage {
     }
 
     /// Awaits `call` after the idle time. The proxy keeps its request that contains `needle`, and
-    /// closes that connection for the client. Returns when the client is answered again.
+    /// closes that connection for the client. Returns when the client gets responses again.
     pub(super) async fn cut_off<T>(
         &self,
         needle: &str,
@@ -96,8 +96,8 @@ impl Stage {
         (late, answer)
     }
 
-    /// Tries all `locks` at once, and cuts off the attempt for the last one. A client that repeats
-    /// an attempt gets its guard.
+    /// Tries all `locks` concurrently, and cuts off the attempt for the last one. A client that
+    /// resends an attempt gets its guard.
     pub(super) async fn cut_off_attempts(
         &self,
         locks: &[DistributedLock],

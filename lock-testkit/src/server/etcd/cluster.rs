@@ -1,10 +1,11 @@
-//! Three members of etcd, and the network between them.
+//! An etcd cluster of three members, and the network between them.
 
 use super::EtcdServer;
 use super::peers::Peers;
 use crate::server::eventually;
 
-/// Three members of etcd. Its methods panic if the cluster does not do what they ask for.
+/// An etcd cluster of three members. Its methods panic if the cluster does not do what they ask
+/// for.
 #[derive(Debug)]
 pub struct EtcdCluster {
     /// The members.
@@ -65,7 +66,7 @@ impl EtcdCluster {
     }
 
     /// Drops all data between the member at this index and the others. Clients still reach it.
-    /// `None` ends that.
+    /// `None` heals the partition.
     pub fn cut_off(&self, member: Option<usize>) {
         self.peers.cut_off(member);
     }

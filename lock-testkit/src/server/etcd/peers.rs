@@ -1,4 +1,4 @@
-//! A proxy before the port on which each member of etcd hears the others.
+//! A proxy in front of the peer port of each etcd member.
 //!
 //! A member also opens connections, so cutting it off needs the sender of each connection. The
 //! first request names it in the header `X-PeerURLs`.
@@ -81,7 +81,7 @@ impl State {
         Ok(())
     }
 
-    /// Returns at the end of the data, and when a connection that has lost data could go on.
+    /// Returns at the end of the data, and when a connection that has lost data could continue.
     fn copy(&self, mut from: &TcpStream, mut to: &TcpStream, ends: [u16; 2]) -> io::Result<()> {
         to.set_nodelay(true)?;
         let (mut buffer, mut has_lost_data) = ([0; 16_384], false);

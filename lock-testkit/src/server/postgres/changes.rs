@@ -30,7 +30,7 @@ impl PostgresServer {
     ///
     /// # Panics
     ///
-    /// If a server does not answer, or this takes a minute.
+    /// If a server does not respond, or this takes a minute.
     pub fn switch_over_to(&self, standby: &Self) {
         self.sql("ALTER SYSTEM SET default_transaction_read_only = on");
         self.reload();
@@ -40,12 +40,12 @@ impl PostgresServer {
         assert_eq!(standby.sql("SELECT pg_promote()"), "t", "it is promoted");
     }
 
-    /// Lets `user` log in only with `password`. A new user gets all permissions. Both texts go into
-    /// a statement as they are.
+    /// Lets `user` log in only with `password`. A new user gets all permissions. Both strings are
+    /// inserted into an SQL statement without escaping.
     ///
     /// # Panics
     ///
-    /// If the server refuses them or does not answer.
+    /// If the server rejects them or does not respond.
     pub fn set_password(&self, user: &str, password: &str) {
         let is_known = format!("SELECT true FROM pg_roles WHERE rolname = '{user}'");
         if self.sql(&is_known).is_empty() {
@@ -60,7 +60,7 @@ impl PostgresServer {
     ///
     /// # Panics
     ///
-    /// If the server does not answer.
+    /// If the server does not respond.
     pub fn add_login_rule(&self, rule: &str) {
         let file = self.directory.path().join("data/pg_hba.conf");
         let others = fs::read_to_string(&file).expect("the server has rules for logins");
