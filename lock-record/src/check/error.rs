@@ -89,8 +89,7 @@ impl CheckError {
                 "a column or a buffer is too small, or a reply is read only in part"
             }
             Self::ExpiresRecords => {
-                "`write` gives the record the lock's ttl as an expiry. Set none, or `Draft::lasts` \
-                 plus a day"
+                "`write` gives the record the lock's ttl as an expiry. Give it no expiry"
             }
         }
     }

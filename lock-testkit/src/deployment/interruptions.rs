@@ -180,7 +180,13 @@ impl Round {
 
 impl std::fmt::Display for Round {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "request {} of {:?}", self.skipped + 1, self.call)
+        let call = match self.call {
+            Call::FirstAttempt => "the first attempt for a key",
+            Call::Attempt => "an attempt",
+            Call::Renewal => "a renewal",
+            Call::Release => "a release",
+        };
+        write!(f, "request {} of {call}", self.skipped + 1)
     }
 }
 

@@ -28,8 +28,8 @@ fn advice(path: &str, is_record_store: bool) -> Option<String> {
         _ => cause,
     };
     Some(format!(
-        "Rule: {rule}.\nUsual cause: {cause}.\nA timeout can also come from an overloaded machine: \
-         run this test alone to find out."
+        "Rule: {rule}.\nUsual cause: {cause}.\nIf the failure above is a timeout, the machine may be \
+         overloaded: run this test alone to find out."
     ))
 }
 
@@ -44,6 +44,11 @@ fn record_cause(path: &str) -> Option<&'static str> {
             "`now` or `Stored::written` comes from the client's clock"
         }
         ("extended", name) if !name.starts_with("random") => return None,
+        ("faults", _) => {
+            "a connection is reused after its call was dropped, so the next call reads a part of the \
+             old reply. If a test in `contract`, `interruptions` or `extended` fails too, fix that \
+             first"
+        }
         ("expiry" | "renewal" | "processes", _) => {
             "the record has an expiry, or its timestamp is too early. If a test in `contract`, \
              `interruptions` or `extended` fails too, fix that first"
@@ -144,10 +149,15 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
             "a failure is never reported as a busy or free lock, and no owner is printed",
             "an error is mapped to `None` or to a rejection, or `Debug` prints stored data",
         ),
+        ("connections", name) if name.contains("idle_connection_was_closed") => (
+            "the client replaces a connection that the server has closed",
+            "a pool hands out a closed connection. Check it before use, or retry a read once",
+        ),
         ("outages" | "connections" | "silence", _) => (
             "the client replaces a closed or silent connection, and knows what it has sent",
-            "a request has no timeout, a broken connection returns to the pool, a failed connect is \
-             not `BackendError::transient`, or a failure after a write is not `BackendError::unknown`",
+            "a request has no timeout, a connection returns to the pool after an error or a dropped \
+             call, a failed connect is not `BackendError::transient`, or a failure after a write is \
+             not `BackendError::unknown`",
         ),
         ("distance" | "slowness" | "capacity", _) => (
             "a slow store costs no lock",

@@ -141,7 +141,10 @@ impl Suite {
         }
         let (server, profile) = self.shared();
         if let Some(lack) = untested::lack(profile, &test) {
-            return not_applicable_as(path, format_args!("there is no {}", lack.what));
+            return not_applicable_as(
+                path,
+                format_args!("the store or its fixture has no {}", lack.what),
+            );
         }
         let port = server.port();
         let run = async {
