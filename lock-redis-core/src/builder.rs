@@ -16,11 +16,11 @@ pub struct Builder<C: Client> {
     pub servers: Servers,
     /// How to connect to each of them.
     pub settings: Settings<C::Settings>,
-    /// How many replicas must have a grant before it counts.
+    /// How many replicas must acknowledge a grant before it counts.
     pub min_replicas: u16,
     /// Whether to send native commands instead of scripts.
     pub native: bool,
-    /// Whether the server keeps its data over a restart.
+    /// Whether the server's data survives a restart.
     pub survives_restart: bool,
 }
 
@@ -29,13 +29,13 @@ pub struct Builder<C: Client> {
 pub enum Servers {
     /// One server.
     Server(String),
-    /// Sentinels, and their name for the primary.
+    /// The sentinels, and the name under which they monitor the primary.
     Sentinel(Vec<String>, String),
     /// Some nodes of a cluster.
     Cluster(Vec<String>),
 }
 
-/// URLs may have a password in them and are not printed.
+/// Omits the URLs, which may contain a password.
 impl fmt::Debug for Servers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -67,7 +67,7 @@ impl<C: Client> fmt::Debug for Builder<C> {
 }
 
 impl<C: Client> Builder<C> {
-    /// Default settings.
+    /// Creates a builder with the default settings.
     #[must_use]
     pub fn new(servers: Servers) -> Self {
         Self {
@@ -79,7 +79,7 @@ impl<C: Client> Builder<C> {
         }
     }
 
-    /// Connects.
+    /// Connects to the servers.
     ///
     /// # Errors
     ///
@@ -94,7 +94,7 @@ impl<C: Client> Builder<C> {
         Ok(backend)
     }
 
-    /// Returns a backend that connects at its first call.
+    /// Returns a backend that connects on first use.
     ///
     /// # Errors
     ///

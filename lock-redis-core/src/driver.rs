@@ -14,7 +14,8 @@ use crate::reply::Reply;
 
 /// A Redis client library, reduced to connections to single servers.
 pub trait Client: Send + Sync + 'static {
-    /// What the library needs to connect besides what an [`Endpoint`] says, such as certificates.
+    /// Library-specific connection settings that an [`Endpoint`] does not cover, such as
+    /// certificates.
     type Settings: Clone + Default + Send + Sync + 'static;
     /// A connection for commands.
     type Connection: Connection;
@@ -27,11 +28,12 @@ pub trait Client: Send + Sync + 'static {
     /// Whether the library was built with TLS.
     const HAS_TLS: bool;
 
-    /// Whether the application gave certificates.
+    /// Whether the application provided certificates.
     fn has_certificates(settings: &Self::Settings) -> bool;
 
-    /// Whether the library would connect to the address of `server`, and verify its certificate for
-    /// another [`host_name`](Endpoint::host_name). False if the application has chosen that name.
+    /// Whether the library can connect to the address of `server` but verify its certificate
+    /// against a different [`host_name`](Endpoint::host_name). False if the application has already
+    /// chosen the name to verify.
     fn can_verify_other_name(_server: &Endpoint<Self::Settings>) -> bool {
         Self::HAS_TLS
     }
@@ -41,8 +43,8 @@ pub trait Client: Send + Sync + 'static {
         server: &Endpoint<Self::Settings>,
     ) -> impl Future<Output = Result<Self::Connection, Failure>> + Send;
 
-    /// Opens a connection for subscriptions, and returns what the server sends over it. The stream
-    /// ends with the connection.
+    /// Opens a connection for subscriptions, and returns it with a stream of the server's messages.
+    /// The stream ends when the connection closes.
     fn subscriber(
         server: &Endpoint<Self::Settings>,
         channels: ChannelKind,
@@ -51,18 +53,18 @@ pub trait Client: Send + Sync + 'static {
 
 /// An open connection to one server. Dropping it closes it.
 ///
-/// Once the library has noticed that a connection has ended, requests over it fail with
+/// Once the library has noticed that a connection is closed, requests on it fail with
 /// [`FailureKind::NotSent`](crate::FailureKind::NotSent).
 pub trait Connection: Send + Sync + 'static {
     /// Sends one command: its name and its arguments.
     fn send(&self, command: &[&str]) -> impl Future<Output = Result<Reply, Failure>> + Send;
 
-    /// Sends commands directly one after the other, with no other command in between, and returns a
-    /// result for each.
+    /// Sends the commands as a pipeline, with no other command in between, and returns a result for
+    /// each.
     ///
     /// # Errors
     ///
-    /// If nothing is known about any of them.
+    /// If there is no result for any of the commands.
     fn send_all(
         &self,
         commands: &[Vec<&str>],
@@ -77,49 +79,49 @@ pub trait ExternalConnection: Send + Sync + 'static {
 
 /// A client that the application has passed in, and that reconnects by itself.
 pub trait ApplicationClient: ExternalConnection {
-    /// Whether the client would send a command now, and not queue it.
+    /// Whether the client would send a command immediately instead of queueing it.
     fn is_connected(&self) -> bool;
 
-    /// The primary that the client has connected to, as its sentinel named it. `None` without
+    /// The primary that the client is connected to, as its sentinel reported it. `None` without
     /// Sentinel.
     fn primary(&self) -> Option<Address>;
 }
 
 /// An open connection for subscriptions. Dropping it closes it.
 ///
-/// Outer errors mean that the connection is of no use any more. Inner errors are the server's
-/// refusals. A call begins only after the previous one has returned.
+/// An outer error means that the connection is unusable. An inner error means that the server
+/// rejected the command. Calls never overlap: each starts after the previous one has returned.
 pub trait Subscriber: Send + Sync + 'static {
-    /// Returns when the server has confirmed or refused each subscription.
+    /// Returns when the server has confirmed or rejected each subscription.
     fn subscribe(
         &self,
         channels: &[String],
     ) -> impl Future<Output = Result<Vec<Result<(), Failure>>, Failure>> + Send;
 
-    /// Returns when the server has confirmed or refused the end of each subscription.
+    /// Returns when the server has confirmed or rejected each request to unsubscribe.
     fn unsubscribe(
         &self,
         channels: &[String],
     ) -> impl Future<Output = Result<Vec<Result<(), Failure>>, Failure>> + Send;
 
-    /// Returns when the server has answered.
+    /// Returns when the server has responded.
     fn ping(&self) -> impl Future<Output = Result<Result<(), Failure>, Failure>> + Send;
 }
 
-/// Which command subscribes.
+/// The command that is used to subscribe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChannelKind {
     /// `SUBSCRIBE`: messages reach every server.
     Plain,
-    /// `SSUBSCRIBE`: messages stay with the servers of the channel's slot.
+    /// `SSUBSCRIBE`: messages reach only the servers of the channel's slot.
     Sharded,
 }
 
-/// What a server sends over a connection for subscriptions.
+/// An event on a connection for subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A channel, and the text of a message on it.
     Message(String, String),
-    /// Messages were lost because too many came at once.
+    /// Messages were dropped because too many arrived at the same time.
     Missed,
 }

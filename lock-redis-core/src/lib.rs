@@ -1,19 +1,19 @@
 //! The Redis implementation of fencelock, shared by `lock-redis` and `lock-fred`. Applications
 //! depend on one of those.
 //!
-//! The [`guide`] describes what users of both see. The API of this crate is for these two crates
-//! only: it can change with every version, and they pin the exact one.
+//! The [`guide`] describes the behaviour that users of both crates see. The API of this crate is
+//! only for those two crates: it can change in any version, and they pin the exact version.
 //!
 //! # Finding your way in the code
 //!
 //! | Question | Answer |
 //! |---|---|
-//! | How is a lock taken, renewed or released? | `operations.rs` and `renewals.rs` in `locks/backend/` send one script for each. Requests that are ready at the same time share one: `batches.rs`. `locks/scripts/` says which parts in `locks/lua/` make a script. |
+//! | How is a lock acquired, renewed or released? | `operations.rs` and `renewals.rs` in `locks/backend/` send one script for each. `batches.rs` batches concurrent requests into one script. `locks/scripts/` says which parts in `locks/lua/` make a script. |
 //! | How does a waiter learn that the lock is free? | The script of a release publishes a message for each leading waiter that fits (`admit` in `locks/lua/queue.lua`), or for all waiters if there is no queue. A task in `wakeups/subscriptions.rs` receives it. |
-//! | Why is my Redis error not retried? | `errors/server_error.rs` knows which of the server's error codes are permanent, and `errors/mod.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core decides by that. |
-//! | When is a request sent again? | `may_be_repeated` in `topology/repetition.rs` decides. |
-//! | Which server is the primary behind Sentinel? | `topology/sentinel/watcher.rs` asks the sentinels, and `votes.rs` counts their answers. |
-//! | Which connection does a client that the application passed in use? | `topology/lent.rs` chooses between ours and the application's. |
+//! | Why is my Redis error not retried? | `errors/server_error.rs` knows which of the server's error codes are permanent, and `errors/mod.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core retries based on that kind. |
+//! | When is a request retried? | `may_be_repeated` in `topology/repetition.rs` decides. |
+//! | Which server is the primary behind Sentinel? | `topology/sentinel/watcher.rs` polls the sentinels, and `votes.rs` counts their votes. |
+//! | Which connection does a client that the application passed in use? | `topology/lent.rs` chooses between the backend's own connection and the application's. |
 //! | What is the difference between the two client libraries? | `driver.rs` has the traits that `lock-redis` and `lock-fred` implement. |
 //!
 //! | Module | Job |
@@ -26,8 +26,8 @@
 //! | `driver`, `reply` | the traits that a client library implements, and the replies that it returns |
 //! | `errors/` | what a failure means, and the errors that callers see |
 //!
-//! [`lock_core::backend::kit`] provides what other stores need too: reconnecting, a value for each
-//! runtime, name lookups and credentials.
+//! [`lock_core::backend::kit`] provides the parts that other stores need too: reconnection,
+//! per-runtime values, DNS lookups and credentials.
 
 mod builder;
 mod connect;

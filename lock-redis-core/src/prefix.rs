@@ -1,6 +1,6 @@
-//! Where other lock libraries store the lock of a name, as prefixes for
-//! [`Locks::with_prefix`](lock_core::Locks::with_prefix). A library that is missing here stores it
-//! under the name itself, or cannot share locks with this one: see [the
+//! The key prefixes of other lock libraries, for use with
+//! [`Locks::with_prefix`](lock_core::Locks::with_prefix). A library that is not listed here either
+//! uses the lock's name as the key, or cannot share locks with this one: see [the
 //! table](crate::guide#other-libraries).
 //!
 //! ```
@@ -14,7 +14,7 @@
 //! # }
 //! ```
 
-/// The mutex of distkit (Rust), unless its namespace was set to another.
+/// The mutex of distkit (Rust), with its default namespace.
 pub const DISTKIT: &str = "distkit-locks:";
 
 /// distributed-lock (Rust, its Redis backend).
@@ -25,19 +25,19 @@ pub const POTTERY: &str = "redlock:";
 
 /// python-redis-lock (Python).
 ///
-/// Its waiters sleep until its own release pushes to a list, or until their own timeout. Our
-/// release does not push.
+/// Its waiters sleep until one of its own releases pushes to a list, or until they time out. A
+/// release by fencelock does not push to that list.
 ///
-/// **Warning:** Give its waiters a timeout. Without one they may sleep for ever.
+/// **Warning:** Give its waiters a timeout. Without one they may sleep forever.
 pub const PYTHON_REDIS_LOCK: &str = "lock:";
 
-/// RedLock.net (.NET) with one server, unless its key format was set to another.
+/// RedLock.net (.NET) with one server and its default key format.
 pub const RED_LOCK_NET: &str = "redlock:";
 
-/// rueidislock (Go) with a majority of 1, unless its key prefix was set to another.
+/// rueidislock (Go) with a majority of 1 and its default key prefix.
 pub const RUEIDISLOCK: &str = "rueidislock:0:";
 
-/// ShedLock (Java) on Redis, in this environment, unless its key prefix was set to another.
+/// ShedLock (Java) on Redis, for the given environment, with its default key prefix.
 #[must_use]
 pub fn shed_lock(environment: &str) -> String {
     format!("job-lock:{environment}:")

@@ -2,8 +2,8 @@
 
 /// Defines the backend and the builder of a client crate, with their documentation.
 ///
-/// The crate has the features `cluster` and `tls`. With `tls`, the client's settings have a field
-/// `certificates`.
+/// The calling crate must have the features `cluster` and `tls`. With `tls`, the client's settings
+/// must have a field `certificates`.
 #[macro_export]
 macro_rules! public_types {
     (
@@ -13,7 +13,7 @@ macro_rules! public_types {
         builder: $Builder:ident,
         certificates: $Certificates:ty,
     ) => {
-        /// Locks on Redis or Valkey: on one server, on the primary that sentinels know, or in a
+        /// A lock backend for Redis or Valkey: a single server, a primary behind Sentinel, or a
         /// cluster.
         ///
         /// Clones share their connections. Each tokio runtime gets connections of its own, so a
@@ -32,50 +32,52 @@ macro_rules! public_types {
         ///
         /// # Connections
         ///
-        /// A backend has a connection for each runtime that uses it, and one for its renewals. In a
-        /// cluster it connects to each node separately, so a silent node delays only its own locks.
-        /// The default timeouts work at a round trip of 400 ms, also behind Sentinel, on a cluster
-        /// and with TLS.
+        /// A backend has one connection for each runtime that uses it, and one for its renewals. In
+        /// a cluster it connects to each node separately, so an unresponsive node delays only its
+        /// own locks. The default timeouts work at a round-trip time of 400 ms, even with Sentinel,
+        /// a cluster or TLS.
         ///
-        /// A broken or silent connection is replaced. The addresses of a host name are tried in
-        /// order, and the last known ones are used if a lookup fails or is slow. Without Sentinel,
-        /// only the error `READONLY` tells the client that its server has become a replica.
+        /// The backend replaces a broken or unresponsive connection. It tries the addresses of a
+        /// host name in order, and uses the last known addresses if a DNS lookup fails or is slow.
+        /// Without Sentinel, only a `READONLY` error tells the client that its server has become a
+        /// replica.
         ///
-        /// Concurrent attempts and releases share one script call, which raises the throughput.
-        /// That needs RESP3, a connection of the backend's own, and no proxy that spreads the keys
-        /// over several servers. In a cluster, the keys need a common hash tag.
+        /// Concurrent attempts and releases are batched into one script call, which increases
+        /// throughput. Batching requires RESP3, a connection that the backend opened itself, and no
+        /// proxy that shards the keys over several servers. In a cluster, the keys need a common
+        /// hash tag.
         ///
         /// # Which failures are retried
         ///
-        /// | Failure | Kind of the error | `acquire` |
+        /// | Failure | Error kind | `acquire` |
         /// |---|---|---|
         /// | no connection, a server that is full, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
-        /// | no reply in time, or a connection that breaks | `Unknown`: perhaps applied | retries, and releases a grant that may exist |
-        /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster, `redis-cluster://` for a server that is no cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
+        /// | no reply in time, or a connection that breaks | `Unknown`: possibly applied | retries, and releases a grant that may exist |
+        /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster, `redis-cluster://` for a server that is not a cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
         /// | a value at the key that is not a lock | `Conflict`: not applied | returns the error |
         ///
         /// A failed renewal is retried until the lock's deadline, except after a `Conflict`. An
-        /// attempt that reaches the server long after its connection broke can keep a free lock
-        /// busy for one ttl.
+        /// attempt that reaches the server long after its connection broke can leave the lock
+        /// blocked, with no holder, for one ttl.
         ///
         /// # Waiters
         ///
         /// Waiters enter a queue on the server, and a release wakes the first of them through
-        /// pub/sub. The next exclusive waiter *parks* its attempt in the queue for up to 50 ms, and
-        /// a release in that time grants it the lock immediately. If that waiter freezes or is cut
-        /// off meanwhile, it can block the lock for its ttl, as a holder does.
+        /// pub/sub. The next exclusive waiter *parks* its attempt in the queue for up to 50 ms: a
+        /// release during that time grants it the lock immediately. If that waiter freezes or is
+        /// disconnected meanwhile, it can block the lock for its ttl, like a holder.
         ///
-        /// While a lock has a queue, listeners outside it, such as `fencelock watch`, are told of
-        /// at most ten releases a second, or of one a second if the queue is long.
+        /// While a lock has a queue, listeners outside the queue, such as `fencelock watch`, are
+        /// notified of at most ten releases per second, or one per second if the queue is long.
         ///
         /// # The age of a holder
         ///
-        /// `fencelock status --all` reads the age of a holder from the lock's fencing counter. So
-        /// the age is unknown if you ask with another prefix than the holder's.
+        /// `fencelock status --all` reads the age of a holder from the lock's fencing counter. The
+        /// age is therefore unknown if you use a different prefix than the holder.
         ///
-        /// The age is too great for a holder that has not set the counter, and `--if-token` cannot
-        /// tell such holders apart. That applies to a quorum, if you inspect one of its servers
-        /// alone, and to another library whose value is a version 4 UUID in 32 hex digits.
+        /// If a holder did not set the counter, the reported age is too high, and `--if-token`
+        /// cannot tell such holders apart. This applies when you inspect a single server of a
+        /// quorum, and to another library whose lock value is a version 4 UUID in 32 hex digits.
         #[derive(Clone)]
         pub struct $Backend($crate::Backend<$client>);
 
@@ -118,46 +120,48 @@ macro_rules! public_types {
         /// other clients hold as readers or as a semaphore fails with `LockError::Conflict`. Redis
         /// 6.2 then logs a denied command for each client.
         ///
-        /// The first attempt names a missing permission, even one that only releases or waiters
-        /// need. The permissions for shared locks and `+eval` are named only by the first request
-        /// that needs them, which for `+eval` can be after a restart of the server. Before Redis 7,
-        /// the same is true for `+subscribe`, the channels, `+del` and `+pexpire`.
+        /// The first attempt reports a missing permission, even one that only releases or waiters
+        /// need. The permissions for shared locks and `+eval` are reported only by the first
+        /// request that needs them. For `+eval`, that can be after a server restart. Before Redis
+        /// 7, the same is true for `+subscribe`, the channels, `+del` and `+pexpire`.
         #[derive(Clone)]
         #[must_use = "call connect"]
         pub struct $Builder($crate::Builder<$client>);
 
         impl $Backend {
-            /// Connects to the servers that `url` names.
+            /// Connects to the servers in `url`.
             ///
             /// | Servers | URL |
             /// |---|---|
             /// | one server, or an address that follows a failover | `redis://[user:password@]host[:port][/database]` |
             /// | a Unix socket | `redis+unix:///path[?db=..&user=..&password=..]` |
-            /// | the primary that sentinels know | `redis-sentinel://[user:password@]host[:port],host[:port],..[/database]?sentinelServiceName=NAME` |
-            /// | a cluster, by some of its nodes | `redis-cluster://[user:password@]host[:port],host[:port],..` |
+            /// | a primary behind Sentinel | `redis-sentinel://[user:password@]host[:port],host[:port],..[/database]?sentinelServiceName=NAME` |
+            /// | a cluster, given some of its nodes | `redis-cluster://[user:password@]host[:port],host[:port],..` |
             ///
-            /// `rediss` in place of `redis` uses TLS, and needs the feature `tls`. Only the scheme
-            /// turns TLS on: a `redis://` URL with `?ssl=true`, `?tls=true` or a setting for
-            /// certificates is an error. `with_certificates` takes your own CA.
+            /// `rediss` instead of `redis` enables TLS, and requires the feature `tls`. Only the
+            /// scheme enables TLS: a `redis://` URL with `?ssl=true`, `?tls=true` or a certificate
+            /// setting is an error. To use your own CA, call `with_certificates`.
             ///
-            /// `valkey` and `valkeys` work too, and so do `unix` and the URLs of fred, Celery,
-            /// Lettuce (Spring), go-redis and redis-sentinel-url (Python). Connections use RESP3 if
-            /// the server has it, and `?protocol=resp2` chooses RESP2.
+            /// The schemes `valkey`, `valkeys` and `unix` also work, as do the URLs of fred,
+            /// Celery, Lettuce (Spring), go-redis and redis-sentinel-url (Python). Connections use
+            /// RESP3 if the server supports it. `?protocol=resp2` selects RESP2.
             ///
-            /// User and password are those of the servers that have the locks. A user without a
-            /// password logs in with an empty one. Sentinels with a password get it from
+            /// The user and password are for the servers that store the locks. A user without a
+            /// password logs in with an empty one. If the sentinels require a password, add
             /// `&sentinelUsername=..&sentinelPassword=..`.
             ///
-            /// A password without a user is written `:password@`. In a user or a password, write
+            /// Write a password without a user as `:password@`. In a user or a password, write
             /// `%2F` for `/`, `%3F` for `?`, `%23` for `#`, `%40` for `@` and `%25` for `%`.
             ///
             /// # Errors
             ///
-            /// [`Invalid`] if the URL is invalid, [`Transient`] if there is no connection within
-            /// 10 s, and [`Permanent`] if
-            /// the server refuses the credentials. The message never contains the URL. A missing
-            /// permission, a sentinel, or a node of a cluster that does not have the key, is a
-            /// [`Permanent`] error of the first attempt to take a lock.
+            /// [`Invalid`] if the URL is invalid, [`Transient`] if no connection is established
+            /// within 10 s, and [`Permanent`] if the server rejects the credentials. The message
+            /// never contains the URL.
+            ///
+            /// The first attempt to acquire a lock returns a [`Permanent`] error if a permission is
+            /// missing, or if the server is a sentinel, or a cluster node that does not serve the
+            /// key.
             ///
             /// [`Invalid`]: lock_core::BackendErrorKind::Invalid
             /// [`Transient`]: lock_core::BackendErrorKind::Transient
@@ -180,7 +184,7 @@ macro_rules! public_types {
                 Self::builder(url).connect().await
             }
 
-            /// Returns a builder with settings for [`connect`](Self::connect).
+            /// Returns a builder, to change settings before you [`connect`](Self::connect).
             ///
             /// ```
             #[doc = concat!("# use ", $crate_name, "::lock_core::Locks;")]
@@ -199,25 +203,25 @@ macro_rules! public_types {
             }
 
             /// Returns a builder for the primary of a Sentinel deployment. `sentinels` are the URLs
-            /// of the sentinels, and `primary` is their name for the primary. After a failover, the
-            /// backend connects to the new primary.
+            /// of the sentinels, and `primary` is the name under which they monitor the primary.
+            /// After a failover, the backend connects to the new primary.
             ///
             /// If the primary needs credentials, a database or TLS, write `primary` as a URL with
             /// the name in place of the host: `redis://user:password@NAME/1`. The credentials of
             /// the sentinels belong in their own URLs.
             ///
-            /// The client asks each sentinel four times a second, and uses the server that most of
-            /// the responding sentinels name. It leaves an old primary within a second after most
-            /// sentinels name its successor.
+            /// The client polls each sentinel four times per second, and uses the server that most
+            /// of the responding sentinels report. It leaves an old primary within a second after
+            /// most sentinels report the new one.
             ///
             /// - If no sentinel responds, the client keeps its connections, but cannot open new
             ///   ones.
-            /// - If half of the sentinels or more are silent, the first connection takes half of
-            ///   the connect timeout, and a switch takes up to 7 s longer. A new client then
-            ///   follows the other sentinels, which may be outdated.
-            /// - If two servers have the same number of votes, and both say that they are
-            ///   primaries, requests fail with a transient error. If one of the two is silent, each
-            ///   new connection waits 5 s, which can lose a lock with a ttl below 10 s.
+            /// - If half of the sentinels or more do not respond, the first connection takes half
+            ///   of the connect timeout, and switching to a new primary takes up to 7 s longer. A
+            ///   new client then follows the remaining sentinels, which may be outdated.
+            /// - If two servers have the same number of votes, and both claim to be the primary,
+            ///   requests fail with a transient error. If one of the two does not respond, each new
+            ///   connection waits 5 s, so a lock with a ttl below 10 s can be lost.
             ///
             /// With `min-replicas-to-write` on Redis 7 or later, a primary that is cut off from its
             /// replicas stops granting and renewing locks. Its holders then lose their locks at
@@ -241,9 +245,9 @@ macro_rules! public_types {
             }
 
             /// Returns a builder for a cluster. `nodes` are the URLs of some nodes, from which the
-            /// backend learns the others. All nodes must accept the same credentials.
+            /// backend discovers the others. All nodes must accept the same credentials.
             ///
-            /// While a slot moves to another node, its held locks are renewed and released as
+            /// While a slot migrates to another node, its held locks are renewed and released as
             /// usual. An attempt on a free lock may fail with a transient error.
             ///
             /// A plain `redis://` URL reaches only one node, so calls for the locks of other nodes
@@ -270,43 +274,43 @@ macro_rules! public_types {
                 Self(self.0.without_wakeups())
             }
 
-            /// Sets how long the counter of a lock's fencing tokens stays after the lock has ended.
-            /// Default: about 15 minutes. It takes about 150 bytes for each key.
+            /// Sets how long a lock's fencing counter is kept after the lock is released or
+            /// expires. Default: about 15 minutes. A counter uses about 150 bytes per key.
             ///
-            /// Tokens follow the server's clock, so they also grow without the counter. It only
-            /// matters when that clock goes back, for example because another server has taken
-            /// over. Choose a longer time if the clock skew of your servers is greater.
+            /// Tokens follow the server's clock, so they increase even without the counter. The
+            /// counter only matters when that clock goes backwards, for example after a failover.
+            /// Choose a longer lifetime if the clock skew between your servers exceeds it.
             ///
             /// Tokens that are reserved for hand-offs put the counter ahead of the clock by up to
-            /// 64 µs, or by more above 15,000 grants a second. A token can go back if the server
-            /// loses its data within that time.
+            /// 64 µs, or by more above 15,000 grants per second. Tokens can go backwards if the
+            /// server loses its data within that time.
             #[must_use]
             pub fn with_counter_lifetime(self, lifetime: ::std::time::Duration) -> Self {
                 Self(self.0.with_counter_lifetime(lifetime))
             }
 
-            /// Counts fencing tokens without the server's clock, for servers that allow no `TIME`
-            /// in scripts. The counters never expire.
+            /// Generates fencing tokens without the server's clock, for servers that do not allow
+            /// `TIME` in scripts. The counters never expire.
             ///
-            /// Tokens begin at 1. There are no shared locks, and waiters are not served in FIFO
-            /// order.
+            /// Tokens start at 1. Shared locks are not supported, and waiters are not served in
+            /// FIFO order.
             ///
-            /// **Warning:** If the server loses its data, tokens begin at 1 again. All processes
-            /// that share locks must use this, or none.
+            /// **Warning:** If the server loses its data, tokens start at 1 again. Either all
+            /// processes that share locks must use this option, or none of them.
             #[must_use]
             pub fn without_server_clock(self) -> Self {
                 Self(self.0.without_server_clock())
             }
 
-            /// Whether the server may evict locks when its memory is used up: it has a `maxmemory`,
-            /// and a policy other than `noeviction`. The `volatile-` policies evict locks too,
-            /// because every lock has a ttl.
+            /// Returns whether the server may evict locks when it runs out of memory: it has a
+            /// `maxmemory`, and a policy other than `noeviction`. The `volatile-` policies evict
+            /// locks too, because every lock has a ttl.
             ///
-            /// `None` if the server does not say: it has no `INFO`, the user may not send it, the
-            /// server is older than Redis 7, or
+            /// Returns `None` if this is unknown: the server has no `INFO`, the user may not send
+            /// it, the server is older than Redis 7, or
             #[doc = concat!("[native commands](", stringify!($Builder), "::with_native_commands) are used.")]
-            /// Call this when the application starts. It sends one request, in a cluster to one
-            /// node.
+            /// Call this when the application starts. It sends one request. In a cluster, it checks
+            /// only one node.
             ///
             /// ```no_run
             /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -324,22 +328,23 @@ macro_rules! public_types {
             ///
             /// # Cancel safety
             ///
-            /// The request changes nothing at the server.
+            /// The request changes nothing on the server.
             pub async fn may_evict(&self) -> Result<Option<bool>, ::lock_core::BackendError> {
                 self.0.may_evict().await
             }
         }
 
         impl $Builder {
-            /// How long opening a connection may take, and how long a request waits for that.
-            /// Behind Sentinel this includes finding the primary, for which the sentinels have half
-            /// of the time.
+            /// Sets how long opening a connection may take, and how long a request waits for a
+            /// connection. With Sentinel this includes finding the primary, for which the sentinels
+            /// get half of the time.
             ///
-            /// By default, opening may take 10 s, and up to 40 s after timeouts. A request fails
-            /// after one second then, and opening goes on for the next request. A limit that is
-            /// set here never grows.
+            /// By default, opening may take 10 s, and the limit grows to up to 40 s after timeouts.
+            /// A request waits only one second and then fails, while opening continues for the next
+            /// request. A limit that you set here never grows.
             ///
-            /// Unless you set a limit, the client also starts another login while one hangs.
+            /// Unless you set a limit, the client also starts a second login concurrently with one
+            /// that hangs.
             ///
             /// Opening a connection takes two round trips with redis-rs and five with fred. TLS
             /// adds one or two, a database other than 0 adds one, and Sentinel doubles the sum.
@@ -349,39 +354,38 @@ macro_rules! public_types {
                 self
             }
 
-            /// How long a reply may take. Default: 10 s, or 1.9 s from a sentinel. It must be
-            /// greater than zero. The timeout of an operation can end the wait earlier.
+            /// Sets how long to wait for a reply. Default: 10 s, or 1.9 s for a sentinel. It must
+            /// be greater than zero. The timeout of an operation can end the wait earlier.
             pub const fn with_response_timeout(mut self, timeout: ::std::time::Duration) -> Self {
                 self.0.settings.response_timeout = timeout;
                 self.0.settings.probe_timeout = timeout;
                 self
             }
 
-            /// How many locks can be waited for with wake-ups at the same time. Default:
-            /// 10,000. Waiters
-            /// beyond that poll. The waiters of one lock need one
-            /// subscription if they share a `Locks`.
+            /// Sets the maximum number of wake-up subscriptions. Default: 10,000. Waiters beyond
+            /// this limit poll. The waiters of one lock need only one subscription if they share a
+            /// `Locks`.
             pub const fn with_subscriptions_at_most(mut self, most: usize) -> Self {
                 self.0.settings.max_subscriptions = most;
                 self
             }
 
-            /// Trusts these CAs, or sends this client certificate, for `rediss://` URLs.
-            /// Default: the system's CAs, and no certificate.
+            /// Sets the CAs to trust and the client certificate to send, for `rediss://` URLs.
+            /// Default: the system's CAs, and no client certificate.
             #[cfg(feature = "tls")]
             pub fn with_certificates(mut self, certificates: $Certificates) -> Self {
                 self.0.settings.library.certificates = Some(certificates);
                 self
             }
 
-            /// Asks for user and password each time that a connection is opened: for passwords that
-            /// expire or are rotated. An empty user stands for the one of the URL. The URL must not
-            /// have a password. Sentinels are not sent these credentials.
+            /// Sets a callback that returns the user and password for each new connection. Use it
+            /// for passwords that expire or are rotated. An empty user means the user of the URL.
+            /// The URL must not contain a password. These credentials are not sent to sentinels.
             ///
-            /// The function may take up to 30 seconds, which do not count towards the connect
-            /// timeout. Its error becomes a part of a [`Transient`] error, so it must not contain
-            /// a secret. A refusal by the server is transient too, because the next credentials may
-            /// be right.
+            /// The callback may take up to 30 seconds, which do not count towards the connect
+            /// timeout. Its error is included in a [`Transient`] error, so it must not contain a
+            /// secret. A rejection by the server is also transient, because the next credentials
+            /// may be valid.
             ///
             /// [`Transient`]: lock_core::BackendErrorKind::Transient
             ///
@@ -410,33 +414,38 @@ macro_rules! public_types {
                 self
             }
 
-            /// How many replicas must have a grant before it counts (`WAIT`). Default: 0.
+            /// Sets how many replicas must acknowledge a grant before it counts (`WAIT`). Default:
+            /// 0.
             ///
-            /// A grant that they do not get within a tenth of the ttl, or half of the response
-            /// timeout, is undone, and the attempt fails with a transient error. It costs a
-            /// second round trip and a second connection. Grants that arrive during a `WAIT` share
-            /// the next one, so they take up to two round trips to the replicas.
+            /// If they do not acknowledge it within a tenth of the ttl, the grant is undone and the
+            /// attempt fails with a transient error. The wait is at most 0.95 s, or half of the
+            /// response timeout if you set one.
             ///
-            /// **Warning:** This makes it less likely that a failover loses a lock, but does not
-            /// exclude it. Another replica may be promoted, and renewals do not wait.
+            /// This option costs a second round trip and a second connection. Grants that arrive
+            /// during a `WAIT` share the next one, so they take up to two round trips to the
+            /// replicas.
+            ///
+            /// **Warning:** This makes it less likely that a failover loses a lock, but not
+            /// impossible. Another replica may be promoted, and renewals do not wait for replicas.
             pub const fn with_replicas(mut self, least: u16) -> Self {
                 self.0.min_replicas = least;
                 self
             }
 
-            /// Says that the server keeps all that it has acknowledged over a crash and a restart
-            /// (`appendonly yes` and `appendfsync always`). The backend declares it as
-            /// [`Capabilities::survives_restart`](lock_core::Capabilities::survives_restart). The
-            /// backend does not check this. Default: `false`.
+            /// Declares that all acknowledged writes survive a crash and a restart of the server
+            /// (`appendonly yes` and `appendfsync always`). The backend reports this as
+            /// [`Capabilities::survives_restart`](lock_core::Capabilities::survives_restart), and
+            /// does not verify it. Default: `false`.
             pub const fn with_survives_restart(mut self, survives_restart: bool) -> Self {
                 self.0.survives_restart = survives_restart;
                 self
             }
 
-            /// Sends no scripts (`EVAL`, `EVALSHA`), but `SET` with `IFEQ`, and `DELIFEQ` (Valkey
-            /// 9.0 and later) or `DELEX` (Redis 8.4 and later). The first attempt finds out which
-            /// of these the server has. Having neither is a permanent error. `DELEX` is tested only
-            /// with a proxy that translates it for a Valkey server.
+            /// Uses native commands instead of scripts (`EVAL`, `EVALSHA`): `SET` with `IFEQ`, and
+            /// `DELIFEQ` (Valkey 9.0 and later) or `DELEX` (Redis 8.4 and later). The first attempt
+            /// detects which of the two the server supports, and fails with a permanent error if it
+            /// supports neither. `DELEX` is tested only with a proxy that translates it for a
+            /// Valkey server.
             ///
             /// The first attempt also subscribes once, over another connection, so that it can
             /// report a missing permission. If that takes longer than a tenth of the ttl or a
@@ -445,25 +454,25 @@ macro_rules! public_types {
             /// These locks have no fencing tokens and only one ttl: `extend`, `renew_for` and
             /// [`force_release`](lock_core::ForceRelease::force_release) are
             /// [`Unsupported`](lock_core::BackendErrorKind::Unsupported), and `may_evict` returns
-            /// `None`. A server that is out of memory refuses their renewals.
+            /// `None`. A server that is out of memory rejects their renewals.
             ///
             /// Elections, `keep_for` and shared locks are not supported either, and waiters are not
             /// served in FIFO order.
             ///
-            /// **Warning:** Do not mix them with locks that have fencing tokens on one key. A
+            /// **Warning:** Do not use these locks and locks with fencing tokens on the same key. A
             /// resource that checks tokens cannot distinguish their holders from stale ones.
             pub const fn with_native_commands(mut self) -> Self {
                 self.0.native = true;
                 self
             }
 
-            /// Connects.
+            /// Connects to the servers.
             ///
-            /// A password that goes over a network without encryption causes a warning. If the
-            /// feature `tracing` collects the warnings of the target `fencelock`, the
-            /// server is also asked whether it
+            /// Logs a warning if a password is sent over a network unencrypted. If the feature
+            /// `tracing` collects the warnings of the target `fencelock`, this also asks the server
+            /// whether it
             #[doc = concat!("[may evict](", stringify!($Backend), "::may_evict) locks,")]
-            /// and that causes a warning too.
+            /// and logs a warning if so.
             ///
             /// # Errors
             ///
@@ -479,9 +488,9 @@ macro_rules! public_types {
                 self.0.connect().await.map($Backend)
             }
 
-            /// Returns a backend that connects at its first call, so that an application can start
+            /// Returns a backend that connects on first use, so that an application can start
             /// before its server. While there is no connection,
-            /// [`acquire`](lock_core::DistributedLock::acquire) tries again until its wait ends.
+            /// [`acquire`](lock_core::DistributedLock::acquire) retries until its wait times out.
             ///
             /// ```
             #[doc = concat!("# fn example() -> Result<(), ", $crate_name, "::lock_core::BackendError> {")]
@@ -492,7 +501,7 @@ macro_rules! public_types {
             ///
             /// # Errors
             ///
-            /// Those of [`connect`](Self::connect) that concern the URL and the settings.
+            /// The errors of [`connect`](Self::connect) that concern the URL and the settings.
             pub fn connect_lazy(self) -> Result<$Backend, ::lock_core::BackendError> {
                 self.0.connect_lazy().map($Backend)
             }
@@ -504,7 +513,7 @@ macro_rules! public_types {
             }
         }
 
-        /// URLs may have a password in them and are not printed.
+        /// Omits the URLs, which may contain a password.
         impl ::std::fmt::Debug for $Builder {
             fn fmt(&self, f: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
                 f.debug_struct(stringify!($Builder))

@@ -1,16 +1,16 @@
 //! A server's reply, independent of the client library.
 
-/// No text in a reply of our scripts is longer, in bytes.
+/// The maximum length in bytes of a text in a reply of our scripts.
 const MAX_SCRIPT_TEXT: usize = 1024;
 
-/// A reply that is no error.
+/// A reply that is not an error.
 #[derive(Debug, Clone)]
 pub enum Reply {
     /// An integer.
     Number(i64),
     /// A simple or a bulk string.
     Text(Vec<u8>),
-    /// An array. A map is one too: each key, and its value after it.
+    /// An array, or a map as alternating keys and values.
     List(Vec<Reply>),
     /// No value.
     Nil,
@@ -19,8 +19,8 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Whether one of our scripts can have returned this. If not, something between us and the
-    /// server mixes up replies.
+    /// Whether one of our scripts can have returned this. If not, something between the client and
+    /// the server is mixing up replies.
     #[must_use]
     pub fn is_from_script(&self) -> bool {
         let parts = match self {
@@ -38,7 +38,7 @@ impl Reply {
         matches!(parts.first(), Some(Self::Text(_))) && parts.iter().all(is_valid)
     }
 
-    /// The further parts of a script's reply that begins with `word`.
+    /// The remaining parts of a script's reply that begins with `word`.
     pub(crate) fn after_word(&self, word: &str) -> Option<&[Self]> {
         match self {
             Self::List(parts) => match parts.split_first()? {
@@ -49,8 +49,8 @@ impl Reply {
         }
     }
 
-    /// The same reply if the request was sent before. An attempt that shared the request and was
-    /// not granted now may have been granted then: its letter `-` becomes `u`, for unknown.
+    /// Adjusts the reply for a request that was sent before. A batched attempt that was not granted
+    /// this time may have been granted the first time: its letter `-` becomes `u`, for unknown.
     #[must_use]
     pub(crate) fn after_earlier_copy(self) -> Self {
         match self {

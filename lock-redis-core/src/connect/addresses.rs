@@ -6,7 +6,7 @@ use crate::connect::endpoint::{Address, Endpoint};
 use crate::errors::failure::{Failure, FailureKind};
 
 /// Connects to a server with `connect`. If its host has several addresses, the first one that
-/// answers counts, also if it refuses the client.
+/// responds decides the result, even if it rejects the client.
 pub(crate) async fn connect_to_any<S: Clone, T, F>(
     server: &Endpoint<S>,
     connect: impl Fn(Endpoint<S>) -> F,

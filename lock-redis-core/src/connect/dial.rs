@@ -9,7 +9,7 @@ use crate::connect::endpoint::Endpoint;
 use crate::driver::{ChannelKind, Client, Event};
 use crate::errors::failure::Failure;
 
-/// A connection for subscriptions, and what comes over it.
+/// A connection for subscriptions, and the stream of its events.
 pub(crate) type Subscription<C> = (<C as Client>::Subscriber, BoxStream<'static, Event>);
 
 /// A connection for commands, and the endpoint that was reached.
@@ -31,8 +31,9 @@ pub(crate) async fn subscriber<C: Client>(
     Ok(subscription)
 }
 
-/// Like [`open_any`]. If the certificate of a cluster node does not have the node's IP address, it
-/// is verified for the host names in the URL. Some services have one certificate for all nodes.
+/// Like [`open_any`]. If the certificate of a cluster node does not include the node's IP address,
+/// it is verified against the host names in the URL. Some services use one certificate for all
+/// nodes.
 async fn open_verified<C: Client, T, F>(
     endpoint: &Endpoint<C::Settings>,
     open: impl Fn(Endpoint<C::Settings>) -> F,
@@ -55,8 +56,9 @@ where
     }
 }
 
-/// Opens a connection to an address of the server that answers, with RESP2 if it refuses RESP3, or
-/// closes the connection as some proxies do. Also returns the address and the protocol.
+/// Opens a connection to the first address of the server that responds. Falls back to RESP2 if the
+/// server rejects RESP3, or closes the connection as some proxies do. Also returns the address and
+/// the protocol that were used.
 async fn open_any<S: Clone, T, F>(
     endpoint: &Endpoint<S>,
     open: impl Fn(Endpoint<S>) -> F,
@@ -67,7 +69,7 @@ where
     let open = &open;
     let open_one = move |server: Endpoint<S>| async move {
         match open(server.clone()).await {
-            // Not after another lookup, which may take longer than the connect timeout.
+            // Retry at the same address, because another DNS lookup may exceed the connect timeout.
             Err(failure) if server.may_fall_back && failure.may_speak_resp2() => {
                 let server = server.in_resp2();
                 let opened = open(server.clone()).await;

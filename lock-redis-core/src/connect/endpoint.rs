@@ -14,40 +14,42 @@ use crate::errors::failure::{Failure, FailureKind};
 /// The advice in a warning about a password that is sent without encryption.
 pub(crate) const ENCRYPTION: &str = "use a rediss:// URL";
 
-/// One server, and how to connect to it. `S` is what the client library needs besides: its
-/// certificates, for example.
+/// One server, and how to connect to it. `S` holds the client library's own settings, such as
+/// certificates.
 ///
-/// It has a password in it, so it prints only the address.
+/// It contains a password, so `Debug` prints only the address.
 #[derive(Clone)]
 pub struct Endpoint<S> {
-    /// Where the server is.
+    /// The address of the server.
     pub address: Address,
-    /// The host name that was looked up for `address`. The server's certificate has this name.
+    /// The host name that resolved to `address`. The server's certificate is verified against it.
     pub host_name: Option<String>,
     /// The host names in the URL of a cluster. The certificate of a node that is known by its IP
     /// address may have one of them instead of that address.
     pub cluster_names: Vec<String>,
-    /// Looks up host names.
+    /// Resolves host names.
     pub resolver: Resolver,
     /// The user, if it is not the default one.
     pub username: Option<String>,
     /// The password.
     pub password: Option<String>,
-    /// Returns user and password for each new connection, in place of the above.
+    /// A callback that returns the user and password for each new connection. It overrides the two
+    /// fields above.
     pub credentials: Option<CredentialsSource>,
     /// The number of the database.
     pub database: u32,
     /// The protocol to speak.
     pub protocol: Protocol,
-    /// Whether to try RESP2 if the server refuses RESP3.
+    /// Whether to try RESP2 if the server rejects RESP3.
     pub may_fall_back: bool,
     /// Whether the connection is encrypted.
     pub tls: bool,
     /// How long connecting may take.
     pub connect_timeout: Duration,
-    /// Gives each login its `connect_timeout`, which grows after a timeout unless the user set it.
+    /// Provides the `connect_timeout` of each login. It grows after a timeout, unless the user set
+    /// it.
     pub login_timeout: LoginTimeout,
-    /// Spaces the logins with a setting that cannot work.
+    /// The backoff between logins that fail because of a wrong setting.
     pub login_pauses: LoginPauses,
     /// How long a request waits for a connection that is being opened.
     pub connection_wait: Duration,
@@ -59,7 +61,7 @@ pub struct Endpoint<S> {
     pub library: S,
 }
 
-/// Where a server is.
+/// The address of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Address {
     /// Host, without the brackets of an IPv6 address, and port.
@@ -71,7 +73,7 @@ pub enum Address {
 /// The version of the Redis protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// Spoken by every server.
+    /// Supported by every server.
     Resp2,
     /// Redis 6 and later.
     Resp3,
@@ -112,8 +114,8 @@ impl<S: Clone> Endpoint<S> {
         }
     }
 
-    /// The same with an address of the host `name`. If this endpoint is the result of a lookup, the
-    /// name that was looked up stays.
+    /// Returns a copy with a resolved `address` of the host `name`. If this endpoint is already the
+    /// result of a lookup, it keeps its host name.
     pub(crate) fn resolved(&self, name: &str, address: SocketAddr) -> Self {
         let name = self.host_name.as_deref().unwrap_or(name);
         Self {
@@ -122,8 +124,8 @@ impl<S: Clone> Endpoint<S> {
         }
     }
 
-    /// The same for a login that begins now: with the credentials that the application returns, and
-    /// with the current time limit.
+    /// Returns a copy for a login that starts now, with fresh credentials from the application and
+    /// the current timeout.
     pub(crate) async fn authenticated(&self) -> Result<Self, Failure> {
         let mut endpoint = self.clone();
         if let Some(credentials) = &self.credentials {
@@ -154,7 +156,7 @@ impl<S: Clone> Endpoint<S> {
             .saturating_add(self.credentials_timeout())
     }
 
-    /// The same with the protocol that every server speaks.
+    /// Returns a copy that uses RESP2, which every server supports.
     pub(crate) fn in_resp2(&self) -> Self {
         Self {
             protocol: Protocol::Resp2,

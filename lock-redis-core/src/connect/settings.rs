@@ -4,32 +4,30 @@ use std::time::Duration;
 
 use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Resolver};
 
-/// How long opening a connection may take, unless the builder says otherwise. This is enough at a
-/// round trip of 400 ms, also with TLS and behind Sentinel. After a timeout, this limit grows
-/// by half, up to 40 s.
+/// The default timeout for opening a connection. It is enough at a round-trip time of 400 ms, even
+/// with TLS and Sentinel. After each timeout, this limit grows by half, up to 40 s.
 pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a request waits for a connection, unless the builder sets a connect timeout. The wait
 /// ends before the operation timeout, so that the error can say that nothing was sent.
 pub const DEFAULT_CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a reply may take, unless the builder says otherwise. This is the longest timeout that
-/// `lock-core` gives an operation by default, on a slow server.
+/// The default timeout for a reply. It equals the longest default timeout that `lock-core` gives an
+/// operation on a slow server.
 pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a reply may take if no operation timeout can end the wait, unless the builder sets a
-/// response timeout: that of a sentinel, or one over the connection of an application's fred
-/// client.
+/// The timeout for replies that no operation timeout covers: those of a sentinel, and those on the
+/// connection of an application's fred client. A response timeout set in the builder replaces it.
 pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_millis(1900);
 
-/// How many subscriptions a backend may have at once, unless the builder says otherwise.
+/// The default maximum number of concurrent subscriptions of a backend.
 pub const DEFAULT_SUBSCRIPTIONS_AT_MOST: usize = 10_000;
 
-/// How long a connection can be idle before TCP checks it, so that firewalls between client and
-/// server do not forget it.
+/// How long a connection may be idle before TCP sends keepalive probes, so that firewalls between
+/// client and server do not drop it.
 pub const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// How to connect, for every server of a backend. `S` is what the client library needs besides.
+/// How to connect, for every server of a backend. `S` holds the client library's own settings.
 #[derive(Debug, Clone)]
 pub struct Settings<S> {
     /// How long opening a connection may take.
@@ -40,19 +38,19 @@ pub struct Settings<S> {
     pub response_timeout: Duration,
     /// See [`DEFAULT_PROBE_TIMEOUT`].
     pub probe_timeout: Duration,
-    /// How many subscriptions there may be at once.
+    /// The maximum number of concurrent subscriptions.
     pub max_subscriptions: usize,
-    /// Looks up the names of servers.
+    /// Resolves the host names of servers.
     pub resolver: Resolver,
-    /// Returns user and password for each new connection.
+    /// A callback that returns the user and password for each new connection.
     pub credentials: Option<CredentialsSource>,
     /// The client library's own settings.
     pub library: S,
 }
 
 impl<S> Settings<S> {
-    /// The time limit of logins. Only a connect timeout of the builder makes a request wait for the
-    /// whole login, and such a limit is fixed.
+    /// Returns the login timeout. It is fixed if the builder set a connect timeout, which is the
+    /// only case in which a request waits for the whole login. Otherwise it grows after timeouts.
     pub(crate) fn login_timeout(&self) -> LoginTimeout {
         if self.connection_wait < self.connect_timeout {
             LoginTimeout::growing(self.connect_timeout)

@@ -1,4 +1,4 @@
-//! Why a request has no reply, independent of the client library.
+//! Failures of requests, independent of the client library.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use lock_core::backend::kit::Quoted;
 use crate::errors::server_error::{self, code};
 use crate::reply::Reply;
 
-/// Why a request has no reply, or a connection was not made.
+/// The reason why a request or a connection attempt failed.
 #[derive(Debug, Clone)]
 pub struct Failure {
     kind: FailureKind,
@@ -23,9 +23,9 @@ pub struct Failure {
 /// What a [`Failure`] says about the request and the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The server answered with an error. The text is the server's, error code first.
+    /// The server returned an error. The text is the server's, starting with the error code.
     ServerError,
-    /// The server refused the credentials.
+    /// The server rejected the credentials.
     Auth,
     /// The client library cannot work with its settings.
     Config,
@@ -33,16 +33,17 @@ pub enum FailureKind {
     NotSent,
     /// There is no connection, nothing was sent, and the next attempt would fail in the same way.
     Rejected,
-    /// No reply came in time. The connection may still work.
+    /// No reply arrived in time. The connection may still work.
     Timeout,
-    /// The connection has ended, perhaps after the request was sent.
+    /// The connection closed, possibly after the request was sent.
     Disconnected,
     /// Anything else.
     Protocol,
 }
 
 impl Failure {
-    /// `text` must not repeat what was sent or received, except for a [`FailureKind::ServerError`].
+    /// Creates a failure. `text` must not contain anything that was sent or received, except for a
+    /// [`FailureKind::ServerError`].
     #[must_use]
     pub fn new(kind: FailureKind, text: impl Into<String>) -> Self {
         Self {
@@ -62,29 +63,29 @@ impl Failure {
         self
     }
 
-    /// Says that the client library may have sent the request before, so that this failure
-    /// describes only the last copy.
+    /// Marks that the client library may have sent the request before, so this failure describes
+    /// only the last copy.
     #[must_use]
     pub const fn resent(mut self) -> Self {
         self.may_be_resent = true;
         self
     }
 
-    /// Says that the next attempt to connect gets its credentials from the application, so that
-    /// they may be others.
+    /// Marks that the next connection attempt gets its credentials from the application, so they
+    /// may be different.
     pub(crate) const fn with_new_credentials(mut self) -> Self {
         self.has_new_credentials = true;
         self
     }
 
-    /// Keeps the cause of the error that this failure is made from.
+    /// Keeps the cause of the error from which this failure was converted.
     pub(crate) const fn with_cause(mut self, cause: Option<BackendErrorCause>) -> Self {
         self.cause = cause;
         self
     }
 
     pub(crate) fn cause(&self) -> Option<BackendErrorCause> {
-        // Both clients pass the errors of rustls on as text only.
+        // Both client libraries report rustls errors only as text.
         let alerts = [
             "received fatal alert",
             "tls handshake eof",
@@ -100,8 +101,8 @@ impl Failure {
         }
     }
 
-    /// Adds the names that the request was about if the user may not access one of them: the server
-    /// does not say which.
+    /// Appends the keys or channels of the request to an error that denies access to one of them,
+    /// because the server does not say which.
     pub(crate) fn about(mut self, names: &[&str]) -> Self {
         if self.has_code("NOPERM") && self.text.contains("to access") {
             let quoted: Vec<_> = names.iter().map(|name| Quoted(name).to_string()).collect();
@@ -132,13 +133,13 @@ impl Failure {
         self.has_new_credentials
     }
 
-    /// The server's error, if this is one. The connection works then.
+    /// Returns the error text if the server returned an error. In that case the connection works.
     #[must_use]
     pub fn server_error(&self) -> Option<&str> {
         (self.kind == FailureKind::ServerError).then_some(&*self.text)
     }
 
-    /// Whether the server answered.
+    /// Whether the server responded.
     #[must_use]
     pub fn is_answer(&self) -> bool {
         self.kind == FailureKind::ServerError
@@ -148,12 +149,12 @@ impl Failure {
         self.server_error().is_some_and(|text| code(text) == wanted)
     }
 
-    /// Whether the server does not know the script. It did nothing then.
+    /// Whether the server does not know the script, and therefore did nothing.
     pub(crate) fn is_no_script(&self) -> bool {
         self.has_code("NOSCRIPT")
     }
 
-    /// Whether the keys of the request are on two nodes because their slot is moving.
+    /// Whether the keys of the request are on two nodes because their slot is migrating.
     pub(crate) fn is_split(&self) -> bool {
         self.has_code("TRYAGAIN")
     }
@@ -163,7 +164,7 @@ impl Failure {
         self.has_code("ASK") || self.has_code("MOVED")
     }
 
-    /// Whether the server is no working primary, so that the next request needs another connection.
+    /// Whether the server is not a working primary, so the next request needs a new connection.
     #[must_use]
     pub fn is_demoted(&self) -> bool {
         self.server_error().is_some_and(server_error::is_demoted)
@@ -183,15 +184,14 @@ impl Failure {
 
     /// Whether the key holds a value of another type than the command works on.
     pub(crate) fn is_wrong_type(&self) -> bool {
-        // The second is Redis's answer to DELEX, under its general code.
+        // Redis reports this for `DELEX` with the generic code `ERR`.
         self.has_code("WRONGTYPE")
             || self
                 .server_error()
                 .is_some_and(|text| text.starts_with("ERR Key should be of string type"))
     }
 
-    /// Whether the server refused to connect with RESP3, or closed the connection, and may speak
-    /// RESP2.
+    /// Whether the server rejected RESP3 or closed the connection, and may support RESP2.
     pub(crate) fn may_speak_resp2(&self) -> bool {
         match self.server_error() {
             Some(text) => match code(text) {
@@ -204,13 +204,13 @@ impl Failure {
         }
     }
 
-    /// Whether the server runs no command over this connection until the client logs in.
+    /// Whether the server rejects all commands on this connection until the client logs in.
     pub(crate) fn is_logged_out(&self) -> bool {
         self.has_code("NOAUTH")
     }
 
-    /// Whether the server's certificate is for another name. Both clients pass this error of rustls
-    /// on as text only.
+    /// Whether the server's certificate is for another name. Both client libraries report this
+    /// rustls error only as text.
     pub(crate) fn is_name_mismatch(&self) -> bool {
         let texts = ["not valid for name", "NotValidForName"];
         self.kind == FailureKind::Config && texts.iter().any(|text| self.text.contains(text))
@@ -223,8 +223,8 @@ impl Failure {
                 .is_some_and(server_error::is_about_credentials)
     }
 
-    /// Whether the next request needs another connection: this one has ended, is not logged in any
-    /// more, or does not lead to a working primary.
+    /// Whether the next request needs a new connection, because this one is closed, is logged out,
+    /// or does not lead to a working primary.
     pub(crate) fn ends_connection(&self) -> bool {
         match self.kind {
             FailureKind::ServerError => self.is_demoted() || self.is_logged_out(),
@@ -233,8 +233,8 @@ impl Failure {
         }
     }
 
-    /// Whether the server has answered with an error that we do not know. It may come from a proxy
-    /// or a node that is broken, while its address leads to another one by now.
+    /// Whether the server returned an unrecognised error. It may come from a broken proxy or node
+    /// whose address already points to a replacement.
     pub(crate) fn is_unknown_error(&self) -> bool {
         let is_unknown = |text| !server_error::is_refusal(text) && !self.is_wrong_type();
         self.server_error().is_some_and(is_unknown)
@@ -251,12 +251,12 @@ impl Failure {
     }
 }
 
-/// The results of commands that were sent together.
+/// Returns the results of pipelined commands, unless the server replied to none of them.
 ///
 /// # Errors
 ///
-/// The first failure, if none of the commands has an answer. The other failures do not say what
-/// happened to the first command.
+/// The first failure, if no command got a reply. The other failures do not show what happened to
+/// the first command.
 pub fn unless_all_failed<T>(
     replies: Vec<Result<T, Failure>>,
 ) -> Result<Vec<Result<T, Failure>>, Failure> {
@@ -268,7 +268,8 @@ pub fn unless_all_failed<T>(
     }
 }
 
-/// The result of a request. `is_resent`: it was sent before, and may have been applied then.
+/// Adjusts the result of a request if `is_resent` is set, which means that an earlier copy was sent
+/// and may have been applied.
 pub(crate) fn after_earlier_copy(
     is_resent: bool,
     result: Result<Reply, Failure>,

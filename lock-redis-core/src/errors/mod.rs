@@ -1,7 +1,7 @@
 //! The errors that callers see. Each says whether the request may have been applied.
 //!
-//! No message has a URL, a password, or what was sent. The server's text is shown where it is known
-//! to name only commands, keys and channels.
+//! No message contains a URL, a password, or data that was sent. The server's text is included only
+//! where it is known to mention nothing but commands, keys and channels.
 
 pub(crate) mod failure;
 pub(crate) mod server_error;
@@ -19,10 +19,10 @@ use crate::errors::server_error::{
 };
 use crate::reply::Reply;
 
-/// How much of a server's text a message has, in characters.
+/// The maximum number of characters of a server's text in a message.
 const MAX_SERVER_TEXT: usize = 200;
 
-/// No connection could be made, so nothing was applied.
+/// The error for a failed connection attempt. Nothing was applied.
 pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
     let kind = match failure.kind() {
         _ if failure.is_about_credentials() => {
@@ -53,14 +53,15 @@ pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
     with_source(error, failure)
 }
 
-/// Connecting to `server` has taken longer than `limit`, so nothing was applied.
+/// The error if connecting to `server` took longer than `limit`. Nothing was applied.
 pub(crate) fn no_connection_within(server: impl fmt::Display, limit: Duration) -> BackendError {
     BackendError::transient(format!(
         "cannot connect to {server}: no answer within {limit:?}"
     ))
 }
 
-/// The same with TLS. A server without TLS does not answer the handshake.
+/// Like `no_connection_within`, with a hint: a server without TLS does not respond to the
+/// handshake.
 pub(crate) fn no_tls_connection_within(server: impl fmt::Display, limit: Duration) -> BackendError {
     let silence = no_connection_within(server, limit);
     BackendError::transient(format!(
@@ -68,8 +69,8 @@ pub(crate) fn no_tls_connection_within(server: impl fmt::Display, limit: Duratio
     ))
 }
 
-/// A request to one server failed. That server is taken for the only one, so a redirection means
-/// that it is a node of a cluster.
+/// The error for a failed request to a server that is assumed to be standalone. A redirection means
+/// that it is actually a cluster node.
 pub(crate) fn request_to_single_server_failed(failure: &Failure) -> BackendError {
     match failure.server_error() {
         // Not transient, because the keys stay on the other node.
@@ -84,7 +85,7 @@ pub(crate) fn request_to_single_server_failed(failure: &Failure) -> BackendError
     }
 }
 
-/// A request that was handed to a connection has no reply.
+/// The error for a request that failed after it was passed to a connection.
 pub(crate) fn request_failed(failure: &Failure) -> BackendError {
     use BackendErrorKind::{Permanent, Transient, Unknown};
     let text = sanitize(failure.text());
@@ -100,7 +101,8 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
              RESP3"
                 .to_owned(),
         ),
-        // Refusals come before a script runs. Any other error may come from the middle of it.
+        // A known rejection happens before a script runs. Any other error may come from the middle
+        // of the script.
         FailureKind::ServerError => {
             let kind = if is_refusal(failure.text()) {
                 kind_if_not_applied(failure.text())
@@ -119,8 +121,8 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
         FailureKind::Timeout => (Unknown, "the server did not answer in time".to_owned()),
         _ => (Unknown, format!("the connection failed: {text}")),
     };
-    // An earlier copy of the request may have met a server that accepted it. A missing permission
-    // or a wrong type of key would have stopped every copy.
+    // A server may have accepted an earlier copy of the request. A missing permission or a wrong
+    // key type would have stopped every copy.
     let error = if failure.may_be_resent() && (kind == Transient || about_credentials) {
         BackendError::unknown(format!("{message} (the request may have been sent before)"))
     } else {
@@ -138,7 +140,7 @@ pub(crate) fn after_unsettled_attempt(error: BackendError) -> BackendError {
     BackendError::unknown(text).with_source(error)
 }
 
-/// The server refused `command` inside a script that changed nothing.
+/// The error if the server rejected `command` inside a script that changed nothing.
 pub(crate) fn refused_in_script(command: &str, text: &str) -> BackendError {
     let text = without_script_position(text);
     let kind = kind_if_not_applied(text);
@@ -157,29 +159,29 @@ pub(crate) fn refused_in_script(command: &str, text: &str) -> BackendError {
     BackendError::new(kind, format!("the server refused {command}: {text}")).with_advice(advice)
 }
 
-/// The server's reply is none that the script or command returns.
+/// The error for a reply that the script or command never returns.
 pub(crate) fn unexpected_reply() -> BackendError {
     BackendError::unknown(
         "unexpected reply: check whether a proxy between this client and Redis mixes up replies",
     )
 }
 
-/// The URL cannot be used. `reason` names the wrong part and shows a correct URL. It must not
-/// repeat parts that may be secret.
+/// The error for an unusable URL. `reason` describes the wrong part and shows a correct URL. It
+/// must not quote parts that may be secret.
 pub(crate) fn invalid_url(reason: impl fmt::Display) -> BackendError {
     let text = format!("invalid Redis URL: {reason}");
     BackendError::new(BackendErrorKind::Invalid, text)
 }
 
-/// The URL needs TLS, and `client` was built without it. Applications choose that with a feature of
-/// `fencelock`, or of the client's crate.
+/// The error if the URL needs TLS, but `client` was built without it. Applications enable TLS with
+/// a feature of `fencelock`, or of the client's crate.
 pub(crate) fn tls_is_disabled(client: &str) -> BackendError {
     invalid_url(format_args!(
         "rediss:// needs TLS: enable the feature `tls` or `{client}-tls` of fencelock, or `tls` of lock-{client}"
     ))
 }
 
-/// Whether one of our scripts reports that the server is no working primary.
+/// Whether one of our scripts reports that the server is not a working primary.
 pub(crate) fn reports_demotion(reply: &Reply) -> bool {
     script_reports(reply, is_demoted)
 }
@@ -213,7 +215,7 @@ fn with_source(error: BackendError, failure: &Failure) -> BackendError {
     }
 }
 
-/// The server's text on one line, without what it repeats of the request, and not too long.
+/// Returns the server's text on one line, truncated, and without the echoed request arguments.
 fn sanitize(text: &str) -> String {
     let text = text.split(", with args").next().unwrap_or_default();
     text.chars()

@@ -7,14 +7,14 @@ pub(crate) fn code(text: &str) -> &str {
     text.split(' ').next().unwrap_or_default()
 }
 
-/// The server refuses long requests of unauthenticated clients with "unauthenticated multibulk".
+/// The server rejects long requests of unauthenticated clients with "unauthenticated multibulk".
 pub(crate) fn is_about_credentials(text: &str) -> bool {
     ["NOAUTH", "WRONGPASS"].contains(&code(text))
         || text.contains("Protocol error: unauthenticated")
 }
 
-/// An error as the server words it outside scripts: some versions put `@user_script: 12: -` in
-/// front of it.
+/// Removes the prefix that some server versions add to errors inside scripts, such as
+/// `@user_script: 12: -`.
 pub(crate) fn without_script_position(text: &str) -> &str {
     match text.trim_start_matches('@').strip_prefix("user_script:") {
         Some(rest) => rest.split_once(": ").map_or(rest, |(_, text)| text),
@@ -23,12 +23,13 @@ pub(crate) fn without_script_position(text: &str) -> &str {
     .trim_start_matches('-')
 }
 
-/// Whether this is no working primary. After a failover, its address may lead to another server.
+/// Whether the server is not a working primary. After a failover, its address may point to another
+/// server.
 pub(crate) fn is_demoted(text: &str) -> bool {
     ["READONLY", "LOADING", "MASTERDOWN"].contains(&code(text))
 }
 
-/// Whether the server always answers with this instead of running a command.
+/// Whether this error always means that the server rejected the command without running it.
 pub(crate) fn is_refusal(text: &str) -> bool {
     const CODES: [&str; 17] = [
         "OOM",
@@ -74,14 +75,15 @@ pub(crate) fn is_permanent(text: &str) -> bool {
     kind_if_not_applied(text) == BackendErrorKind::Permanent
 }
 
-/// Before 7.2 a missing permission inside a script has no code of its own.
+/// Before Redis 7.2, a missing permission inside a script has no error code of its own.
 pub(crate) fn is_missing_permission(text: &str) -> bool {
     code(text) == "NOPERM"
         || text.contains("executing the script can't")
         || text.contains("ACL failure in script")
 }
 
-/// Whether the server does not have the command, in the words of Redis, Valkey, Envoy and Upstash.
+/// Whether the server does not have the command. Covers the messages of Redis, Valkey, Envoy and
+/// Upstash.
 pub(crate) fn is_unknown_command(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let known = [
@@ -99,13 +101,13 @@ pub(crate) fn is_cluster_down(text: &str) -> bool {
     code(text) == "CLUSTERDOWN" || text.contains("cluster is down")
 }
 
-/// Whether a command in a script was rejected because its slot is moving.
+/// Whether a command in a script was rejected because its slot is migrating.
 fn is_slot_moving(text: &str) -> bool {
     text.contains("a non local key in a cluster node")
 }
 
-/// Whether the server has no room for this connection, in the words of Redis and Upstash. It runs
-/// no command over it then.
+/// Whether the server has reached its connection limit, and so runs no command on this connection.
+/// Covers the messages of Redis and Upstash.
 pub(crate) fn is_full(text: &str) -> bool {
     text.starts_with("ERR max number of clients")
         || text.starts_with("ERR max concurrent connections")
@@ -117,12 +119,12 @@ pub(crate) fn is_subscribers_only(text: &str) -> bool {
     text.starts_with("ERR Can't execute '") && text.contains("SUBSCRIBE")
 }
 
-/// Whether only a node of a cluster answers with this.
+/// Whether only a cluster node returns this error.
 pub(crate) fn is_from_cluster(text: &str) -> bool {
     ["MOVED", "ASK", "CROSSSLOT"].contains(&code(text))
 }
 
-/// Whether a server that is no node of a cluster rejects a `CLUSTER` command with this.
+/// Whether this is the error that a server without cluster support returns for a `CLUSTER` command.
 pub(crate) fn is_no_cluster(text: &str) -> bool {
     text.contains("cluster support disabled")
 }

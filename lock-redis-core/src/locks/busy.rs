@@ -1,14 +1,15 @@
-//! The answer to an attempt for a lock that is held.
+//! The response to an attempt on a held lock.
 
 use std::time::Duration;
 
 use lock_core::{AcquireRequest, Busy, Holder};
 
-/// When to try again if nothing is known about the holder: another library's entry without an
-/// expiry, for example.
+/// When to retry if nothing is known about the holder, for example for another library's entry
+/// without an expiry.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The answer that the lock is held. For a hand-over, an empty answer would mean that it is free.
+/// Builds the response for a held lock. For a hand-over it must not be empty, because an empty
+/// response means that the lock is free.
 pub(crate) fn busy(request: &AcquireRequest<'_>, holder: Holder) -> Busy {
     let busy = Busy::new(holder);
     if request.from.is_some() && busy == Busy::default() {

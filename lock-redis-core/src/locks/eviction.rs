@@ -1,4 +1,4 @@
-//! Whether the server may evict locks when its memory is used up.
+//! Whether the server may evict locks when it runs out of memory.
 //!
 //! ElastiCache Serverless rejects scripts without a key, so its policy is unknown.
 
@@ -11,22 +11,22 @@ use crate::locks::backend::Backend;
 use crate::locks::scripts;
 use crate::reply::Reply;
 
-/// What the server does to locks when its memory is used up.
+/// What the server does to locks when it runs out of memory.
 enum Eviction {
     Never,
-    /// By this policy.
+    /// The server evicts locks under this policy.
     Policy(String),
-    /// The server does not say.
+    /// The server does not report its policy.
     Unknown,
 }
 
 impl<C: Client> Backend<C> {
-    /// Whether the server has a `maxmemory` and a policy other than `noeviction`. `None` if it does
-    /// not say.
+    /// Whether the server has a `maxmemory` and a policy other than `noeviction`. Returns `None` if
+    /// the server does not report these.
     ///
     /// # Errors
     ///
-    /// As [`inspect`](Self::inspect).
+    /// The same as those of [`inspect`](Self::inspect).
     pub async fn may_evict(&self) -> Result<Option<bool>, BackendError> {
         Ok(match self.eviction().await? {
             Eviction::Never => Some(false),
@@ -63,7 +63,7 @@ impl<C: Client> Backend<C> {
             Err(failure) => {
                 let error = self.request_failed(&failure);
                 if failure.is_answer() && error.kind() == BackendErrorKind::Unknown {
-                    // Some services and proxies refuse all scripts without a key.
+                    // Some services and proxies reject all scripts without a key.
                     return Ok(Eviction::Unknown);
                 }
                 Err(error)
@@ -71,7 +71,7 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Logs a warning if the server evicts locks. A server that does not say so is not an error.
+    /// Logs a warning if the server evicts locks. An unknown policy is not an error.
     #[cfg(feature = "tracing")]
     pub(crate) async fn warn_of_eviction(&self, timeout: std::time::Duration) {
         if !tracing::enabled!(target: "fencelock", tracing::Level::WARN) {

@@ -1,4 +1,4 @@
-//! Taking a lock from its holder, for operators.
+//! Forced releases, for operators.
 
 use std::time::Duration;
 

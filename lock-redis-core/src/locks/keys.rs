@@ -1,6 +1,6 @@
-//! The names of what is stored beside a lock. The lock's entry is at exactly the caller's key.
+//! The names of a lock's helper keys and channels. The lock's entry is at exactly the caller's key.
 //!
-//! lock-core has the list of these names, because it refuses them as the keys of locks.
+//! The list of these names is in lock-core, which rejects them as lock keys.
 
 use lock_core::{BackendError, BackendErrorKind, LockKey};
 
@@ -19,7 +19,7 @@ pub(crate) fn queue(key: &LockKey) -> Result<String, BackendError> {
     beside(key, "queue")
 }
 
-/// Refuses a key for which no other name is in the same slot of a cluster.
+/// Rejects a key whose helper names cannot be in the same cluster slot.
 pub(crate) fn check_cluster_key(key: &LockKey) -> Result<(), BackendError> {
     let full = key.as_str();
     if full.contains('}') && hash_tag(full).is_none() {
@@ -31,7 +31,7 @@ pub(crate) fn check_cluster_key(key: &LockKey) -> Result<(), BackendError> {
     Ok(())
 }
 
-/// Refuses a key for which no name can start with its prefix and be in its slot of a cluster.
+/// Rejects a key whose helper names cannot both start with its prefix and be in its cluster slot.
 pub(crate) fn check_prefix(key: &LockKey) -> Result<(), BackendError> {
     let prefix = key.prefix();
     if prefix.contains('{') && hash_tag(prefix).is_none() {
@@ -43,8 +43,8 @@ pub(crate) fn check_prefix(key: &LockKey) -> Result<(), BackendError> {
     Ok(())
 }
 
-/// A name that starts with the key's prefix, so that an ACL pattern for the prefix matches it, and
-/// that is in the key's cluster slot unless [`check_cluster_key`] refuses the key.
+/// Returns a helper name. It starts with the key's prefix, so that an ACL pattern for the prefix
+/// matches it. It is in the key's cluster slot, unless [`check_cluster_key`] rejects the key.
 fn beside(key: &LockKey, what: &str) -> Result<String, BackendError> {
     check_prefix(key)?;
     let mut name = String::with_capacity(length_beside(key));
@@ -52,13 +52,13 @@ fn beside(key: &LockKey, what: &str) -> Result<String, BackendError> {
     Ok(name)
 }
 
-/// At least the length of a name beside `key`.
+/// An upper bound for the length of a helper name of `key`.
 fn length_beside(key: &LockKey) -> usize {
     let full = key.as_str().len();
     full.saturating_add(key.prefix().len()).saturating_add(24)
 }
 
-/// The names beside several locks, in one text. [`check_prefix`] accepts their keys.
+/// The helper names of several locks, stored in one string. Their keys must pass [`check_prefix`].
 pub(crate) struct Names {
     text: String,
     ends: Vec<usize>,

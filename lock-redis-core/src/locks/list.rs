@@ -12,19 +12,18 @@ use crate::errors::unexpected_reply;
 use crate::locks::backend::Backend;
 use crate::reply::Reply;
 
-/// How many keys one step of a scan looks at. The server does nothing else meanwhile, for less than
-/// a millisecond.
+/// How many keys one step of a scan examines. The step blocks the server for less than a
+/// millisecond.
 const KEYS_PER_STEP: &str = "1000";
 
 /// How many holders are read at the same time.
 const CONCURRENT_READS: usize = 100;
 
-/// The type of a lock that several owners may have together, and its first member: see
-/// `lua/prelude.lua`.
+/// The Redis type of a shared lock, and its first member: see `lua/prelude.lua`.
 const SHARED: &str = "zset";
 const SHARED_MARK: &str = "#fencelock";
 
-/// How many separators of a key may end its prefix.
+/// How many separators in a key are tried as the end of its prefix.
 const MAX_SEPARATORS: usize = 8;
 
 impl<C: Client> Backend<C> {
@@ -41,7 +40,8 @@ impl<C: Client> Backend<C> {
                 let mut cursor = "0".to_owned();
                 while keys.len() < at_most {
                     let (next, mut names) = server.scan(&cursor, &pattern, kind).await?;
-                    // A helper entry is no lock, and the user may have no permission to read it.
+                    // A helper entry is not a lock, and the user may lack the permission to read
+                    // it.
                     names.retain(|key| LockKey::new(key).is_ok());
                     keys.extend(server.locks_in(names, kind).await?);
                     cursor = next;
@@ -105,7 +105,7 @@ impl<C: Client> Backend<C> {
         parse_step(&reply.map_err(|failure| self.request_failed(&failure))?)
     }
 
-    /// Those of `names`, which have this type, that are locks.
+    /// Returns those of `names` that are locks. All of `names` have the type `kind`.
     async fn locks_in(
         &self,
         names: Vec<String>,
@@ -133,7 +133,7 @@ impl<C: Client> Backend<C> {
         Ok(locks.filter_map(|(name, is_lock)| is_lock.then_some(name)))
     }
 
-    /// The lock with this whole key; `None` if it is free by now.
+    /// Returns the lock with this full key, or `None` if it has become free.
     ///
     /// The name of its fencing counter depends on the prefix that its holder uses. That is
     /// `prefix`, or most likely a part of the key that ends with a separator.
@@ -155,7 +155,7 @@ impl<C: Client> Backend<C> {
                 Ok(Some(holder)) => found = found.or(Some((key, holder))),
                 Ok(None) => return Ok(None),
                 Err(error) => match error.kind() {
-                    // The key has another value by now, or cannot be a lock with this prefix.
+                    // The key's value has changed, or the key cannot be a lock with this prefix.
                     BackendErrorKind::Conflict | BackendErrorKind::Invalid => {}
                     // The user may not read the counter for this prefix.
                     BackendErrorKind::Permanent => refused = Some(error),

@@ -1,8 +1,8 @@
 //! Locks without scripts, with commands of newer servers. They have no fencing tokens.
 //!
-//! `SET .. IFEQ` takes a lock over and renews it. `DELIFEQ` (Valkey 9.0 and later) or `DELEX ..
-//! IFEQ` (Redis 8.4 and later) releases it. Each is one atomic step. The commands behind it read
-//! the holder and the remaining time.
+//! `SET .. IFEQ` takes a lock over and renews it. `DELIFEQ` (Valkey 9.0 and later) or
+//! `DELEX .. IFEQ` (Redis 8.4 and later) releases it. Each is one atomic step. The commands that
+//! follow it read the holder and the remaining time.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -48,15 +48,15 @@ pub(crate) struct Native<C: Client> {
     probe: Mutex<Option<SubscribeProbe>>,
 }
 
-/// A task that subscribes and unsubscribes, to see whether the user may. An attempt cannot always
-/// wait for its result.
+/// A task that subscribes and unsubscribes, to test the user's permissions. An attempt cannot
+/// always wait for its result.
 #[derive(Clone)]
 struct SubscribeProbe {
     since: Moment,
     outcome: Shared<BoxFuture<'static, ProbeOutcome>>,
 }
 
-/// `None` if there was no answer, for example because there is no connection.
+/// `None` if there was no response, for example because there is no connection.
 type ProbeOutcome = Option<Result<(), BackendError>>;
 
 /// The permissions that wake-ups need.
@@ -91,9 +91,9 @@ impl<C: Client> Native<C> {
     ) -> Result<Attempt, BackendError> {
         let (key, owner) = (request.key.as_str(), request.owner.expose());
         if self.delete.load(Ordering::Relaxed) == UNKNOWN {
-            // A missing command or permission shows here, and not at the release. The owner is a
-            // new one, so that nothing is deleted: an earlier copy of this request may have taken
-            // the lock.
+            // Detect a missing command or permission now instead of at the release. Use a new owner
+            // so that nothing is deleted: an earlier copy of this request may have acquired the
+            // lock.
             let stranger = Owner::fresh(None)
                 .map_err(|error| BackendError::permanent("no randomness").with_source(error))?;
             let deleted = self.delete(key, stranger.expose(), &[]).await?.remove(0);
@@ -117,8 +117,8 @@ impl<C: Client> Native<C> {
         if matches!(&set, Ok(Reply::Text(text)) if text == b"OK") {
             return Ok(Attempt::Granted(Grant::new(None)));
         }
-        // The lock is held, perhaps by this owner through an earlier copy of the request. The entry
-        // is read also if SET was refused (out of memory, for example), because "not applied" must
+        // The lock is held, possibly by this owner through an earlier copy of the request. Read the
+        // entry even if SET was rejected (out of memory, for example), because "not applied" must
         // be true for the earlier copy as well.
         let entry = self.read_entry(key, owner).await?;
         match (entry.ownership, set) {
@@ -130,8 +130,8 @@ impl<C: Client> Native<C> {
         }
     }
 
-    /// Sends harmless commands of the kinds that wake-ups need, so that a missing permission shows
-    /// at the first attempt.
+    /// Sends harmless versions of the commands that wake-ups need, so that the first attempt
+    /// reports a missing permission.
     async fn check_rights(
         &self,
         key: &str,
@@ -152,7 +152,7 @@ impl<C: Client> Native<C> {
             check_first(self.send(key, &[publish], Dispatch::Sequential).await?)?;
         }
         if is_cluster {
-            // ASKING needs a command behind it. The reply to that does not matter.
+            // ASKING must be followed by a command, whose reply does not matter.
             let asking = [vec!["ASKING"], vec!["TYPE", key]];
             check_first(self.send(key, &asking, Dispatch::SameNode).await?)?;
         }
@@ -181,15 +181,15 @@ impl<C: Client> Native<C> {
         lock(&self.probe)
     }
 
-    /// The probe that no attempt has seen the result of yet, or a new one.
+    /// Returns the probe whose result no attempt has seen yet, or starts a new one.
     fn probe(&self, channel: &str) -> SubscribeProbe {
         let (deployment, channel) = (Arc::clone(&self.deployment), channel.to_owned());
         let timeout = deployment
             .connect_timeout
             .saturating_add(deployment.probe_timeout);
         let mut slot = self.probe_slot();
-        // A probe that is not over after twice its timeout belongs to a runtime that is not polled
-        // any more.
+        // A probe that has not finished after twice its timeout belongs to a runtime that is not
+        // polled any more.
         let is_alive = |probe: &&SubscribeProbe| probe.since.elapsed() <= timeout.saturating_mul(2);
         if let Some(probe) = slot.as_ref().filter(is_alive) {
             return probe.clone();
@@ -293,15 +293,15 @@ impl<C: Client> Native<C> {
         Ok((entry.ownership != Ownership::Absent).then_some(entry.holder))
     }
 
-    /// Deletes the entry of `key` if it has this owner, with the command that the server has.
-    /// Returns its reply and those to the commands that are sent directly behind it.
+    /// Deletes the entry of `key` if it has this owner, with the command that the server supports.
+    /// Returns its reply, followed by the replies to the pipelined commands in `behind`.
     async fn delete(
         &self,
         key: &str,
         owner: &str,
         behind: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
-        // The known one first. There may be another server by now.
+        // Try the known command first, but keep the other one: the server may have been replaced.
         let order = match self.delete.load(Ordering::Relaxed) {
             1 => [1, 0],
             _ => [0, 1],
@@ -316,7 +316,7 @@ impl<C: Client> Native<C> {
             let replies = self.send(key, &commands, Dispatch::Sequential).await?;
             match replies.first() {
                 Some(Err(failure)) if failure.is_unknown_command() => {}
-                // Perhaps it says in other words that it does not have the command.
+                // The server may be reporting an unknown command with a different message.
                 Some(Err(failure)) if failure.has_code("ERR") && !failure.is_wrong_type() => {
                     refused = Some(replies);
                 }

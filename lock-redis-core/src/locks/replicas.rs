@@ -1,8 +1,8 @@
-//! Waiting until replicas have a grant.
+//! Waiting until replicas have acknowledged a grant.
 //!
-//! `WAIT` waits for what was written over its own connection, and blocks that connection. So it has
-//! one of its own, and a small write in front of it, which replicas receive after the grant. Grants
-//! share a `WAIT`: see [`Lane`].
+//! `WAIT` only covers writes on its own connection, and blocks that connection. So it uses a
+//! dedicated connection, and is preceded by a small write that replicas receive after the grant.
+//! Grants share a `WAIT`: see [`Lane`].
 //!
 //! The invariant: **a grant counts only if its write found the entry, and a `WAIT` that followed on
 //! the same connection counted enough replicas.** So a retry always sends both again.
@@ -25,7 +25,7 @@ use crate::locks::script_reply::ScriptReply;
 use crate::reply::Reply;
 use crate::topology::{Deployment, slot};
 
-/// How many replicas must have a grant, and separate connections to wait for them.
+/// How many replicas must acknowledge a grant, and the dedicated connections for waiting.
 pub(crate) struct Replicas<C: Client> {
     min: u16,
     deployment: Arc<Deployment<C>>,
@@ -36,7 +36,7 @@ pub(crate) struct Replicas<C: Client> {
 /// A runtime, and the node in a cluster. Each such pair has its own connection.
 type ConnectionId = (Id, Option<Address>);
 
-/// A grant that replicas must have.
+/// A grant that replicas must acknowledge.
 pub(crate) struct Granted {
     pub(crate) key: LockKey,
     pub(crate) fence: String,
@@ -64,7 +64,7 @@ impl<C: Client> Replicas<C> {
             redirected_slot: None,
         };
         let mut has_reconnected = false;
-        // Each reason for a retry counts once.
+        // Retry at most once for each reason.
         loop {
             let key = request.grant.key.as_str();
             let replies = self.lane(key).await?.send(request.clone()).await;

@@ -1,4 +1,4 @@
-//! Asking the server about itself, for quorums.
+//! Querying a server's role and identity, for quorums.
 
 use lock_core::backend::Role;
 use lock_core::{BackendError, LockKey};
@@ -12,7 +12,7 @@ use crate::reply::Reply;
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::role`](lock_core::LockBackend::role).
     pub async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
-        // No key has the name of a channel, and the user has the permissions for it.
+        // The channel's name is never used as a key, and the user's permissions cover it.
         let (unused_key, _) = self.wake(key)?;
         let reply = match self.try_run(&scripts::ROLE, &[&unused_key], &[]).await? {
             Ok(reply) => reply,

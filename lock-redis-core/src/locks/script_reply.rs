@@ -23,7 +23,7 @@ pub(crate) enum ScriptReply {
     Unsettled,
 }
 
-/// Whether `owner` is a UUID of version 4 in hex digits, perhaps with a label.
+/// Whether `owner` is a version 4 UUID in hex digits, optionally with a label.
 pub(super) fn is_ours(owner: &[u8]) -> bool {
     owner.split_at_checked(32).is_some_and(|(uuid, label)| {
         let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
@@ -113,8 +113,8 @@ impl ScriptReply {
         begins_with(reply, b"parked")
     }
 
-    /// What a busy reply says to a waiter: when to try again, and its arrival in the queue, which
-    /// is empty if the server cannot store it. `None` if there is no queue.
+    /// Reads the queue details of a busy reply: when to retry, and the waiter's arrival time in the
+    /// queue, which is empty if the server cannot store it. Returns `None` if there is no queue.
     pub(crate) fn queued(reply: &Reply) -> Option<(Duration, Cow<'_, str>)> {
         match reply {
             Reply::List(parts) => match parts.as_slice() {
@@ -128,7 +128,7 @@ impl ScriptReply {
         }
     }
 
-    /// Parses the reply to `count` attempts that were sent together. `None`: that attempt changed
+    /// Parses the reply to a batch of `count` attempts. `None` means that the attempt changed
     /// nothing, and must be sent alone.
     pub(crate) fn parse_attempts(
         reply: &Reply,
@@ -212,8 +212,8 @@ fn begins_with(reply: &Reply, word: &[u8]) -> bool {
     matches!(parts.first(), Some(Reply::Text(first)) if first == word)
 }
 
-/// The token of the text that is the usual answer to an attempt. If several were sent together,
-/// also a letter for each: see `lua/acquire_many.lua`.
+/// Parses the token from the usual text reply to an attempt. For a batch, also returns one letter
+/// per attempt: see `lua/acquire_many.lua`.
 fn usual_grant(reply: &Reply) -> Option<(FencingToken, &str)> {
     let Reply::Text(text) = reply else {
         return None;
@@ -223,8 +223,8 @@ fn usual_grant(reply: &Reply) -> Option<(FencingToken, &str)> {
     Some((FencingToken::new(token.parse().ok()?), letters))
 }
 
-/// The server refused `command` inside a script. Redis before version 7, KeyDB and Dragonfly leave
-/// out the code of general errors there.
+/// The error if the server rejected `command` inside a script. There, Redis before version 7, KeyDB
+/// and Dragonfly omit the code of generic errors.
 fn refused(command: &str, text: &str) -> BackendError {
     let text = without_script_position(text);
     let has_code = code(text).bytes().all(|byte| byte.is_ascii_uppercase());

@@ -1,8 +1,8 @@
 //! Sending commands to the nodes of a cluster, over one connection to each node.
 //!
-//! This replaces the client libraries' own cluster support, which sends requests a second time,
-//! lets one node that does not answer delay requests to others, and can send `ASKING` apart from
-//! the command that it is for. With that, a held lock could be granted again while its slot moves.
+//! This replaces the cluster support of the client libraries. That support resends requests, lets
+//! one unresponsive node delay requests to the others, and can separate `ASKING` from its command.
+//! With it, a held lock could be granted again while its slot migrates.
 
 mod discovery;
 mod node;
@@ -33,16 +33,16 @@ pub(crate) const MAX_REDIRECTIONS: usize = 16;
 /// The slot map is read again at most this often, however many requests fail.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The shortest timeout for commands that are repeated, see [`Cluster::repeat_early_commands`].
+/// The shortest timeout for resent commands: see [`Cluster::repeat_early_commands`].
 const MIN_REPEAT_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// What all runtimes share about a cluster.
 pub(super) struct ClusterInfo<C: Client> {
-    /// Nodes that the application named.
+    /// The nodes that the application configured.
     pub(super) seeds: Vec<Address>,
     /// How to connect to each node.
     pub(super) template: Endpoint<C::Settings>,
-    /// Each runtime learns from the others where a slot is.
+    /// Shared, so that each runtime learns from the others where a slot is.
     pub(super) slots: Mutex<SlotMap>,
 }
 
@@ -64,7 +64,7 @@ struct State<C: Client> {
     discovery_failure: Option<Failure>,
 }
 
-/// One of several commands, its reply if there is one, and the round in which it was sent last.
+/// One of several commands, its reply if there is one, and the last round in which it was sent.
 struct Sent<'a, 'b> {
     command: &'a Vec<&'b str>,
     reply: Option<Result<Reply, Failure>>,
@@ -130,8 +130,8 @@ impl<C: Client> Cluster<C> {
         Err(no_owner(slot))
     }
 
-    /// Sends commands about keys in `slot`, and returns a result for each. Fails if nothing is
-    /// known about any of them.
+    /// Sends commands for keys in `slot`, and returns a result for each. Fails if there is no
+    /// result for any of them.
     pub(super) async fn send_all(
         &self,
         slot: u16,
@@ -147,7 +147,7 @@ impl<C: Client> Cluster<C> {
         });
         let mut all: Vec<_> = sent.collect();
         let mut redirection = None;
-        // In each round, the commands are sent that have no reply yet or were redirected.
+        // Each round sends the commands that have no reply yet or were redirected.
         for round in 0..MAX_REDIRECTIONS {
             let mut open: Vec<_> = all
                 .iter_mut()
@@ -183,7 +183,7 @@ impl<C: Client> Cluster<C> {
             }
         }
         if dispatch == Dispatch::Sequential {
-            // Replies that are known do not wait for this longer than they took to come.
+            // Limit the delay for the known replies to the time that they took to arrive.
             let timeout = began.elapsed().max(MIN_REPEAT_TIMEOUT);
             let _ = tokio::time::timeout(timeout, self.repeat_early_commands(slot, &mut all)).await;
         }
@@ -193,8 +193,8 @@ impl<C: Client> Cluster<C> {
             .collect())
     }
 
-    /// Repeats the commands that ran before a command in front of them had reached its node. An
-    /// example is a wake-up that was published before the release had happened.
+    /// Resends the commands that ran before an earlier command had reached its node. An example is
+    /// a wake-up that was published before the release had happened.
     async fn repeat_early_commands(&self, slot: u16, all: &mut [Sent<'_, '_>]) {
         let mut latest = 0;
         let mut early: Vec<_> = all
@@ -218,7 +218,7 @@ impl<C: Client> Cluster<C> {
         }
     }
 
-    /// Sends commands to one node, directly one after the other. Returns the node and its replies.
+    /// Sends commands to one node as a pipeline. Returns the node and its replies.
     async fn send_once(
         &self,
         slot: u16,
@@ -252,8 +252,8 @@ impl<C: Client> Cluster<C> {
         })
     }
 
-    /// The node that has `slot`. If that node has stopped answering, the slot map is read from the
-    /// other nodes first.
+    /// Returns the node that serves `slot`. If that node has stopped responding, the slot map is
+    /// first read from the other nodes.
     pub(super) async fn owner(&self, slot: u16) -> Result<Address, Failure> {
         let known = || {
             let owner = self.slots().owner(slot)?.clone();
@@ -266,7 +266,7 @@ impl<C: Client> Cluster<C> {
             return Ok(owner);
         }
         let patience = match known() {
-            // If no node answers, the old map may still be right.
+            // If no node responds, the old map may still be correct.
             Some(_) => self.node_patience(),
             None => self.info.template.request_wait(),
         };
@@ -289,14 +289,15 @@ impl<C: Client> Cluster<C> {
         })
     }
 
-    /// The redirection in the answer of the node `from`, if it is one. A lasting one is remembered.
+    /// Returns the redirection in a reply of the node `from`, if there is one. A permanent
+    /// redirection updates the slot map.
     fn read_redirection(&self, failure: &Failure, from: &Node<C>) -> Option<Redirection> {
         let redirection = slots::parse_redirection(failure, &from.address)?;
         self.remember(&redirection);
         Some(redirection)
     }
 
-    /// Updates the slot map if the slot has moved for good.
+    /// Updates the slot map if the slot has moved permanently.
     pub(super) fn remember(&self, redirection: &Redirection) {
         if let (false, Some(slot)) = (redirection.asking, redirection.slot) {
             self.slots().set_owner(slot, &redirection.to);
@@ -343,14 +344,14 @@ async fn send_asking<C: Client>(
 }
 
 impl Sent<'_, '_> {
-    /// Notes the reply to the last copy.
+    /// Records the reply to the last copy.
     fn set_reply(&mut self, reply: Result<Reply, Failure>) {
         let redirected = self.reply.as_ref().and_then(|reply| reply.as_ref().err());
         let is_resent = redirected.is_some_and(Failure::may_be_resent);
         self.reply = Some(after_earlier_copy(is_resent, reply));
     }
 
-    /// Whether it has not reached its node: it has no reply yet, or a redirection.
+    /// Whether the command has not reached the right node: it has no reply yet, or was redirected.
     fn is_unsettled(&self) -> bool {
         match &self.reply {
             None => true,

@@ -1,7 +1,7 @@
-//! A connection to one server that is replaced when it breaks or stops answering, and when
-//! sentinels name another primary.
+//! A connection to one server that is replaced when it breaks or stops responding, and when the
+//! sentinels report another primary.
 //!
-//! A request that finds its connection closed or logged out is sent again over a new one, if
+//! A request that finds its connection closed or logged out is retried on a new one, if
 //! [`may_be_repeated`] allows that.
 
 mod pending;
@@ -27,7 +27,8 @@ use crate::topology::repetition::{
 use crate::topology::sentinel::Switch;
 use crate::topology::server::Server;
 
-/// A connection that breaks before the first reply after such a pause was closed during the pause.
+/// If a connection breaks before its first reply after being idle for this long, it is assumed to
+/// have been closed while it was idle.
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
 /// The connection of one runtime to one server.
@@ -39,7 +40,7 @@ pub(crate) type OpenConnection<C> = Open<Session<C>>;
 pub(crate) struct Session<C: Client> {
     connection: C::Connection,
     protocol: Protocol,
-    /// The address after its lookup. `None` with TLS, where the host name can choose the server.
+    /// The resolved address. `None` with TLS, where the host name can select the server.
     peer: Option<Address>,
     /// `None` without sentinels.
     switch: Option<Switch>,
@@ -48,15 +49,16 @@ pub(crate) struct Session<C: Client> {
     last_request: AtomicU64,
     /// Whether there was no reply since a [`LONG_PAUSE`].
     after_pause: AtomicBool,
-    /// Whether the server was asked for the ID of this connection, and the answer is not lost.
+    /// Whether the request for this connection's ID is in flight or has got a reply.
     is_asked_for_id: AtomicBool,
-    /// Whether it has returned one.
+    /// Whether the server has returned an ID.
     has_id: AtomicBool,
 }
 
 impl<C: Client> Session<C> {
-    /// Notes that a request is sent now. Returns whether there was no reply since a long pause:
-    /// requests at the same time all meet a connection that was closed in it.
+    /// Records that a request is being sent. Returns whether there was no reply since a long idle
+    /// period: if the connection was closed during that period, all concurrent requests are
+    /// affected.
     fn begin_request(&self, now: &Moment) -> bool {
         let now = u64::try_from(self.opened.until(now).as_millis()).unwrap_or(u64::MAX);
         let last = self.last_request.swap(now, Ordering::Relaxed);
@@ -70,7 +72,8 @@ impl<C: Client> Session<C> {
         self.switch.as_ref().is_some_and(Switch::has_happened)
     }
 
-    /// A reply of a former primary counts as missing: the new one may lack the change.
+    /// A reply from a former primary is treated as a timeout, because the new primary may lack the
+    /// change.
     fn unless_switched<T>(&self, reply: Result<T, Failure>) -> Result<T, Failure> {
         if reply.is_ok() && self.has_switched() {
             let text = "the sentinels have named another primary before the reply came";
@@ -79,7 +82,7 @@ impl<C: Client> Session<C> {
         reply
     }
 
-    /// Notes a reply.
+    /// Records that a reply has arrived.
     fn end_pause(&self) {
         // The common path does not write.
         if self.after_pause.load(Ordering::Relaxed) {
@@ -112,7 +115,7 @@ impl<C: Client> Connect for Server<C> {
 
     fn hedge_after(&self) -> Option<Duration> {
         let endpoint = self.endpoint();
-        // A function for credentials may be slow, and each login calls it.
+        // The credentials callback may be slow, and each login calls it.
         (endpoint.connection_wait < endpoint.connect_timeout)
             .then(|| endpoint.request_wait().min(Logins::PACE))
     }
@@ -133,12 +136,12 @@ impl<C: Client> ManagedConnection<C> {
     }
 
     /// Whether there is an open connection that is known to lead to one server, and not to a proxy
-    /// for several. Envoy answers `HELLO` itself, and gives each connection the ID 0. `CLIENT ID`
-    /// would prove less, because Envoy can be told to forward it.
+    /// for several. Envoy replies to `HELLO` itself, and gives each connection the ID 0.
+    /// `CLIENT ID` would prove less, because Envoy can be configured to forward it.
     ///
-    /// The first call for a connection asks in the background, so that no request waits for the
-    /// answer. If that is lost, a later call asks again. Only over RESP3, because twemproxy, which
-    /// has no `HELLO`, closes a connection on which an unknown command comes.
+    /// The first call for a connection sends `HELLO` in the background, so that no request waits
+    /// for the reply. If the reply is lost, a later call retries. This happens only over RESP3,
+    /// because twemproxy has no `HELLO`, and closes a connection that sends an unknown command.
     pub(crate) fn leads_to_one_server(&self) -> bool {
         let Some(open) = self.0.current() else {
             return false;
@@ -167,7 +170,7 @@ impl<C: Client> ManagedConnection<C> {
         self.0.get().await
     }
 
-    /// Closes the open connection, once its requests have ended.
+    /// Closes the open connection once its requests have finished.
     pub(super) fn close(&self) {
         if let Some(open) = self.0.current() {
             self.0.discard(&open);
@@ -175,7 +178,7 @@ impl<C: Client> ManagedConnection<C> {
     }
 
     /// Sends a command to which any server can reply. The caller sets `is_answered` when another
-    /// one has done so. A missing reply then says nothing about this connection.
+    /// server has replied. After that, a missing reply does not count against this connection.
     pub(crate) async fn send_optional(
         &self,
         open: &Arc<OpenConnection<C>>,
@@ -188,8 +191,9 @@ impl<C: Client> ManagedConnection<C> {
         result
     }
 
-    /// Sends one of our scripts over `open`. Replies carry no number, so one that is no script's
-    /// may be followed by others that belong to other requests: the connection is replaced then.
+    /// Sends one of our scripts over `open`. Replies carry no request ID. After a reply that cannot
+    /// come from a script, later replies may belong to other requests, so the connection is
+    /// replaced.
     pub(crate) async fn send_script(
         &self,
         open: &Arc<OpenConnection<C>>,
@@ -206,8 +210,8 @@ impl<C: Client> ManagedConnection<C> {
         };
         let mut pending = PendingReply::new(self, open, None);
         if is_release(command) {
-            // A background release is then repeated at once and with its script, which a process
-            // that exits needs.
+            // A background release is then retried immediately and with the script's source, which
+            // an exiting process relies on.
             pending.if_replaced = FailureKind::Disconnected;
         }
         let after_pause = pending.after_pause;
@@ -228,22 +232,22 @@ impl<C: Client> ManagedConnection<C> {
         result
     }
 
-    /// Returns `open` if it still works after a pause, or else a new connection. This is for a
-    /// request about `key` that cannot be repeated.
+    /// Returns `open` if it still works after an idle period, or else a new connection. This is for
+    /// a request for `key` that cannot be retried.
     async fn tested(
         &self,
         open: &Arc<OpenConnection<C>>,
         key: &str,
     ) -> Result<Arc<OpenConnection<C>>, Failure> {
         let pending = PendingReply::new(self, open, None);
-        // Every user has the right to this command, unlike `PING`.
+        // Every user has the permission for this command, unlike `PING`.
         let command = ["TYPE", key];
         let result = pending.wait(pin!(open.connection.send(&command))).await;
         pending.finish(&result);
         self.open().await.map_err(|error| not_sent(&error))
     }
 
-    /// Sends commands over `open`, directly one after the other.
+    /// Sends commands over `open` as a pipeline.
     pub(crate) async fn send_all(
         &self,
         open: &Arc<OpenConnection<C>>,
@@ -254,7 +258,7 @@ impl<C: Client> ManagedConnection<C> {
         let result = self.send_all_once(pending, commands).await;
         let lost = match &result {
             Err(lost) => Some(lost),
-            // The server refuses the others for the same reason.
+            // The server rejects the other commands for the same reason.
             Ok(replies) => match replies.first() {
                 Some(Err(first)) if first.is_logged_out() => Some(first),
                 _ => None,
@@ -288,8 +292,9 @@ impl<C: Client> ManagedConnection<C> {
         result
     }
 
-    /// Sends commands over a new connection, because the first one was closed or logged out: `lost`
-    /// is its failure. The first copy may have been applied. The same owner may ask twice.
+    /// Retries commands on a new connection, because the first one was closed or logged out with
+    /// the failure `lost`. The first copy may have been applied, but the same owner may send a
+    /// request twice.
     async fn repeat(
         &self,
         commands: &[Vec<&str>],
@@ -332,7 +337,7 @@ fn has_connection_id(hello: &Reply) -> bool {
     })
 }
 
-/// A failure to open the connection, as a failure of the request that needed it.
+/// Converts a failure to open the connection into a failure of the request that needed it.
 pub(crate) fn not_sent(error: &BackendError) -> Failure {
     let text = error.to_string();
     let text = text.strip_prefix("cannot connect to ").unwrap_or(&text);

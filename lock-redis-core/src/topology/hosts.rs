@@ -1,4 +1,4 @@
-//! Asks each sentinel or cluster node of a URL, for operators.
+//! Checks each sentinel or cluster node of a URL, for operators.
 
 use std::sync::{Arc, Mutex};
 

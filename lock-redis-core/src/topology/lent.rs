@@ -1,8 +1,9 @@
-//! A client that the application has passed in, and that lends its settings.
+//! A client that the application has passed in, and whose settings the backend reuses.
 //!
-//! Connections of our own can be replaced after a stall or a failover. The application's cannot,
-//! because its client would send the application's pending commands again. But the settings may
-//! not tell where the client is: it may have sent `SELECT` or `AUTH` after it connected.
+//! The backend can replace its own connections after a stall or a failover. It cannot replace the
+//! application's, because that client would resend the application's pending commands. But the
+//! settings may not show the client's database and user: it may have sent `SELECT` or `AUTH` after
+//! it connected.
 //!
 //! So the first request chooses a [`Route`] for all requests. It writes a marker over the
 //! application's connection, and deletes it over ours. **Our connections carry requests only after
@@ -27,11 +28,11 @@ use crate::locks::arguments::milliseconds;
 use crate::locks::scripts;
 use crate::reply::Reply;
 
-/// What a user loses on [`Route::Application`].
+/// The drawback of [`Route::Application`], for warnings.
 const SHARING_LIMIT: &str = "locks share the connection of the application's client, \
     which is not replaced when it hangs or stays on a former primary";
 
-/// How a user gets [`Route::Own`].
+/// The advice on how to get [`Route::Own`].
 const SHARING_ADVICE: &str = "put the database, the user and the password into the \
     client's `Config`, or connect with a URL";
 
@@ -113,7 +114,7 @@ impl<C: Client> Lent<C> {
     }
 
     /// Chooses the route. `beside` is a key that the user may write. An error is transient, and the
-    /// next call tries again.
+    /// next call retries.
     pub(crate) async fn probe(&self, beside: &str) -> Result<Probed, BackendError> {
         let probe = self.probes.get(|| {
             Reconnecting::new(Probe {
@@ -132,9 +133,9 @@ impl<C: Client> ExternalConnection for Lent<C> {
 }
 
 impl<C: Client> Routes<C> {
-    /// Sends a command over the next client that is connected. Behind Sentinel, it must be
-    /// connected to the primary that the sentinels name: a former primary accepts writes for
-    /// seconds, and the client stays there.
+    /// Sends a command over the next connected client. With Sentinel, the client must be connected
+    /// to the primary that the sentinels report: a former primary accepts writes for seconds, and
+    /// the client stays connected to it.
     async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
         let Some(sentinels) = self.own.sentinels() else {
             let client = self.connected().next().ok_or_else(not_connected)?;
@@ -157,7 +158,7 @@ impl<C: Client> Routes<C> {
         Ok(reply)
     }
 
-    /// The clients that have a connection. Each call begins with another one.
+    /// The connected clients, in round-robin order.
     fn connected(&self) -> impl Iterator<Item = &dyn ApplicationClient> {
         let next = self.next_client.fetch_add(1, Ordering::Relaxed);
         let next = next.checked_rem(self.clients.len()).unwrap_or_default();
@@ -166,7 +167,8 @@ impl<C: Client> Routes<C> {
         in_turn.filter(|client| client.is_connected())
     }
 
-    /// Chooses the application's connections, unless the probe of another runtime was first.
+    /// Chooses the application's connections, unless the probe of another runtime has already
+    /// chosen.
     fn share(&self, reason: &dyn fmt::Display) -> Probed {
         if self.chosen.set(Route::Application).is_ok() {
             let server = &self.own;
@@ -192,7 +194,7 @@ impl<C: Client> Connect for Probe<C> {
             }
             connected => connected?,
         }
-        // Random bits from the system: a marker of another process would prove nothing.
+        // Use a random name, because finding the marker of another process would prove nothing.
         let unique =
             Owner::fresh(None).map_err(|error| BackendError::transient(error.to_string()))?;
         let marker = format!("{}:probe:{}", self.beside, unique.expose());
@@ -265,7 +267,7 @@ impl<C: Client> Probe<C> {
         self.in_time(request).await
     }
 
-    /// No operation timeout ends the requests of a probe.
+    /// Applies the probe timeout, because no operation timeout covers the requests of a probe.
     async fn in_time(
         &self,
         request: impl Future<Output = Result<Reply, Failure>>,
@@ -281,7 +283,7 @@ impl<C: Client> fmt::Display for Probe<C> {
     }
 }
 
-/// The text of a response to `ACL WHOAMI`, unless the next response may differ.
+/// The text of a response to `ACL WHOAMI`. Fails if the next response may differ.
 fn user(response: Result<Reply, Failure>) -> Result<Vec<u8>, BackendError> {
     match response {
         Ok(Reply::Text(name)) => Ok(name),
@@ -303,7 +305,8 @@ fn not_connected() -> Failure {
     Failure::new(FailureKind::NotSent, text)
 }
 
-/// The probe has failed. The caller's own request was not sent, whatever became of the marker.
+/// The error for a failed probe. The caller's own request was not sent, regardless of what happened
+/// to the marker.
 fn not_chosen(failure: &Failure) -> BackendError {
     request_to_single_server_failed(failure).with_kind(BackendErrorKind::Transient)
 }

@@ -1,4 +1,4 @@
-//! Where the locks are: on one server, on the primary that sentinels know, or in a cluster.
+//! Where the locks are stored: on a single server, on a primary behind Sentinel, or in a cluster.
 
 mod cluster;
 pub(crate) mod connection;
@@ -36,7 +36,7 @@ use server::Server;
 use slots::parse_redirection;
 pub(crate) use slots::slot;
 
-/// What a backend is connected to, with connections of their own for each tokio runtime.
+/// The servers that a backend connects to, with separate connections for each tokio runtime.
 pub struct Deployment<C: Client> {
     topology: Topology<C>,
     /// Servers, as host and port, for messages.
@@ -57,14 +57,14 @@ pub(crate) enum Link<C: Client> {
     Cluster(Arc<Cluster<C>>),
 }
 
-/// Which nodes of a cluster commands go to while their slot moves. A single server gets them one
-/// after the other.
+/// How commands are routed to cluster nodes while their slot migrates. A single server receives
+/// them in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dispatch {
-    /// All go to the node that accepts the first, directly one after the other.
+    /// All go as a pipeline to the node that accepts the first.
     SameNode,
-    /// All go to the node that has the slot, directly one after the other. The caller handles
-    /// redirections, so their keys may be in other slots of that node.
+    /// All go as a pipeline to the node that serves the slot. The caller handles redirections, so
+    /// their keys may be in other slots of that node.
     Direct,
     /// Each goes to the node that accepts it, in order.
     Sequential,
@@ -84,8 +84,8 @@ impl<C: Client> Deployment<C> {
         Self::new(Topology::Server(server), name, exposed, timeouts)
     }
 
-    /// The server that `sentinels` call `name`. `primary` says how to connect to it, wherever it
-    /// is.
+    /// The primary that `sentinels` monitor as `name`. `primary` has the settings for connecting to
+    /// it, at whichever address.
     #[must_use]
     pub fn from_sentinels(
         mut sentinels: Vec<Endpoint<C::Settings>>,
@@ -94,7 +94,7 @@ impl<C: Client> Deployment<C> {
     ) -> Self {
         for sentinel in &mut sentinels {
             if sentinel.may_fall_back {
-                // Every sentinel speaks it.
+                // Every sentinel supports RESP2.
                 *sentinel = sentinel.in_resp2();
             }
         }
@@ -109,7 +109,7 @@ impl<C: Client> Deployment<C> {
     /// The cluster that `nodes` belong to. `template` says how to connect to each node.
     #[must_use]
     pub fn from_cluster(nodes: Vec<Address>, mut template: Endpoint<C::Settings>) -> Self {
-        // A server that has clusters with their own channels has RESP3.
+        // Every server with sharded pub/sub supports RESP3.
         template.may_fall_back = false;
         let hosts = nodes.iter().filter_map(Address::host_name);
         template.cluster_names = hosts.map(str::to_owned).collect();
@@ -147,7 +147,7 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// The same servers over other connections.
+    /// Returns the same servers with separate connections.
     pub(crate) fn separate(&self) -> Self {
         let topology = match &self.topology {
             Topology::Server(server) => Topology::Server(server.clone()),
@@ -161,7 +161,7 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// The nodes of a cluster that have slots, each on its own.
+    /// Returns a single-server deployment for each cluster node that has slots.
     pub(crate) async fn nodes(&self) -> Result<Vec<Self>, BackendError> {
         let link = self.link()?;
         let Link::Cluster(cluster) = &*link else {
@@ -169,7 +169,7 @@ impl<C: Client> Deployment<C> {
         };
         let nodes = cluster.owners().await?.into_iter();
         Ok(nodes
-            // These connections serve one call, which cannot leave them to a later request.
+            // These connections serve only one call, so that call must wait until they are open.
             .map(|node| Endpoint {
                 connection_wait: node.connect_timeout,
                 ..node
@@ -183,8 +183,9 @@ impl<C: Client> Deployment<C> {
             .collect())
     }
 
-    /// What subscriptions use. A cluster's need the connections that know its slots. Otherwise a
-    /// waiter must not keep the backend's connection open.
+    /// Returns the deployment for subscriptions. In a cluster, they need the connections that know
+    /// its slots. Otherwise they get a separate one, so that a waiter does not keep the backend's
+    /// connection open.
     pub(crate) fn for_subscriptions(self: &Arc<Self>) -> Arc<Self> {
         if self.is_cluster() {
             Arc::clone(self)
@@ -211,7 +212,7 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// Whether the servers send messages: every single server does, but a cluster only over RESP3.
+    /// Whether pub/sub is available: always on a single server, but in a cluster only over RESP3.
     pub(crate) fn has_messages(&self) -> bool {
         match &self.topology {
             Topology::Server(_) => true,
@@ -219,8 +220,8 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// Whether the server that runs a script is known to have all of its keys. A proxy that spreads
-    /// keys over several servers sends a script to that of the first key.
+    /// Whether the server that runs a script is known to have all of its keys. A proxy that shards
+    /// keys over several servers routes a script by its first key.
     pub(crate) fn keeps_keys_together(&self) -> bool {
         match self.link().as_deref() {
             Ok(Link::Server(server)) => server.leads_to_one_server(),
@@ -260,7 +261,7 @@ impl<C: Client> Deployment<C> {
         )
     }
 
-    /// Connects now, to learn whether that works.
+    /// Connects immediately, to check that connecting works.
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {
         match &*self.link()? {
             Link::Server(server) => server.open().await.map(drop),
@@ -268,13 +269,13 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// Sends one of our scripts, which is about `key`. The outer error: nothing was sent.
+    /// Sends one of our scripts for `key`. An outer error means that nothing was sent.
     pub(crate) async fn send_script(
         &self,
         key: &str,
         command: &[&str],
     ) -> Result<Result<Reply, Failure>, BackendError> {
-        // Not in the condition of `match`, where the result would live as long as the future.
+        // Bound outside the `match`, where the temporary would live as long as the future.
         let link = self.link()?;
         match &*link {
             Link::Server(server) => {
@@ -290,8 +291,8 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// Sends commands about keys in the slot of `key`. The outer error: nothing is known about any
-    /// of them, or there is no connection.
+    /// Sends commands for keys in the slot of `key`. An outer error means that there is no result
+    /// for any of them, or no connection.
     pub(crate) async fn send_all(
         &self,
         key: &str,
@@ -317,7 +318,7 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// The error of a request that has no reply.
+    /// The error for a failed request.
     pub(crate) fn request_failed(&self, failure: &Failure) -> BackendError {
         if self.is_cluster() {
             request_failed(failure)
@@ -337,7 +338,7 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// Updates the slot map if `node` has refused a subscription because the slot has moved.
+    /// Updates the slot map if `node` has rejected a subscription because the slot has moved.
     pub(crate) fn remember_redirection(&self, failure: &Failure, node: Option<&Address>) {
         if let Ok(link) = self.link()
             && let Link::Cluster(cluster) = &*link
@@ -347,8 +348,8 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// Opens a connection for subscriptions, in a cluster to `node`, and returns what comes over
-    /// it.
+    /// Opens a connection for subscriptions, in a cluster to `node`, and returns it with its
+    /// events.
     pub(crate) async fn subscriber(
         &self,
         node: Option<&Address>,
@@ -364,8 +365,8 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// Subscribes to `channel` and unsubscribes again, over a connection of its own. Fails if the
-    /// server refuses any of it.
+    /// Subscribes to `channel` and unsubscribes again, on a separate connection. Fails if the
+    /// server rejects any step.
     pub(crate) async fn try_subscribing(&self, channel: &str) -> Result<(), Failure> {
         let opening = async { self.subscriber(self.node_of(channel).await?.as_ref()).await };
         let (subscriber, _events) = opening.await.map_err(|error| not_sent(&error))?;
@@ -381,7 +382,7 @@ impl<C: Client> Deployment<C> {
     }
 }
 
-/// Host and port of the servers, and nothing else.
+/// Prints only the hosts and ports of the servers.
 impl<C: Client> fmt::Display for Deployment<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
@@ -394,7 +395,7 @@ impl<C: Client> fmt::Debug for Deployment<C> {
     }
 }
 
-/// Fails if `server` is a sentinel. Those know no scripts.
+/// Fails if `server` is a sentinel. Sentinels do not support scripts.
 async fn refuse_sentinel<C: Client>(
     server: &Arc<ManagedConnection<C>>,
     open: &Arc<OpenConnection<C>>,
@@ -423,14 +424,14 @@ async fn refuse_sentinel<C: Client>(
     )))
 }
 
-/// Those that are sent a password without encryption.
+/// The addresses of the servers that are sent a password without encryption.
 fn exposed<S: Clone>(servers: &[Endpoint<S>]) -> Vec<String> {
     let servers = servers.iter();
     let exposed = servers.filter(|server| server.sends_plaintext_password());
     exposed.map(|server| server.address.to_string()).collect()
 }
 
-/// No node of a cluster has `slot` at the moment.
+/// The failure if no cluster node currently serves `slot`.
 fn no_owner(slot: u16) -> Failure {
     let text = format!(
         "no node of the cluster has slot {slot} right now, or that node has no host name (`cluster-announce-hostname`)"

@@ -10,8 +10,8 @@ use crate::driver::Client;
 use crate::errors::{no_connection_within, no_tls_connection_within};
 use crate::topology::connection::{ManagedConnection, OpenConnection};
 
-/// The open connection, or one that opens within the wait of a request. After that time, opening
-/// goes on for the next request.
+/// Returns the open connection, or waits for a new one for as long as a request may wait. After
+/// that time, opening continues for the next request.
 pub(super) async fn open_for_request<C: Client>(
     managed: &Arc<ManagedConnection<C>>,
 ) -> Result<Arc<OpenConnection<C>>, BackendError> {

@@ -4,8 +4,8 @@
 use crate::errors::failure::{Failure, FailureKind};
 use crate::topology::repetition::is_release;
 
-/// The failure of `command`. If it would send a repeated release to another node, it is replaced:
-/// that node would find no entry, and this would look like a lost lock.
+/// Returns the failure of `command`, but replaces one that would redirect a retried release. The
+/// other node would find no entry, which would look like a lost lock.
 pub(super) fn stop_repeated_release(command: &[&str], failure: Failure) -> Failure {
     let is_sent_on = failure.is_redirection() || failure.is_split();
     if is_sent_on && failure.may_be_resent() && is_release(command) {

@@ -1,7 +1,7 @@
-//! Finding the primary through Sentinel: the server that most of the answering sentinels name.
+//! Finding the primary through Sentinel: the server that most of the responding sentinels report.
 //!
-//! A task asks the sentinels all the time, because after a switch the old primary can keep its
-//! connections and accept writes. New connections use the answers of that task too.
+//! A task polls the sentinels continuously, because after a failover the old primary can keep its
+//! connections and accept writes. New connections use the results of that task too.
 
 mod question;
 mod votes;
@@ -25,7 +25,7 @@ use question::{Question, no_answer};
 pub(crate) use watcher::Switch;
 use watcher::Watcher;
 
-/// The pause before the next attempt to connect to the primary. It doubles each time, with jitter.
+/// The backoff between attempts to connect to the primary. It doubles each time, with jitter.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
@@ -56,7 +56,7 @@ impl<C: Client> Sentinels<C> {
         &self.primary
     }
 
-    /// Each sentinel, and the primary that it names.
+    /// Returns each sentinel with the primary that it reports.
     pub(super) async fn ask_each(&self) -> Vec<(String, Result<Option<String>, BackendError>)> {
         let question = self.watcher.question();
         let asked = question.sentinels.iter().map(|sentinel| async {
@@ -70,8 +70,8 @@ impl<C: Client> Sentinels<C> {
         join_all(asked).await
     }
 
-    /// The primary that most sentinels have named last, and the signal of the next switch. This is
-    /// for a connection that is not ours, so a tie cannot be decided by connecting.
+    /// Returns the primary that most sentinels last reported, and a signal for the next switch.
+    /// This is for the application's connection, so a tie cannot be broken by connecting.
     pub(super) async fn named_primary(&self) -> Result<(Address, Switch), Failure> {
         let patience = self.primary.connect_timeout.mul_f64(0.5);
         let leaders = self.watcher.last_leaders(patience);
@@ -83,13 +83,13 @@ impl<C: Client> Sentinels<C> {
         }
     }
 
-    /// Connects to the primary as `primary` says, and returns its endpoint and the signal of
-    /// the next switch. While there is no primary, this tries again for as long as a request waits.
+    /// Connects to the primary with the settings in `primary`. Returns its endpoint and a signal
+    /// for the next switch. While there is no primary, this retries for as long as a request waits.
     pub(super) async fn connect(
         &self,
         primary: &Endpoint<C::Settings>,
     ) -> Result<(Connected<C>, Switch), Failure> {
-        // Both limits end before those of the caller, so that the error says what went wrong.
+        // Both limits are shorter than the caller's, so that the error can say what went wrong.
         let last_start = Moment::now().after(primary.connection_wait.mul_f64(0.9));
         let timeout = primary.connect_timeout.mul_f64(0.95);
         let mut last = None;
@@ -116,8 +116,8 @@ impl<C: Client> Sentinels<C> {
         Err(last.unwrap_or_else(no_answer))
     }
 
-    /// Connects to the server that most sentinels name, and begins again if they name another one
-    /// meanwhile. `Break`: the next attempt would fail too.
+    /// Connects to the server that most sentinels report, and starts over if they report another
+    /// one meanwhile. `Break` means that a retry would fail too.
     async fn attempt(
         &self,
         primary: &Endpoint<C::Settings>,
@@ -135,8 +135,8 @@ impl<C: Client> Sentinels<C> {
         }
     }
 
-    /// Connects to the only one of `leaders` that works as a primary. If several do, a choice could
-    /// differ from that of other clients, which may have had more votes to count.
+    /// Connects to the only one of `leaders` that works as a primary. Fails if several do, because
+    /// other clients may have seen more votes and chosen differently.
     async fn attempt_at_one_of(
         &self,
         leaders: &[Address],
@@ -155,7 +155,7 @@ impl<C: Client> Sentinels<C> {
         only.ok_or(last)
     }
 
-    /// Connects to a server that sentinels name.
+    /// Connects to a server that sentinels report as the primary.
     async fn attempt_at(
         &self,
         address: &Address,
@@ -174,7 +174,7 @@ impl<C: Client> Sentinels<C> {
         }
     }
 
-    /// Connects to `server`, if that also takes itself for the primary.
+    /// Connects to `server`, and checks that it also considers itself the primary.
     async fn connect_to(&self, server: Endpoint<C::Settings>) -> Result<Connected<C>, Failure> {
         if server.sends_plaintext_password() && !self.has_warned.swap(true, Ordering::Relaxed) {
             plaintext_password::warn(&[server.address.to_string()], ENCRYPTION);
@@ -188,7 +188,7 @@ impl<C: Client> Sentinels<C> {
                     format!("{} is not a primary", server.address),
                 )),
             },
-            // The user has no permission to send ROLE, or it was renamed. A replica will refuse the
+            // The user has no permission to send ROLE, or it was renamed. A replica will reject the
             // first write.
             Err(failure) if failure.is_missing_command() => Ok(connected),
             Ok(_) => Err(Failure::new(

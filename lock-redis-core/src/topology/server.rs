@@ -1,4 +1,4 @@
-//! Connecting to one server, or to the primary that sentinels know.
+//! Connecting to a single server, or to a primary behind Sentinel.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::driver::{ChannelKind, Client};
 use crate::errors::failure::Failure;
 use crate::errors::{cannot_connect, no_connection_within, no_tls_connection_within};
 
-/// One server, or the primary that sentinels know.
+/// A single server, or a primary behind Sentinel.
 pub(crate) enum Server<C: Client> {
     Endpoint(Box<Endpoint<C::Settings>>),
     Sentinels(Arc<Sentinels<C>>),
@@ -29,7 +29,8 @@ impl<C: Client> Clone for Server<C> {
 }
 
 impl<C: Client> Server<C> {
-    /// Connects within the connect timeout. After the switch, the connection must be replaced.
+    /// Connects within the connect timeout. The connection must be replaced once the returned
+    /// `Switch` has happened.
     pub(crate) async fn connect(&self) -> Result<(Connected<C>, Option<Switch>), BackendError> {
         let server = self.authenticated().await?;
         let connecting = async {
@@ -44,8 +45,8 @@ impl<C: Client> Server<C> {
         self.in_time(connecting).await
     }
 
-    /// Opens a connection for subscriptions within the connect timeout. Its events end when the
-    /// sentinels name another primary.
+    /// Opens a connection for subscriptions within the connect timeout. Its event stream ends when
+    /// the sentinels report another primary.
     pub(super) async fn subscriber(
         &self,
         channels: ChannelKind,
@@ -55,7 +56,7 @@ impl<C: Client> Server<C> {
             match self {
                 Self::Endpoint(_) => subscriber::<C>(&server, channels).await,
                 Self::Sentinels(sentinels) => {
-                    // With its address: the next lookup of its name may take too long.
+                    // Reuse the resolved address, because another DNS lookup may take too long.
                     let ((_, primary), switch) = sentinels.connect(&server).await?;
                     let (subscriber, events) = subscriber::<C>(&primary, channels).await?;
                     Ok((subscriber, events.take_until(switch.happened()).boxed()))

@@ -24,7 +24,7 @@ pub(crate) fn slot(key: &str) -> u16 {
 /// First and last slot of a range, and the node that has them.
 pub(super) type Range = (u16, u16, Address);
 
-/// The nodes that have the slots, as far as it is known.
+/// The last known mapping from slots to nodes.
 #[derive(Default)]
 pub(super) struct SlotMap {
     /// Sorted.
@@ -80,7 +80,7 @@ impl SlotMap {
         !former.is_subset(&self.primaries)
     }
 
-    /// Identifies the cluster, whatever names its hosts have.
+    /// Identifies the cluster, regardless of its host names.
     pub(super) fn least_primary_id(&self) -> Option<String> {
         String::from_utf8(self.primaries.iter().min()?.clone()).ok()
     }
@@ -156,11 +156,11 @@ fn address(host: &str, port: u16, from: &Address) -> Option<Address> {
     }
 }
 
-/// Where else a request must be sent.
+/// The node to which a request is redirected.
 pub(super) struct Redirection {
     pub(super) slot: Option<u16>,
     pub(super) to: Address,
-    /// Only this time, and directly after `ASKING`.
+    /// Whether the redirection is for this request only, which must directly follow `ASKING`.
     pub(super) asking: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Deployments by the URLs of their servers, checked for what the client library can do.
+//! Creates deployments from URLs, and checks that the client library supports them.
 
 use lock_core::{BackendError, BackendErrorKind};
 
@@ -10,7 +10,7 @@ use crate::driver::Client;
 use crate::errors::{invalid_url, tls_is_disabled};
 
 impl<C: Client> Deployment<C> {
-    /// The server, the primary of sentinels or the cluster that `url` names.
+    /// The server, Sentinel deployment or cluster that `url` refers to.
     pub(crate) fn from_url(
         url: &str,
         settings: &Settings<C::Settings>,
@@ -30,8 +30,8 @@ impl<C: Client> Deployment<C> {
         }
     }
 
-    /// The server that the sentinels call `primary`: a name, or a URL with the name in place of the
-    /// host.
+    /// The primary that the sentinels monitor as `primary`: a name, or a URL with the name in place
+    /// of the host.
     pub(crate) fn from_sentinel_urls(
         sentinels: &[String],
         primary: &str,
@@ -50,7 +50,7 @@ impl<C: Client> Deployment<C> {
                 "the name of the primary is missing: write redis://user:password@NAME",
             ));
         };
-        // The primary's credentials are not for them.
+        // The primary's credentials must not be sent to the sentinels.
         let settings = Settings {
             credentials: None,
             ..settings.clone()
@@ -78,7 +78,7 @@ impl<C: Client> Deployment<C> {
         Self::from_nodes(nodes.collect::<Result<_, _>>()?)
     }
 
-    /// All nodes accept the credentials of the first. Another URL may leave them out.
+    /// All nodes use the credentials of the first URL. The other URLs may omit them.
     fn from_nodes(nodes: Vec<Endpoint<C::Settings>>) -> Result<Self, BackendError> {
         let nodes = nodes.into_iter().map(checked::<C>);
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
@@ -125,7 +125,7 @@ fn one_server<S: Clone>(url: &str, settings: &Settings<S>) -> Result<Endpoint<S>
     }
 }
 
-/// As [`one_server`], checked for what the client library can do.
+/// Like [`one_server`], but also checks that the client library supports the endpoint.
 fn endpoint<C: Client>(
     url: &str,
     settings: &Settings<C::Settings>,

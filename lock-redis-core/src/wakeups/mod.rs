@@ -22,16 +22,17 @@ use crate::driver::Client;
 use crate::locks::keys;
 use crate::topology::{Deployment, MAX_REDIRECTIONS};
 
-/// How many waiters are remembered that have left their queues.
+/// How many waiters are remembered after they have left their queues.
 const MAX_LEFT: usize = 100;
 
 /// Wakes waiters when a release publishes a message. Each tokio runtime has a registry and a
 /// connection of its own, in a cluster for each node.
 pub(crate) struct RedisWakeups<C: Client> {
     registries: Arc<Registries<C>>,
-    /// The only strong reference: it has clones of the backend, and waiters keep the registries.
+    /// The only strong reference. It holds clones of the backend, so it cannot be owned by the
+    /// registries, which waiters keep alive.
     left: Arc<LeftWaiters>,
-    /// Of all runtimes together.
+    /// The number of subscriptions across all runtimes.
     subscriptions: Arc<AtomicUsize>,
     max_subscriptions: usize,
     /// For [`client_name`](Self::client_name).
@@ -57,14 +58,14 @@ impl<C: Client> Registries<C> {
         if let Some(registry) = nodes.get(&node) {
             return Ok(Arc::clone(registry));
         }
-        // Nodes may leave the cluster for good.
+        // Nodes may leave the cluster permanently.
         nodes.retain(|_, registry| Arc::strong_count(registry) > 1 || registry.has_task());
         let registry = WakeupRegistry::new(&self.deployment, node.clone(), &self.left);
         nodes.insert(node, Arc::clone(&registry));
         Ok(registry)
     }
 
-    /// Returns when the subscriptions to `channels`, which are in one slot, are in force.
+    /// Returns when the subscriptions to `channels`, which are in one slot, are active.
     async fn subscribe(
         &self,
         channels: &Channels,
@@ -75,7 +76,7 @@ impl<C: Client> Registries<C> {
             let registry = self.current(&channels.all).await?;
             let registration = Registration::new(&registry, channels, number);
             let result = registration.confirm().await.map(|()| registration);
-            // A node that refuses the channel because its slot has moved says where it is.
+            // A node that rejects the channel because its slot has moved reports the new node.
             if result.is_ok()
                 || redirections.next().is_none()
                 || Arc::ptr_eq(&self.current(&channels.all).await?, &registry)
@@ -103,8 +104,8 @@ impl<C: Client> RedisWakeups<C> {
         })
     }
 
-    /// Names this backend in the queues of the locks, and its channels. A forked process gets
-    /// another name than its parent, because both count their waiters from the same number.
+    /// The name of this backend in wait queues and in its channels. A forked process gets a
+    /// different name than its parent, because both continue from the same waiter number.
     fn client_name(&self) -> String {
         format!("{:016x}", self.seed.hash_one(std::process::id()))
     }
@@ -185,7 +186,8 @@ impl<C: Client> RedisWakeups<C> {
         Ok(Channels { all, one })
     }
 
-    /// Subscribes to the wake-ups of `key`, and to those for `waiter`, as the queue names it.
+    /// Subscribes to the wake-ups of `key`, and to those for `waiter`, which is its name in the
+    /// queue.
     pub(crate) async fn subscribe(
         &self,
         key: &LockKey,
@@ -198,8 +200,8 @@ impl<C: Client> RedisWakeups<C> {
         let channels = self.channels(key, number.is_some())?;
         let permit = match Permit::new(&self.subscriptions, self.max_subscriptions) {
             Ok(permit) => Some(permit),
-            // It needs no further subscription. The server sees the one of the others, so it would
-            // wait for this waiter after each wake-up.
+            // This waiter needs no additional subscription. The server sees the subscription of the
+            // others, so it would wait for this waiter after each wake-up.
             Err(_) if number.is_some() && self.each_has(&channels, WakeupRegistry::is_used) => None,
             Err(error) => return Err(error),
         };
@@ -223,7 +225,7 @@ fn number(waiter: &str) -> Option<u64> {
     waiter.rsplit_once('.')?.1.parse().ok()
 }
 
-/// One of the subscriptions that a backend may have at once.
+/// A permit for one of the backend's limited number of subscriptions.
 struct Permit(Arc<AtomicUsize>);
 
 impl Permit {
@@ -248,7 +250,7 @@ impl Drop for Permit {
 struct Waiter<C: Client> {
     registration: Registration<C>,
     registries: Arc<Registries<C>>,
-    /// When the caller of `notified` goes on, after a wake-up with a delay.
+    /// When `notified` returns, after a wake-up with a delay.
     resumes: Option<Deadline>,
     /// `None` for a waiter beyond the limit that shares the subscription of others.
     _permit: Option<Permit>,
@@ -273,7 +275,7 @@ impl<C: Client> Wakeup for Waiter<C> {
             self.registration = moved;
             return;
         }
-        // Kept, in case the caller drops this future during the delay.
+        // The deadline is stored, in case the caller drops this future during the delay.
         if self.resumes.is_none() {
             subscription.woken().await;
             let delay = Duration::from_millis(turn.delay.swap(0, Ordering::Relaxed));

@@ -9,16 +9,17 @@ use tokio::time::{sleep, timeout};
 
 use super::registry::Turn;
 
-/// Exists before the attempt is sent, because the message of the grant can overtake the reply.
+/// Created before the attempt is sent, because the grant's message can arrive before the reply.
 pub(crate) struct Parking {
     pub(crate) time: Duration,
-    /// Names the attempt in that message, which must not contain the owner.
+    /// Identifies the attempt in that message, which must not contain the owner.
     pub(crate) nonce: u64,
     pub(super) subscription: Subscription<Turn>,
 }
 
 impl Parking {
-    /// The `tokens` of the grant. `None` after another wake-up, or when the time is over.
+    /// Waits for the grant, and returns its `tokens`. Returns `None` after another wake-up, or on
+    /// timeout.
     pub(crate) async fn grant(self, tokens: u16) -> Option<FencingRange> {
         let turn = self.subscription.data();
         let woken = async {

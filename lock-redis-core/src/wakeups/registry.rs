@@ -15,10 +15,11 @@ use crate::connect::endpoint::Address;
 use crate::driver::Client;
 use crate::topology::Deployment;
 
-/// How many wake-ups are kept for waiters that are not here yet.
+/// How many wake-ups are kept for waiters that are not registered yet.
 const MAX_EARLY: usize = 100;
 
-/// The last waiters that have left their queues: the number, and how it leaves again.
+/// The last waiters that have left their queues: each one's number, and a callback that makes it
+/// leave again.
 pub(super) type LeftWaiters = Mutex<VecDeque<(u64, Box<dyn FnOnce() + Send>)>>;
 
 /// The waiters of one runtime at one server. Waiters of one channel share a subscription.
@@ -34,13 +35,13 @@ pub(super) struct WakeupRegistry<C: Client> {
 
 #[derive(Default)]
 struct State {
-    /// The channels with a subscription that is in force. Some have no waiters: another wait for
-    /// the same lock often follows.
+    /// The channels with an active subscription. Some have no waiters, and are kept because another
+    /// wait for the same lock often follows.
     active: HashSet<String>,
-    /// The last wake-ups for waiters that are not here yet, because their attempt was answered
-    /// later.
+    /// The last wake-ups for waiters that are not registered yet, because the reply to their
+    /// attempt arrived after the wake-up.
     early: VecDeque<u64>,
-    /// The task that has the connection.
+    /// The sender of commands to the task that owns the connection.
     task: Option<UnboundedSender<Subscribe>>,
 }
 
@@ -49,7 +50,7 @@ struct State {
 pub(super) struct Channels {
     /// Its messages wake all waiters.
     pub(super) all: String,
-    /// Its messages name one waiter of this backend.
+    /// Each of its messages addresses one waiter of this backend.
     pub(super) one: Option<String>,
 }
 
@@ -97,7 +98,8 @@ impl<C: Client> WakeupRegistry<C> {
     /// Wakes the waiters of `channel` that this message is for: see `lua/queue.lua`.
     pub(super) fn wake(&self, channel: &str, message: &str) {
         let Some((number, delay)) = message.split_once(' ') else {
-            // Waiters in the queue have their turn, and leave a window to the others.
+            // A `window` message is only for waiters outside the queue: those in the queue wait for
+            // their turn.
             let is_meant = |turn: &Turn| message != "window" || turn.number.is_none();
             self.waiters.wake_if(channel, is_meant);
             return;
@@ -120,7 +122,7 @@ impl<C: Client> WakeupRegistry<C> {
         state.early.truncate(MAX_EARLY);
         state.early.push_front(number);
         drop(state);
-        // Perhaps it has left, and a late copy of an attempt has put it back.
+        // The waiter may have left, and a late copy of an attempt may have put it back.
         let left = self.left.upgrade().and_then(|left| {
             let mut left = lock(&left);
             let index = left.iter().position(|(gone, _)| *gone == number)?;
@@ -146,7 +148,7 @@ impl<C: Client> WakeupRegistry<C> {
         Some(self.waiters.wake_if(channel, is_meant))
     }
 
-    /// Records that the subscription to `channel` is in force.
+    /// Records that the subscription to `channel` is active.
     pub(super) fn activate(&self, channel: String) {
         self.state().active.insert(channel);
     }
@@ -176,8 +178,8 @@ impl<C: Client> WakeupRegistry<C> {
         unused.cloned().collect()
     }
 
-    /// Whether there are more than `most` subscriptions without waiters. Costs the same for any
-    /// number of waiters, but counts too few while subscriptions are being made.
+    /// Whether there are more than `most` subscriptions without waiters. Takes constant time, but
+    /// undercounts while subscriptions are pending.
     pub(super) fn has_unused(&self, most: usize) -> bool {
         let state = self.state();
         state.active.len().saturating_sub(self.waiters.len()) > most
@@ -188,7 +190,7 @@ impl<C: Client> WakeupRegistry<C> {
         self.is_active(channel) || self.waiters.contains(channel)
     }
 
-    /// Sends a command to the task. `start` makes the channel of a new task if there is none.
+    /// Sends a command to the task. If there is no task, `start` creates the channel for a new one.
     pub(super) fn send_command(
         &self,
         command: Subscribe,
@@ -196,8 +198,8 @@ impl<C: Client> WakeupRegistry<C> {
     ) {
         let mut state = self.state();
         state.task.take_if(|task| task.is_closed());
-        // If the task is ending, the command is dropped, and the caller sees that its answer will
-        // not come.
+        // If the task is shutting down, the command is dropped, and the caller sees that no
+        // response will come.
         let _ = state.task.get_or_insert_with(start).send(command);
     }
 
@@ -245,13 +247,13 @@ impl<C: Client> Registration<C> {
         }
     }
 
-    /// Returns when the subscriptions are in force.
+    /// Returns when the subscriptions are active.
     pub(super) async fn confirm(&self) -> Result<(), BackendError> {
         let confirmed = self.channels.iter();
         let confirmed = confirmed.map(|channel| subscriptions::confirm(&self.registry, channel));
         try_join_all(confirmed).await?;
         if self.subscription.data().number.is_none() {
-            // The caller tries to take the lock after that, so earlier wake-ups do not count.
+            // The caller attempts to acquire the lock next, so earlier wake-ups can be discarded.
             let _ = self.subscription.woken().now_or_never();
         }
         Ok(())

@@ -1,10 +1,10 @@
-//! The task that has a runtime's subscriptions at one server, on a connection of its own.
+//! The task that manages a runtime's subscriptions to one server, on a dedicated connection.
 //!
-//! Each node of a cluster has its own task, so that one that does not answer delays no other.
+//! Each node of a cluster has its own task, so that an unresponsive node does not delay the others.
 //!
-//! The first waiter starts it, and it ends when there have been no waiters for a while. A lost
-//! message delays a waiter but never stops it: whenever messages may have been lost, waiters are
-//! woken to try again.
+//! The first waiter starts the task, and it ends when there have been no waiters for a while. A
+//! lost message delays a waiter but never blocks it: whenever messages may have been lost, waiters
+//! are woken to retry.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -33,13 +33,13 @@ const MAX_CHANNELS: usize = 256;
 /// How many subscriptions are kept without waiters.
 const MAX_UNUSED: usize = 1024;
 
-/// A command to the task: a channel has a new waiter. The answer comes when the subscription is in
-/// force.
+/// A command to the task: a channel has a new waiter. The task responds when the subscription is
+/// active.
 pub(super) struct Subscribe(String, Answer);
 
 type Answer = oneshot::Sender<Result<(), BackendError>>;
 
-/// Returns when the subscription to `channel`, which has a waiter already, is in force.
+/// Returns when the subscription to `channel`, which already has a waiter, is active.
 pub(super) async fn confirm<C: Client>(
     registry: &Arc<WakeupRegistry<C>>,
     channel: &str,
@@ -59,8 +59,8 @@ pub(super) async fn confirm<C: Client>(
         });
         commands
     });
-    // Not under the registry's lock: a runtime that is ending drops the task at once, and that
-    // takes the lock.
+    // Spawn outside the registry's lock: a runtime that is shutting down drops the task
+    // immediately, and that takes the lock.
     if let Some(task) = new_task {
         runtime.spawn(task.run());
     }
@@ -84,11 +84,12 @@ struct Task<C: Client> {
     deployment: Arc<Deployment<C>>,
     node: Option<Address>,
     commands: UnboundedReceiver<Subscribe>,
-    /// The pauses before a failed connection or subscription is tried again.
+    /// The backoff for retrying a failed connection or subscription.
     backoff: Backoff,
 }
 
-/// However the task ends, also with its runtime: its waiters must not rely on it any more.
+/// Wakes all waiters however the task ends, including a runtime shutdown, so that they stop relying
+/// on it.
 impl<C: Client> Drop for Task<C> {
     fn drop(&mut self) {
         self.commands.close();
@@ -120,7 +121,7 @@ impl<C: Client> Task<C> {
         }
     }
 
-    /// Answers all commands with `error` until the next attempt to connect. Ends the task if there
+    /// Fails all commands with `error` until the next connection attempt. Ends the task if there
     /// are no waiters.
     async fn reject_while_disconnected(&mut self, error: &BackendError) -> ControlFlow<()> {
         let sleep = tokio::time::sleep(self.backoff.next_pause());
@@ -147,17 +148,17 @@ impl<C: Client> Task<C> {
     }
 }
 
-/// The life of one connection.
+/// The state of one connection.
 struct Session<'a, C: Client> {
     task: &'a mut Task<C>,
     subscriber: C::Subscriber,
     /// The subscriptions that have had no waiters since the last tick.
     unused: HashSet<String>,
-    /// Ends when subscriptions that failed are to be tried again.
+    /// Fires when failed subscriptions are due for a retry.
     retry: Option<Pin<Box<Sleep>>>,
 }
 
-/// The connection has ended or does not answer.
+/// The connection is closed or does not respond.
 struct Disconnected;
 
 impl From<Failure> for Disconnected {
@@ -171,7 +172,7 @@ impl<C: Client> Session<'_, C> {
     /// (`Break`).
     async fn run(mut self, events: BoxStream<'static, Event>) -> ControlFlow<()> {
         let registry = Weak::clone(&self.task.registry);
-        // Messages do not wait for requests.
+        // Handle messages concurrently with requests, so that a request does not delay them.
         let next = tokio::select! {
             () = wake_waiters(&registry, events) => Err(Disconnected),
             next = self.send_requests() => next,
@@ -226,10 +227,10 @@ impl<C: Client> Session<'_, C> {
         }
     }
 
-    /// Finds out whether the server answers and, in a cluster, whether it still has the channels:
-    /// not every client library reports that a subscription has ended because its slot has moved.
+    /// Checks that the server responds and, in a cluster, that it still serves the channels. Not
+    /// every client library reports that a subscription has ended because its slot has moved.
     async fn check(&mut self, registry: &WakeupRegistry<C>) -> Result<(), Disconnected> {
-        // A refusal is an answer too, unless the node may be broken.
+        // A rejection also counts as a response, unless the error suggests a broken node.
         if let Err(failure) = self.subscriber.ping().await?
             && failure.is_unknown_error()
         {
@@ -250,14 +251,14 @@ impl<C: Client> Session<'_, C> {
         let channels = registry.take_unused(&self.unused);
         self.unused = registry.unused();
         if !channels.is_empty() {
-            // What the server says does not matter.
+            // A rejection by the server does not matter.
             self.subscriber.unsubscribe(&channels).await?;
         }
         Ok(())
     }
 
-    /// Subscribes to all channels that have waiters and no subscription, and wakes these waiters:
-    /// what was published meanwhile is lost.
+    /// Subscribes to all channels that have waiters but no subscription. Wakes these waiters,
+    /// because they missed any messages published meanwhile.
     async fn subscribe_missing(&mut self) -> Result<(), Disconnected> {
         self.retry = None;
         let Some(registry) = self.task.registry.upgrade() else {

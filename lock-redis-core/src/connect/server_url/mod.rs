@@ -1,6 +1,6 @@
 //! URLs of one server, of some nodes of a cluster, or of sentinels.
 //!
-//! No error repeats a part of the URL: it may belong to a password that was not escaped.
+//! Errors never quote a part of the URL, because it may belong to an unescaped password.
 
 mod tls_parameters;
 
@@ -23,14 +23,14 @@ const SENTINEL_PORT: u16 = 26379;
 const SETTING_AS_HOST: &str = "a setting such as `password=` or `ssl=` follows a wrong separator: \
                                write rediss://:PASSWORD@host:6380, or redis:// without TLS";
 
-/// What a URL names.
+/// The servers that a URL refers to.
 pub(crate) enum Target<S> {
     Server(Endpoint<S>),
     /// Some nodes of a cluster.
     Cluster(Vec<Endpoint<S>>),
     Sentinel {
         sentinels: Vec<Endpoint<S>>,
-        /// What they call the primary.
+        /// The name under which the sentinels monitor the primary.
         name: String,
         /// How to connect to the primary, wherever it is.
         primary: Endpoint<S>,
@@ -61,7 +61,7 @@ pub(crate) fn parse<S: Clone>(
         None => return Err(no_scheme()),
     };
     let (kind, tls) = parse_scheme(scheme)?;
-    // The parser knows no lists of hosts.
+    // The URL parser does not support lists of hosts.
     let parse_host = |host: &str, tail: &str| {
         let url = Url::parse(&format!("{scheme}://{host}{tail}"));
         url.map_err(|error| invalid_url(wrong_part(error)))
@@ -109,7 +109,7 @@ pub(crate) fn parse<S: Clone>(
     let Some(url) = urls.first() else {
         return Err(invalid_url(wrong_part(ParseError::EmptyHost)));
     };
-    // Errors repeat these parts.
+    // Error messages quote these parts, so they must not contain a password.
     let shown = [url.path(), parameters.primary.as_deref().unwrap_or("")].concat();
     let mut users = parameters
         .username
@@ -192,7 +192,7 @@ pub(crate) fn parse<S: Clone>(
     })
 }
 
-/// What the scheme says, and whether connections are encrypted.
+/// Returns the kind of URL, and whether the scheme enables TLS.
 fn parse_scheme(scheme: &str) -> Result<(Kind, bool), BackendError> {
     let scheme = scheme.to_ascii_lowercase();
     // Other libraries write `redis-sentinel` or `redis+sentinel`.
@@ -228,7 +228,8 @@ fn without_repeated_credentials(authority: &str) -> Cow<'_, str> {
     }
 }
 
-/// Whether these credentials are several ones, with a host in between: `user:password@a,other`.
+/// Whether `credentials` contains a host between two sets of credentials, as in
+/// `user:password@a,other`.
 fn names_host(credentials: &str) -> bool {
     let first = credentials.split_once('@');
     first.is_some_and(|(_, rest)| rest.contains(','))
@@ -239,7 +240,7 @@ fn has_password(text: &str) -> bool {
     misplaced_password::is_in(text) || text.to_ascii_lowercase().contains("pass=")
 }
 
-/// Whether the last parameter, if there is one, is a setting of Lettuce and no password.
+/// Whether the last parameter, if there is one, is a Lettuce setting and not a password.
 fn ends_with_a_setting(url: &Url) -> bool {
     let last = url.query_pairs().last();
     last.is_none_or(|(name, _)| {
@@ -250,25 +251,25 @@ fn ends_with_a_setting(url: &Url) -> bool {
     })
 }
 
-/// What a URL says besides the first host. An empty value counts as none.
+/// The settings in a URL, except for the first host. An empty value counts as missing.
 #[derive(Default)]
 struct Parameters {
     username: Option<String>,
     password: Option<String>,
     database: Option<String>,
     protocol: Option<String>,
-    /// What the sentinels call the primary.
+    /// The name under which the sentinels monitor the primary.
     primary: Option<String>,
     sentinel_username: Option<String>,
     sentinel_password: Option<String>,
-    /// Hosts besides those before the path.
+    /// Hosts from the query parameters.
     hosts: Vec<String>,
     /// The number of unknown parameters.
     unknown: u32,
 }
 
 impl Parameters {
-    /// Adds what one URL says. `credentials` are what stands before the host.
+    /// Adds the settings of one URL. `credentials` is the part before the host.
     fn add(&mut self, url: &Url, credentials: &str, kind: Kind) -> Result<(), BackendError> {
         let (username, password) = credentials.split_once(':').unwrap_or((credentials, ""));
         set(&mut self.username, "user", decode(username)?)?;
@@ -284,8 +285,8 @@ impl Parameters {
             set(&mut self.database, "database", database.to_owned())?;
         }
         match url.fragment() {
-            // As Lettuce writes it. After other parameters than its own, it may be the end of a
-            // password.
+            // Lettuce puts the primary's name in the fragment. After a parameter that is not
+            // Lettuce's, the fragment may be the end of a password instead.
             Some(name) if kind == Kind::Sentinel && ends_with_a_setting(url) => {
                 set(&mut self.primary, "name of the primary", decode(name)?)?;
             }
@@ -329,7 +330,7 @@ impl Parameters {
         Ok(())
     }
 
-    /// Refuses parameters that need another kind of URL, and warns of unknown ones.
+    /// Rejects parameters that require another kind of URL, and warns about unknown ones.
     fn check(&self, kind: Kind) -> Result<(), BackendError> {
         let for_sentinels = [
             &self.primary,
@@ -343,8 +344,8 @@ impl Parameters {
         }
         #[cfg(feature = "tracing")]
         if self.unknown > 0 {
-            // Without their names: after a `&` that was not escaped, a part of a password looks
-            // like one.
+            // The names are not logged: after an unescaped `&`, a part of a password looks like a
+            // name.
             tracing::warn!(
                 target: "fencelock",
                 unknown = self.unknown,
@@ -355,7 +356,7 @@ impl Parameters {
     }
 }
 
-/// What to write in place of a parameter of another library that selects the lock or the user.
+/// Returns what to write instead of another library's parameter that selects the lock or the user.
 fn replacement(parameter: &str) -> Option<&'static str> {
     if parameter.starts_with("db") || parameter.contains("database") {
         Some("it names the database in an unknown way: write redis://host:6379/1")
@@ -371,7 +372,7 @@ fn replacement(parameter: &str) -> Option<&'static str> {
     }
 }
 
-/// Keeps the value of a parameter that may be written in several ways.
+/// Stores the value of a parameter that has several spellings. Fails if two values conflict.
 fn set(slot: &mut Option<String>, what: &str, value: String) -> Result<(), BackendError> {
     if slot
         .as_ref()
@@ -396,7 +397,7 @@ fn decode(text: &str) -> Result<String, BackendError> {
     })
 }
 
-/// The part of a URL that the parser did not accept.
+/// Describes the part of a URL that the parser rejected.
 fn wrong_part(error: ParseError) -> &'static str {
     match error {
         ParseError::InvalidPort => {
@@ -410,7 +411,7 @@ fn wrong_part(error: ParseError) -> &'static str {
 
 fn tcp_address(url: &Url, default_port: u16) -> Result<Address, BackendError> {
     let host = match url.host() {
-        // With an escaped `@`, what stands before it may be a password.
+        // The host may contain an escaped `@`, and the text before that may be a password.
         Some(Host::Domain(name)) if name.contains('%') => {
             return Err(invalid_url(wrong_part(ParseError::InvalidDomainCharacter)));
         }

@@ -23,7 +23,7 @@ const SWITCHES: [&str; 16] = [
     "scheme",
 ];
 
-/// Parameters that turn TLS on, but whose opposite value does not turn it off for all servers.
+/// Parameters that enable TLS, but whose opposite value does not disable it for all servers.
 const DEMANDS: [&str; 4] = ["requiressl", "requiretls", "sentinelssl", "sentineltls"];
 
 /// The values with which a switch turns TLS off. The last two are for `scheme`.

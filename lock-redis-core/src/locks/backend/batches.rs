@@ -1,13 +1,13 @@
-//! Attempts and releases that are ready at the same time go out as one script call.
+//! Batches concurrent attempts and releases into one script call.
 //!
-//! The kit of lock-core collects them. If no other request joins a batch, its caller sends it
-//! alone.
+//! The backend kit of lock-core collects them. If no other request joins a batch, the caller sends
+//! its request alone.
 //!
-//! Only exclusive attempts without a place in the wait queue can join, and releases. If such an
-//! attempt finds the lock busy, it is sent again alone, and gets the whole answer.
+//! Only releases, and exclusive attempts without a place in the wait queue, can be batched. If a
+//! batched attempt finds the lock busy, it is resent alone to get the full response.
 //!
-//! A proxy such as Envoy or twemproxy sends each script to the server that has the script's first
-//! key, which is the key of a lock. The client finds out by itself which locks can share a request.
+//! A proxy such as Envoy or twemproxy routes each script by its first key, which is the key of a
+//! lock. The client detects automatically which locks can share a request.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -40,10 +40,10 @@ const fn forced() -> Option<bool> {
     None
 }
 
-/// Which requests go out together.
+/// The open batches of a backend.
 pub(super) struct Batches {
     open: kit::Batches<Group, (LockKey, Owner), Option<ScriptReply>>,
-    /// Whether the server has answered a batch with an error that does not say whether it ran.
+    /// Whether a batch has failed with a server error that does not show whether the script ran.
     is_refused: AtomicBool,
 }
 
@@ -66,7 +66,8 @@ enum Kind {
     },
 }
 
-/// `None`: nothing was changed, and the request must be sent alone.
+/// The result of a batched request. `None` means that nothing was changed, and that the request
+/// must be sent alone.
 type Answer = Result<Option<ScriptReply>, BackendError>;
 
 impl Batches {
@@ -83,13 +84,14 @@ impl Batches {
 }
 
 impl<C: Client> Backend<C> {
-    /// Counts a request until the result is dropped. `None` if this backend has no batches.
+    /// Counts a request as pending until the returned value is dropped. Returns `None` if this
+    /// backend does not batch.
     pub(super) fn begin_request(&self) -> Option<PendingRequest<'_>> {
         let has_batches = !self.is_native() && self.deployment().is_some();
         has_batches.then(|| self.batches.open.begin())
     }
 
-    /// Has an attempt sent together with others. `None` if it must be sent alone.
+    /// Adds an attempt to a batch. Returns `None` if it must be sent alone.
     pub(super) fn join_attempts(
         &self,
         pending: Option<&PendingRequest<'_>>,
@@ -111,7 +113,7 @@ impl<C: Client> Backend<C> {
         self.join(pending, kind, request.key, request.owner)
     }
 
-    /// Has a release sent together with others. `None` if it must be sent alone.
+    /// Adds a release to a batch. Returns `None` if it must be sent alone.
     pub(super) fn join_releases(
         &self,
         pending: Option<&PendingRequest<'_>>,
@@ -146,7 +148,7 @@ impl<C: Client> Backend<C> {
         Ok(batches.join(group, request, self, Self::send_together))
     }
 
-    /// What `key` must have in common with the others of its batch. `None` if it can have none.
+    /// The slot that all keys in the batch of `key` must share. `None` if `key` cannot be batched.
     fn slot_for_batch(&self, key: &LockKey) -> Option<u16> {
         let deployment = self.deployment()?;
         let slot = self.shared_slot(key)?;
@@ -200,8 +202,8 @@ impl<C: Client> Backend<C> {
                     self.grouping.fetch_max(BY_SLOT, Ordering::Relaxed);
                 }
                 let error = self.request_failed(&failure);
-                // The server may accept a request for each, for example if the user has no
-                // permission for one of the keys.
+                // The server may accept separate requests, for example if the user lacks the
+                // permission for only one of the keys.
                 let is_refusal = match error.kind() {
                     BackendErrorKind::Transient => failure.is_split(),
                     kind => kind != BackendErrorKind::Unknown,
@@ -209,7 +211,7 @@ impl<C: Client> Backend<C> {
                 if failure.is_answer() && is_refusal {
                     return requests.iter().map(|_| Ok(None)).collect();
                 }
-                // The script may have stopped in the middle, so these requests are not sent again.
+                // The script may have stopped partway, so these requests are not retried.
                 if error.kind() == BackendErrorKind::Unknown
                     && failure.is_answer()
                     && !failure.may_be_resent()

@@ -1,7 +1,7 @@
 //! All holders and waiters of a lock, for operators.
 //!
-//! The stored format has no time of a grant. The fencing counter stands in for it: a grant sets it
-//! to the server's clock, and no renewal changes its value.
+//! The stored format does not record when a lock was granted. The fencing counter serves as that
+//! timestamp: a grant sets it to the server's clock, and renewals do not change its value.
 
 use std::time::Duration;
 
@@ -57,7 +57,8 @@ fn parse(reply: &Reply, fence: &str) -> Result<LockDetails, BackendError> {
             holders.push(parse_holder(item, now, fence)?);
         }
     }
-    // A lock without a counter may have another prefix, and then its queue has another key too.
+    // A holder without a counter may use another prefix, in which case its queue has another key
+    // too.
     let has_counter = holders.iter().all(|one| one.holder.fencing.is_some());
     let are_known = *more_waiters >= 0 && (has_counter || !waiters.is_empty());
     let mut details = LockDetails::new(holders, are_known.then_some(waiters));
@@ -75,7 +76,7 @@ fn parse_holder(item: &Reply, now: u64, fence: &str) -> Result<HolderDetails, Ba
     // Another library does not set the counter, so its value is that of an earlier grant.
     let token = holder.fencing.filter(|_| is_ours(owner));
     let age = token.and_then(|token| Age::of_token(token, now));
-    // The token of a shared lock is that of its first holder, which may have gone.
+    // A shared lock has the token of its first holder, which may have released it since.
     let age = age.map(|age| {
         if *limit == 1 {
             age

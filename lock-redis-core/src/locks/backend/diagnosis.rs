@@ -13,7 +13,7 @@ use crate::driver::Client;
 use crate::locks::scripts;
 use crate::reply::Reply;
 
-/// The ttl of the locks that try the permissions.
+/// The ttl of the locks that are acquired to test the permissions.
 const TTL: Duration = Duration::from_secs(10);
 
 impl<C: Client> Backend<C> {
@@ -22,7 +22,7 @@ impl<C: Client> Backend<C> {
         let mut findings = Vec::new();
         if let Transport::Lent(lent) = &self.transport {
             if let (false, Ok(beside)) = (lent.has_route(), self.fence(key)) {
-                // The check of the permissions reports an error.
+                // The permission check below reports any error.
                 drop(lent.probe(&beside).await);
             }
             findings.extend(lent.diagnose());
@@ -30,7 +30,7 @@ impl<C: Client> Backend<C> {
         if let Some(deployment) = self.deployment() {
             if let Err(error) = deployment.connect().await {
                 findings.push(Finding::not_connected(&error));
-                // Sentinels of different stores can be the cause.
+                // The cause may be that the sentinels belong to different deployments.
                 let hosts = deployment.diagnose_hosts().await.into_iter();
                 findings.extend(hosts.filter(Finding::is_failure));
                 return findings;
@@ -121,7 +121,7 @@ impl<C: Client> Backend<C> {
         Finding::passed("rights", "the user may take and release locks")
     }
 
-    /// A busy answer is a success too: another check may run at the same time.
+    /// A busy lock also counts as success, because another check may be running concurrently.
     async fn take_and_release(&self, key: &LockKey, at_most: u32) -> Result<(), BackendError> {
         let owner = Owner::fresh(None);
         let owner = owner.map_err(|error| BackendError::transient(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! A backend: its settings, and what it can do.
+//! The backend type, with its settings and capabilities.
 
 mod batches;
 mod details;
@@ -27,10 +27,10 @@ use crate::topology::lent::Lent;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
 
-/// How long a fencing counter outlasts its lock, unless the application says otherwise.
+/// How long a fencing counter outlives its lock by default.
 const COUNTER_LIFETIME: Duration = Duration::from_secs(15 * 60);
 
-/// The longest such time, 100 years. Servers refuse an expiry that their clock cannot express.
+/// The maximum counter lifetime, 100 years. Servers reject an expiry that overflows their clock.
 const MAX_COUNTER_LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// A lock backend on Redis or Valkey, over the client library `C`. Clones share their connections.
@@ -43,19 +43,19 @@ pub struct Backend<C: Client> {
     /// Whether the connection may send a request twice.
     resends: bool,
     survives_restart: bool,
-    /// Set if no scripts are sent.
+    /// Set if native commands are used instead of scripts.
     native: Option<Arc<Native<C>>>,
-    /// Set if replicas must have a grant before it counts.
+    /// Set if replicas must acknowledge a grant before it counts.
     replicas: Option<Arc<Replicas<C>>>,
     /// Whether the user has all permissions that the scripts need. The first attempt checks this.
     rights_checked: Arc<AtomicBool>,
-    /// How long a fencing counter outlasts its lock. `None` if it stays, because tokens are counted
-    /// without the server's clock.
+    /// How long a fencing counter outlives its lock. `None` if counters never expire, because
+    /// tokens are generated without the server's clock.
     counter_lifetime: Option<Duration>,
-    /// Set if the server refuses the commands of the wait queue.
+    /// Set if the server rejects the commands of the wait queue.
     is_unordered: Arc<AtomicBool>,
-    /// Which locks can share a request: see the constants of `renewals`. It grows when the server
-    /// does not accept such a request.
+    /// Which locks can share a request: see the constants in `renewals`. The value increases when
+    /// the server rejects a shared request.
     grouping: Arc<AtomicU8>,
     batches: Arc<Batches>,
     created: Moment,
@@ -63,9 +63,10 @@ pub struct Backend<C: Client> {
 
 enum Transport<C: Client> {
     Managed(Arc<Deployment<C>>),
-    /// A connection that the application made and repairs.
+    /// A connection that the application opened and maintains.
     External(Arc<dyn ExternalConnection>),
-    /// Connections with the settings of the application's client, or else those of that client.
+    /// The backend's own connections with the settings of the application's client, or else that
+    /// client's connections.
     Lent(Arc<Lent<C>>),
 }
 
@@ -95,7 +96,7 @@ impl<C: Client> Clone for Backend<C> {
     }
 }
 
-/// Host and port of the servers, and nothing else.
+/// Prints only the hosts and ports of the servers.
 impl<C: Client> fmt::Display for Backend<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.deployment() {
@@ -126,7 +127,7 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Uses a connection of the application's. Waiters are not woken.
+    /// Uses the application's connection. Waiters poll instead of being woken.
     pub fn external(connection: impl ExternalConnection, resends: bool) -> Self {
         Self {
             resends,
@@ -134,8 +135,9 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Opens its own connections to `server`, which has the settings of `clients`. If those reach
-    /// another database than the clients do, it sends over the clients. `server` is no cluster.
+    /// Opens its own connections to `server`, which has the settings of `clients`. If those
+    /// connections reach a different database than the clients, requests go over the clients
+    /// instead. `server` must not be a cluster.
     #[must_use]
     pub fn lent(clients: Vec<Box<dyn ApplicationClient>>, server: Deployment<C>) -> Self {
         let server = Arc::new(server);
@@ -163,7 +165,7 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Makes each grant wait until `min` replicas have it.
+    /// Makes each grant wait until `min` replicas have acknowledged it.
     pub(crate) fn with_replicas(mut self, min: u16) -> Self {
         if let (Transport::Managed(deployment), 1..) = (&self.transport, min) {
             self.replicas = Some(Arc::new(Replicas::new(min, deployment.separate())));
@@ -184,7 +186,7 @@ impl<C: Client> Backend<C> {
         self
     }
 
-    /// Neither publishes nor subscribes.
+    /// Disables wake-ups: the backend neither publishes nor subscribes.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         self.wakeups = None;
@@ -192,7 +194,7 @@ impl<C: Client> Backend<C> {
         self
     }
 
-    /// Sets how long a fencing counter outlasts its lock.
+    /// Sets how long a fencing counter outlives its lock.
     #[must_use]
     pub const fn with_counter_lifetime(mut self, lifetime: Duration) -> Self {
         if self.counter_lifetime.is_some() {
@@ -201,14 +203,14 @@ impl<C: Client> Backend<C> {
         self
     }
 
-    /// Counts fencing tokens without the server's clock, and keeps the counters.
+    /// Generates fencing tokens without the server's clock. The counters never expire.
     #[must_use]
     pub const fn without_server_clock(mut self) -> Self {
         self.counter_lifetime = None;
         self
     }
 
-    /// Connects now, to learn whether that works.
+    /// Connects immediately, to check that connecting works.
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {
         match &self.transport {
             Transport::Managed(deployment) => deployment.connect().await,
@@ -220,7 +222,7 @@ impl<C: Client> Backend<C> {
         self.native.is_some()
     }
 
-    /// A backend for each server that has locks.
+    /// Returns a backend for each server that stores locks.
     pub(crate) async fn servers(&self) -> Result<Vec<Self>, BackendError> {
         match &self.transport {
             Transport::Managed(deployment) if deployment.is_cluster() => {
@@ -246,7 +248,7 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Our own connections, if they carry the requests.
+    /// The backend's own connections, if requests use them.
     fn deployment(&self) -> Option<&Deployment<C>> {
         match self.carrier() {
             Carrier::Own(deployment) => Some(deployment),
@@ -259,7 +261,7 @@ impl<C: Client> Backend<C> {
     }
 }
 
-/// What it can do.
+/// Capabilities.
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::capabilities`](lock_core::LockBackend::capabilities).
     #[must_use]
@@ -299,19 +301,20 @@ impl<C: Client> Backend<C> {
 
 /// Names and permissions.
 impl<C: Client> Backend<C> {
-    /// The fencing counter of `key`.
+    /// The key of the fencing counter of `key`.
     pub(crate) fn fence(&self, key: &LockKey) -> Result<String, BackendError> {
         self.check_key(key)?;
         keys::fence(key)
     }
 
-    /// The channel of `key`, and the command that publishes a wake-up: empty if there are none.
+    /// The channel of `key`, and the command that publishes a wake-up. The command is empty if
+    /// wake-ups are disabled.
     pub(crate) fn wake(&self, key: &LockKey) -> Result<(String, &'static str), BackendError> {
         self.check_key(key)?;
         Ok((keys::wake(key)?, self.publish()))
     }
 
-    /// The command that publishes a wake-up: empty if there are none.
+    /// The command that publishes a wake-up, or an empty string if wake-ups are disabled.
     fn publish(&self) -> &'static str {
         match (self.publishes_wakeups, self.is_cluster()) {
             (false, _) => "",
@@ -339,7 +342,7 @@ impl<C: Client> Backend<C> {
     }
 
     /// How long the scripts keep the fencing counter of a lock with this ttl, in milliseconds.
-    /// Empty if it stays.
+    /// Empty if the counter never expires.
     pub(crate) fn counter_ttl(&self, ttl: Duration) -> String {
         let lifetime = self.counter_lifetime.map(|after| {
             let after = after.min(MAX_COUNTER_LIFETIME);
@@ -348,7 +351,7 @@ impl<C: Client> Backend<C> {
         lifetime.unwrap_or_default()
     }
 
-    /// The commands that the user needs besides those that the scripts run.
+    /// The commands that the user needs in addition to those that the scripts run.
     fn rights(&self) -> &'static [&'static str] {
         match (self.is_cluster(), self.wakeups.is_some()) {
             (false, false) => &[],

@@ -1,4 +1,4 @@
-//! Taking, releasing and inspecting a lock: each is one script, or a few native commands.
+//! Acquiring, releasing and inspecting a lock: each is one script, or a few native commands.
 
 use std::sync::atomic::Ordering;
 
@@ -24,8 +24,8 @@ use crate::wakeups::Parking;
 /// The operations of [`LockBackend`](lock_core::LockBackend). The client crates' types implement
 /// that trait with these, so that the trait boxes each future once and not twice.
 ///
-/// A request in a batch does not talk to the server. The futures that do are boxed, because they
-/// are several times as large, and allocators are slow above a kilobyte.
+/// A batched request does not talk to the server itself. The futures that do are boxed, because
+/// they are several times larger, and allocators are slow above a kilobyte.
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::try_acquire`](lock_core::LockBackend::try_acquire).
     pub async fn try_acquire(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
@@ -53,7 +53,8 @@ impl<C: Client> Backend<C> {
         Box::pin(self.try_acquire_alone(&request, is_unsettled)).await
     }
 
-    /// Sends an attempt without others. `is_unsettled`: its batch may have left an entry.
+    /// Sends an attempt outside a batch. `is_unsettled` means that its batch may have created an
+    /// entry.
     async fn try_acquire_alone(
         &self,
         request: &AcquireRequest<'_>,
@@ -124,7 +125,7 @@ impl<C: Client> Backend<C> {
             return self.finish_parked(*request, parking).await;
         }
         if request.tokens == 0 && ScriptReply::is_unnumbered(&reply) {
-            // An earlier copy of the request took the lock.
+            // An earlier copy of the request acquired the lock.
             return Ok(Attempt::Granted(Grant::default()));
         }
         match ScriptReply::parse(&reply, &fence)? {
@@ -179,8 +180,8 @@ impl<C: Client> Backend<C> {
 
 /// Steps of the operations.
 impl<C: Client> Backend<C> {
-    /// Waits for the grant of a parked attempt. Without one, a copy of the attempt finds the grant,
-    /// takes the free lock, or ends the parking.
+    /// Waits for the grant of a parked attempt. If none arrives, resends the attempt, which then
+    /// finds the grant, acquires the free lock, or ends the parking.
     fn finish_parked<'a>(
         &'a self,
         mut request: AcquireRequest<'a>,
@@ -196,7 +197,7 @@ impl<C: Client> Backend<C> {
         })
     }
 
-    /// The answer to a granted attempt, once enough replicas have the grant.
+    /// Returns the result of a granted attempt, once enough replicas have acknowledged the grant.
     async fn granted(
         &self,
         request: &AcquireRequest<'_>,
@@ -208,7 +209,7 @@ impl<C: Client> Backend<C> {
         Ok(Attempt::Granted(Grant::new(Some(fencing))))
     }
 
-    /// Waits until enough replicas have a grant, and releases the lock if they do not get it.
+    /// Waits until enough replicas have acknowledged a grant, and releases the lock if they do not.
     async fn wait_for_replicas(
         &self,
         replicas: &Replicas<C>,
@@ -223,7 +224,7 @@ impl<C: Client> Backend<C> {
             return Ok(());
         };
         match self.release(request.key, request.owner).await {
-            // Whatever is not known about the replicas, the grant is gone now.
+            // The state of the replicas is unknown, but the grant is certainly released.
             Ok(_) if error.kind() == BackendErrorKind::Unknown => Err(BackendError::transient(
                 format!("{error}; the lock was released again"),
             )

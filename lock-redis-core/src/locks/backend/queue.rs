@@ -18,16 +18,16 @@ use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts::{self, Script};
 use crate::reply::Reply;
 
-/// The limit of readers in the scripts.
+/// The holder limit that the scripts use for readers.
 const UNLIMITED: u32 = 1_000_000_000;
 
-/// A waiter, as the scripts name it.
+/// The identity of a waiter in the scripts.
 pub(super) struct QueuedWaiter {
     /// `LIMIT:CLIENT.NUMBER`.
     member: String,
     /// The server's time of its first attempt, in microseconds. Empty if this is the first one.
     arrival: String,
-    /// Whether its wake-ups arrived before this attempt.
+    /// Whether it was subscribed to its wake-ups before this attempt.
     listening: bool,
 }
 
@@ -36,7 +36,7 @@ impl QueuedWaiter {
         (&self.member, &self.arrival)
     }
 
-    /// The place that lock-core keeps between attempts.
+    /// Parses the place that lock-core keeps between attempts.
     fn parse(place: &Place) -> Option<Self> {
         let (member, arrival) = place.as_str().split_once(' ')?;
         Some(Self {
@@ -47,8 +47,8 @@ impl QueuedWaiter {
     }
 }
 
-/// A waiter that may be in the queue although its first attempt is not answered. Only this type
-/// knows its place, and gives it up when it is dropped.
+/// A waiter whose first attempt has no response yet, and that may already be in the queue. Only
+/// this guard knows its place, and it leaves the queue when it is dropped.
 pub(super) struct UnansweredWaiter<C: Client> {
     backend: Backend<C>,
     key: LockKey,
@@ -57,7 +57,7 @@ pub(super) struct UnansweredWaiter<C: Client> {
 }
 
 impl<C: Client> UnansweredWaiter<C> {
-    /// The caller knows the place now.
+    /// Disarms the guard, because the caller knows the place from the response.
     #[allow(
         clippy::boxed_local,
         reason = "boxed, so that the attempt's future is small"
@@ -77,12 +77,12 @@ impl<C: Client> Drop for UnansweredWaiter<C> {
     }
 }
 
-/// How many may hold the lock together, as an argument of the scripts.
+/// The maximum number of concurrent holders, as an argument of the scripts.
 pub(super) fn limit_of(request: &AcquireRequest<'_>) -> Cow<'static, str> {
     argument(request.at_most.min(UNLIMITED))
 }
 
-/// How many may hold the lock together, from a reply of the scripts.
+/// The maximum number of concurrent holders, from a reply of the scripts.
 pub(super) fn from_limit(limit: i64) -> Option<u32> {
     match u32::try_from(limit).ok()? {
         0 => None,
@@ -97,13 +97,13 @@ impl<C: Client> Backend<C> {
         self.has_queues().then(|| keys::queue(key)).transpose()
     }
 
-    /// Whether locks have wait queues: this backend and the server may do without.
+    /// Whether locks have wait queues. Both this backend's settings and the server must allow them.
     pub(super) fn has_queues(&self) -> bool {
         self.is_ordered() && !self.is_unordered.load(Ordering::Relaxed)
     }
 
-    /// The waiter that sends `request`, if it enters the queue now: it must hear its wake-ups
-    /// before.
+    /// Returns the waiter for `request` if this attempt enters the queue or has a place in it. A
+    /// new waiter can enter only if it is already subscribed to its wake-ups.
     pub(super) fn waiter(&self, request: &AcquireRequest<'_>) -> Option<QueuedWaiter> {
         if !request.waits || request.from.is_some() {
             return None;
@@ -119,8 +119,8 @@ impl<C: Client> Backend<C> {
         })
     }
 
-    /// If this attempt of `waiter` is its first one and gets no answer, the waiter leaves the
-    /// queue.
+    /// Returns a guard that removes `waiter` from the queue if this is its first attempt and no
+    /// response arrives.
     pub(super) fn leave_unless_answered(
         &self,
         key: &LockKey,
@@ -142,13 +142,14 @@ impl<C: Client> Backend<C> {
         self.release_and_wake(key, &args).await.map(drop)
     }
 
-    /// A late copy of an attempt can put a waiter back that has left. If it is woken then, it must
-    /// leave again. Otherwise the lock stays free until the server skips it.
+    /// A late copy of an attempt can put a waiter back into the queue after it has left. If that
+    /// waiter is woken, it must leave again. Otherwise the lock stays free until the server skips
+    /// it.
     fn leave_again_if_woken(&self, key: &LockKey, member: &str) {
         let Some(wakeups) = &self.wakeups else {
             return;
         };
-        // The wake-ups keep the closure, so it must not keep them.
+        // `wakeups` owns the closure, so a strong reference would form a cycle.
         let weak = Arc::downgrade(wakeups);
         let backend = Self {
             wakeups: None,
@@ -167,7 +168,7 @@ impl<C: Client> Backend<C> {
         });
     }
 
-    /// Adds the waiter's place to a busy answer.
+    /// Adds the waiter's place to a busy response.
     pub(super) fn place(
         &self,
         busy: Busy,
@@ -194,7 +195,7 @@ impl<C: Client> Backend<C> {
             .with_listening(listening)
     }
 
-    /// Remembers whether the user may use the queue, which the first attempt finds out.
+    /// Records whether the user may use the queue, which the reply to the first attempt shows.
     pub(super) fn check_order(&self, reply: Reply) -> Reply {
         match reply {
             Reply::List(mut parts) if matches!(parts.first(), Some(Reply::Text(word)) if word == b"unordered") =>
@@ -206,8 +207,9 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Runs a script. Keys after the `needed` ones are for the wait queue. While a cluster moves
-    /// the slot, they may be on another node than the lock: then the script runs without them.
+    /// Runs a script. The keys after the first `needed` ones are for the wait queue. While a
+    /// cluster migrates the slot, they may be on a different node than the lock. The script then
+    /// runs without them.
     pub(super) async fn run_in_order(
         &self,
         script: &Script,
@@ -235,7 +237,8 @@ impl<C: Client> Backend<C> {
         args: &[&str],
     ) -> Result<Ownership, BackendError> {
         let queue = self.queue(key)?;
-        // Only a client that has waited pays for the key with which it can grant a parked attempt.
+        // The counter's key lets a release grant a parked attempt. Only a client that has waited
+        // before pays the cost of sending it.
         let has_waited = self.wakeups.as_ref().is_some_and(|it| it.has_waited());
         let fence = (queue.is_some() && has_waited)
             .then(|| self.fence(key))

@@ -1,5 +1,4 @@
-//! Renewing locks: which of them share a request, and what happens if the server does not accept
-//! that.
+//! Renewing locks in batches, with a fallback for servers that reject a batch.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -25,13 +24,13 @@ use crate::topology::slot;
 const TOGETHER: u8 = 0;
 /// Locks in one slot of a cluster share requests.
 pub(super) const BY_SLOT: u8 = 1;
-/// Each lock has its own request: a proxy sends scripts to the server that has their first key.
+/// Each lock has its own request, because a proxy routes scripts by their first key.
 const ALONE: u8 = 2;
 
-/// Renewals that go out as one request, each with its index among all.
+/// Renewals that are sent as one request, each with its index in the whole call.
 type Batch<'a> = Vec<(usize, &'a RenewRequest<'a>)>;
 
-/// The final answer to a renewal, once there is one.
+/// The final result of a renewal, once it is known.
 type Answer = OnceLock<Result<Ownership, BackendError>>;
 
 impl<C: Client> Backend<C> {
@@ -50,7 +49,7 @@ impl<C: Client> Backend<C> {
         answers.map(|it| it.unwrap_or_else(silence)).collect()
     }
 
-    /// Groups renewals for one request each.
+    /// Groups renewals into batches of one request each.
     fn batches<'a>(&self, renewals: &'a [RenewRequest<'a>]) -> Vec<Batch<'a>> {
         let mut groups: BTreeMap<Result<u16, usize>, Batch<'a>> = BTreeMap::new();
         for (index, renewal) in renewals.iter().enumerate() {
@@ -63,8 +62,8 @@ impl<C: Client> Backend<C> {
         chunks.map(<[_]>::to_vec).collect()
     }
 
-    /// Keys for which this is the same can share a request: their slot, or 0 if that does not
-    /// matter. `None` if each key has its own request.
+    /// Keys with the same result can share a request. Returns the key's slot, 0 if slots do not
+    /// matter, or `None` if each key needs its own request.
     pub(super) fn shared_slot(&self, key: &LockKey) -> Option<u16> {
         match self.grouping.load(Ordering::Relaxed) {
             _ if self.is_cluster() => Some(slot(key.as_str())),
@@ -74,8 +73,8 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Renews locks with one request, and asks again for those that it leaves in doubt. `all` has
-    /// the answers of the whole call.
+    /// Renews locks with one request, and retries individually those whose result is uncertain.
+    /// `all` holds the results of the whole call.
     async fn renew_batch(&self, batch: &[(usize, &RenewRequest<'_>)], all: &[Answer]) {
         let record =
             |index: usize, answer| all.get(index).map(|place| place.get_or_init(|| answer));
@@ -91,8 +90,8 @@ impl<C: Client> Backend<C> {
             keeps_counters(elapsed, lifetime, longest.unwrap_or_default())
         });
         let (answers, refusal) = self.renew_together(batch, with_counters).await;
-        // There may be several servers behind the address, or the slot is moving and has the
-        // counter elsewhere. So no lock is given up before the server was asked for it alone.
+        // There may be several servers behind the address, or the slot may be migrating with the
+        // counter on another node. So a lock counts as lost only after a request for it alone.
         let is_split = refusal.as_ref().is_some_and(Failure::is_split);
         let is_in_doubt = |answer: &Result<_, BackendError>| match answer {
             _ if is_split => true,
@@ -101,9 +100,10 @@ impl<C: Client> Backend<C> {
             Err(error) => refusal.is_some() || error.kind() == BackendErrorKind::Conflict,
         };
         let grouping = match &refusal {
-            // The move ends.
+            // The slot migration is temporary.
             Some(failure) if failure.is_split() => TOGETHER,
-            // The user has changed since, or the forbidden key's lock expires.
+            // This is temporary too: the user has changed since, or the lock on the forbidden key
+            // expires.
             Some(failure) if failure.has_code("NOPERM") => TOGETHER,
             Some(failure) if failure.has_code("CROSSSLOT") => BY_SLOT,
             _ => ALONE,
@@ -121,10 +121,12 @@ impl<C: Client> Backend<C> {
             let alone = alone.into_iter().next();
             let answer = alone.unwrap_or_else(|| Err(unexpected_reply()));
             if matches!(answer, Ok(Ownership::Held)) {
-                // Not later: the caller may give up before the others have an answer.
+                // Record this immediately, because the caller may give up before the other renewals
+                // have a result.
                 self.grouping.fetch_max(grouping, Ordering::Relaxed);
             }
-            // An outage in between does not show that the first request was not applied.
+            // A transient failure of the retry does not prove that the first request was not
+            // applied.
             let is_outage = matches!(&answer, Err(it) if it.kind() == BackendErrorKind::Transient);
             let is_unknown = first
                 .as_ref()
@@ -141,8 +143,8 @@ impl<C: Client> Backend<C> {
         join_all(asked).await;
     }
 
-    /// Sends one request for all of `batch`, and keeps their fencing counters if `with_counters`.
-    /// Also returns the server's error if it may accept a request for each of them.
+    /// Sends one request for all of `batch`, and extends their fencing counters if `with_counters`
+    /// is set. Also returns the server's error if separate requests may succeed.
     async fn renew_together(
         &self,
         batch: &[(usize, &RenewRequest<'_>)],
@@ -161,7 +163,7 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// The outer error: nothing was sent.
+    /// An outer error means that nothing was sent.
     async fn try_renewing(
         &self,
         batch: &[(usize, &RenewRequest<'_>)],
@@ -175,7 +177,7 @@ impl<C: Client> Backend<C> {
         let fences = Names::new(locks, with_counters.then_some("fence").into_iter());
         let keys: Vec<_> = keys.chain(fences.iter()).collect();
         let lifetime = with_counters.then(|| self.counter_ttl(Duration::ZERO));
-        // Most renewals have the same terms, which are then sent once.
+        // Most renewals have the same ttl and mode, which are then sent only once.
         let terms = batch.iter().map(|(_, renewal)| (renewal.ttl, renewal.how));
         let is_uniform = terms
             .clone()
@@ -195,9 +197,9 @@ impl<C: Client> Backend<C> {
     }
 }
 
-/// Whether a renewal also keeps the fencing counter, `elapsed` after the backend was made. This is
-/// so for the time of two ttls in each tenth of the counter's lifetime. A lock is renewed at least
-/// once meanwhile.
+/// Whether a renewal also extends the fencing counter, at `elapsed` after the backend was created.
+/// This is true for a window of two ttls in each tenth of the counter's lifetime. A lock is renewed
+/// at least once during that window.
 fn keeps_counters(elapsed: Duration, lifetime: Duration, ttl: Duration) -> bool {
     let period = lifetime.mul_f64(0.1).as_nanos();
     let elapsed = elapsed.as_nanos().checked_rem(period).unwrap_or_default();

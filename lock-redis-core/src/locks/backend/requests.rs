@@ -18,7 +18,8 @@ use crate::topology::connection::not_sent;
 use crate::topology::lent::Lent;
 
 impl<C: Client> Backend<C> {
-    /// Runs a script by its digest, and by its source if the server does not know that.
+    /// Runs a script by its digest, and falls back to its source if the server does not know the
+    /// digest.
     pub(crate) async fn run(
         &self,
         script: &Script,
@@ -29,8 +30,8 @@ impl<C: Client> Backend<C> {
         reply.map_err(|failure| self.request_failed(&failure))
     }
 
-    /// As [`run`](Self::run), for callers that can handle a failure. The outer error: nothing was
-    /// sent.
+    /// Like [`run`](Self::run), for callers that can handle a failure. An outer error means that
+    /// nothing was sent.
     pub(crate) async fn try_run(
         &self,
         script: &Script,
@@ -81,8 +82,8 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Whether one command is enough for this attempt: it needs no fencing token and no place in
-    /// the wait queue, and no replica must have it.
+    /// Whether a plain `SET` is enough for this attempt: it needs no fencing token, no place in the
+    /// wait queue, and no acknowledgement from replicas.
     pub(super) fn can_take_plainly(&self, request: &AcquireRequest<'_>) -> bool {
         request.tokens == 0
             && !request.waits
@@ -94,8 +95,8 @@ impl<C: Client> Backend<C> {
             && self.rights_checked.load(Ordering::Relaxed)
     }
 
-    /// Takes a free lock. This costs the server a third of a script. If it returns `false`, a
-    /// script must find out why.
+    /// Acquires a free lock with `SET NX`, which costs the server a third as much as a script. If
+    /// this returns `false`, a script must find out why.
     pub(super) async fn take_plainly(
         &self,
         request: &AcquireRequest<'_>,
@@ -112,7 +113,7 @@ impl<C: Client> Backend<C> {
         Ok(matches!(reply, Some(Ok(Reply::Text(text))) if text == b"OK"))
     }
 
-    /// Sends commands that are no scripts to a single server.
+    /// Sends plain commands, not scripts, to a single server.
     pub(crate) async fn send_plain(
         &self,
         commands: &[Vec<&str>],
@@ -138,8 +139,9 @@ impl<C: Client> Backend<C> {
     }
 }
 
-/// The result of a request that replaces one that was refused. `is_resent`: the refusal was the
-/// answer to a second copy, so the first one may have been applied, even if nothing was sent now.
+/// Adjusts the result of a request that replaces a rejected one. `is_resent` means that the
+/// rejection was the reply to a second copy. The first copy may then have been applied, even if
+/// nothing was sent this time.
 pub(super) fn after_refusal(
     is_resent: bool,
     sent: Result<Result<Reply, Failure>, BackendError>,

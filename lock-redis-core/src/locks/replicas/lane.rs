@@ -44,7 +44,7 @@ pub(super) struct Request {
     pub(super) redirected_slot: Option<u16>,
 }
 
-/// The replies to the write of one grant, and to the `WAIT` behind it.
+/// The replies to the write of one grant, and to the `WAIT` after it.
 pub(super) struct Replies {
     pub(super) written: Result<Reply, Failure>,
     pub(super) waited: Result<Reply, Failure>,
@@ -79,11 +79,11 @@ impl<C: Client> Lane<C> {
 
     /// Returns when a `WAIT` with a longer timeout has blocked the connection for `timeout`.
     ///
-    /// The server times the other `WAIT`s. A timer of the client would also count the login and the
-    /// round trip, and would reject every grant on a slow server.
+    /// The server enforces the timeout of all other `WAIT`s. A client-side timer would also count
+    /// the login and the round trip, and would reject every grant on a slow server.
     async fn blocked_for(&self, timeout: Duration) {
         let mut current = self.current_timeout.subscribe();
-        // Both waits fail only without the sender, which is a field of `self`.
+        // Both waits fail only if the sender is dropped, and it is a field of `self`.
         loop {
             let _ = current.wait_for(|current| *current > timeout).await;
             let next_batch = tokio::time::timeout(timeout, current.changed());
@@ -120,7 +120,7 @@ impl<C: Client> Lane<C> {
         let milliseconds = longest.timeout.as_millis().max(1).to_string();
         let min = self.min.to_string();
 
-        // The first `EVAL` loads the script for the writes behind it.
+        // The first `EVAL` loads the script for the writes after it.
         let loader = requests.iter().position(|request| request.sends_source);
         let writes = requests.iter().enumerate();
         let writes = writes.map(|(index, request)| write(&request.grant, Some(index) == loader));

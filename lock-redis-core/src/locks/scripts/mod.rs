@@ -1,4 +1,4 @@
-//! The Lua scripts. Each is one atomic step at the server.
+//! The Lua scripts. The server runs each one atomically.
 //!
 //! A script is joined from parts in `lua/`, and a part can use the variables of the parts before
 //! it. Each part begins with a header. `Reads` lists the variables of earlier parts that it uses.
@@ -9,7 +9,7 @@ mod tests;
 
 use std::sync::LazyLock;
 
-/// A script, and the digest by which a server that has run it before knows it.
+/// A script, and the digest by which a server finds it in its script cache.
 pub(crate) struct Script {
     pub(crate) source: String,
     pub(crate) sha1: String,
@@ -25,7 +25,7 @@ impl Script {
         Self { source, sha1 }
     }
 
-    /// Whether `EVALSHA` or `EVAL` runs this script if it is followed by `name`.
+    /// Whether `name`, the first argument of `EVALSHA` or `EVAL`, refers to this script.
     pub(crate) fn is(&self, name: &str) -> bool {
         name == self.sha1 || name == self.source
     }
@@ -52,23 +52,29 @@ macro_rules! part {
     };
 }
 
-// The most common case comes before the prelude: a script costs the server what it runs.
+// The most common case comes before the prelude, because only the code that runs costs server time.
 scripts! {
     /// KEYS and ARGV: see `lua/acquire_arguments.lua`.
     ACQUIRE: "take_free", "acquire_free", "prelude", "queue", "holders", "acquire_arguments",
     "rights", "acquire";
 
-    /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then perhaps their wait
-    /// queues. ARGV: ttl (ms), how long the counters are kept (ms), owner of each lock.
+    /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then optionally their
+    /// wait queues.
+    ///
+    /// ARGV: ttl (ms), how long the counters are kept (ms), owner of each lock.
     ACQUIRE_MANY: "no_queues", "take_free", "acquire_many";
 
-    /// KEYS: locks, at most [`MAX_RENEWALS`], then perhaps their fencing counters. ARGV: how long a
-    /// counter outlasts its lock (ms), or nothing without counters; the owner of each lock; then
-    /// once for all locks or for each: ttl (ms), `1` to shorten too.
+    /// KEYS: locks, at most [`MAX_RENEWALS`], then optionally their fencing counters.
+    ///
+    /// ARGV: how long a counter outlives its lock (ms), or empty without counters; the owner of
+    /// each lock; then, once for all locks or for each: ttl (ms), and `1` to allow shortening.
     RENEW: "prelude", "renew";
 
-    /// KEYS: locks, at most [`MAX_TOGETHER`], then perhaps their wait queues. ARGV: for each lock
-    /// owner and wake channel; then [`PUBLISH`] or nothing, perhaps a waiter that leaves the queue.
+    /// KEYS: locks, at most [`MAX_TOGETHER`], then optionally their wait queues, then optionally
+    /// the fencing counter of a single lock.
+    ///
+    /// ARGV: the owner and wake channel of each lock; then [`PUBLISH`] or empty; then optionally a
+    /// waiter that leaves the queue.
     RELEASE: "no_queues", "release_many", "release_held", "queue", "parked", "serve",
     "prelude", "holders", "release";
 
@@ -85,7 +91,7 @@ scripts! {
     /// As `FORCE`, with two more arguments: a colon and a label or nothing, a token or nothing.
     FORCE_IF: "prelude", "data", "each_holder", "force_if";
 
-    /// KEYS: lock, fencing counter, perhaps the wait queue. ARGV: `clock` or nothing.
+    /// KEYS: lock, fencing counter, optionally the wait queue. ARGV: `clock` or nothing.
     DETAILS: "prelude", "each_holder", "details";
 
     /// KEYS: a helper key that never exists. No arguments.
@@ -99,16 +105,15 @@ scripts! {
     PERSISTENCE: "persistence";
 }
 
-/// How many locks one call takes or releases. In a longer call, each lock would cost the server
-/// little less. With several calls, the client handles one answer while the server runs the next.
+/// How many locks one call acquires or releases. A larger batch would barely reduce the server's
+/// cost per lock. With several calls, the client handles one reply while the server runs the next.
 pub(crate) const MAX_TOGETHER: usize = 24;
 
-/// How many locks one call renews. The server runs nothing else meanwhile, for less than a
-/// millisecond.
+/// How many locks one call renews. The call blocks the server for less than a millisecond.
 pub(crate) const MAX_RENEWALS: usize = 200;
 
 /// The command that wakes waiters, except in a cluster.
 pub(crate) const PUBLISH: &str = "PUBLISH";
 
-/// The command that wakes waiters in a cluster. Its messages stay with the servers of the slot.
+/// The command that wakes waiters in a cluster. Its messages reach only the servers of the slot.
 pub(crate) const SPUBLISH: &str = "SPUBLISH";

@@ -1,4 +1,4 @@
-//! Reading the slot map of a cluster from whichever node answers.
+//! Reading the slot map of a cluster from whichever node responds.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use crate::topology::slots::{self, Range};
 
 impl<C: Client> Cluster<C> {
     /// Reads the slot map and connects to all nodes that have slots, so that later requests need
-    /// not wait for that. Nodes that do not answer are left out. `name` is for the error.
+    /// not wait for that. Skips nodes that do not respond. `name` is used in the error.
     pub(in crate::topology) async fn connect(&self, name: &str) -> Result<(), BackendError> {
         let (template, start) = (&self.info.template, Moment::now());
         let credentials = template.credentials_timeout();
@@ -32,7 +32,7 @@ impl<C: Client> Cluster<C> {
             let node = self.node(address);
             async move { drop(node.open(Wait::Connect).await) }
         });
-        // The other nodes are about as distant as the first one.
+        // The other nodes have about the same latency as the first one.
         let took = start.elapsed();
         let patience = took.saturating_add(self.node_patience());
         let patience = patience.min(limit.saturating_sub(took));
@@ -49,8 +49,8 @@ impl<C: Client> Cluster<C> {
         Ok(owners.iter().map(|owner| self.endpoint(owner)).collect())
     }
 
-    /// Reads the slot map from a connected node. If these nodes fail or are slow, all nodes that
-    /// were ever found are asked too.
+    /// Reads the slot map from a connected node. If the connected nodes fail or are slow, also
+    /// queries all other known nodes.
     async fn discover(&self, wait: Wait) -> Result<(), BackendError> {
         let is_answered = AtomicBool::new(false);
         let mut from_connected = pin!(self.refresh(&is_answered));
@@ -72,8 +72,9 @@ impl<C: Client> Cluster<C> {
         }
     }
 
-    /// Reads the slot map after a node has not answered a request. If the old map `has_owner`,
-    /// the wait is short: all nodes may only be slow, and the request needs its time.
+    /// Reads the slot map after a node has failed to respond to a request. If the old map
+    /// `has_owner`, the wait is short: the nodes may just be slow, and the request needs its
+    /// remaining time.
     pub(super) async fn discover_for_request(&self, has_owner: bool) {
         let limit = if has_owner {
             self.info.template.connection_wait
@@ -113,12 +114,12 @@ impl<C: Client> Cluster<C> {
             .await
     }
 
-    /// How long a request waits for one node before it turns to the others.
+    /// How long a request waits for one node before it tries the others.
     pub(super) fn node_patience(&self) -> Duration {
         self.info.template.connection_wait.mul_f64(0.3)
     }
 
-    /// Keeps the nodes that have slots, and the seeds.
+    /// Replaces the slot map, and drops all nodes except the seeds and those that have slots.
     fn replace_slots(&self, ranges: Vec<Range>, reply: &Reply) {
         let has_failed_over = self.slots().replace_primaries(reply);
         let former_owners = self.slots().owners();
@@ -138,7 +139,7 @@ impl<C: Client> Cluster<C> {
         self.slots().replace(ranges);
     }
 
-    /// Takes the slot map of the first of these nodes that answers, and sets `is_answered` then.
+    /// Uses the slot map of the first of these nodes that responds, and then sets `is_answered`.
     async fn read_slots(
         &self,
         nodes: &[Address],
@@ -160,8 +161,9 @@ impl<C: Client> Cluster<C> {
                 Err(error) => errors.push(error),
             }
         }
-        // Credentials and TLS settings are wrong for all nodes. Another permanent error, such as
-        // that of a seed that is no node, does not rule out that a node which is down comes back.
+        // Wrong credentials or TLS settings affect all nodes, so report them first. Next, prefer a
+        // transient error: a node that is down may come back, even if another seed failed
+        // permanently, for example because it is not a cluster node.
         let decisive = errors.into_iter().max_by_key(|error| {
             let is_transient = error.kind() == BackendErrorKind::Transient;
             (error.known_cause().is_some(), is_transient)
@@ -177,7 +179,7 @@ impl<C: Client> Cluster<C> {
     ) -> Result<(Vec<Range>, Reply), BackendError> {
         let node = self.node(address);
         let open = node.open(wait).await?;
-        // Requests wait for this, so it must also find out which connections do not answer.
+        // Requests wait for this, so it must also detect unresponsive connections.
         let sent = node
             .connection
             .send_optional(&open, &["CLUSTER", "SLOTS"], is_answered);

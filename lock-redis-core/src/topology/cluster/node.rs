@@ -1,4 +1,4 @@
-//! One node of a cluster, and whether it answers.
+//! One node of a cluster, and whether it responds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -14,13 +14,13 @@ use crate::reply::Reply;
 use crate::topology::connection::{ManagedConnection, OpenConnection};
 use crate::topology::opening::open_for_request;
 
-/// A node, and what the last requests have shown.
+/// A node, and its health according to the last requests.
 pub(super) struct Node<C: Client> {
     pub(super) address: Address,
     pub(super) connection: Arc<ManagedConnection<C>>,
     /// Whether the last attempt to connect worked and no request has failed since.
     pub(super) connected: AtomicBool,
-    /// Whether the last request has no answer. Another node may have its slots then.
+    /// Whether the last request got no response. Another node may have taken over its slots.
     pub(super) suspect: AtomicBool,
     /// How often the node has lost all its slots, as in a failover.
     pub(super) demotions: AtomicU32,
@@ -46,7 +46,7 @@ impl<C: Client> Node<C> {
     }
 }
 
-/// A request to a node that has no answer yet. If it never gets one, the node is suspect.
+/// A request to a node that has no response yet. If it never gets one, the node becomes suspect.
 pub(super) struct PendingNode<'a, C: Client> {
     node: &'a Node<C>,
     demotions: u32,
@@ -58,13 +58,13 @@ impl<'a, C: Client> PendingNode<'a, C> {
         Self { node, demotions }
     }
 
-    /// Notes the result of one command.
+    /// Records the result of one command.
     pub(super) fn finish(self, result: Result<Reply, Failure>) -> Result<Reply, Failure> {
         let is_down = is_rejected_with(&result, is_cluster_down);
         self.record(result, is_down)
     }
 
-    /// Notes the results of commands that were sent together.
+    /// Records the results of pipelined commands.
     pub(super) fn finish_all(
         self,
         result: Result<Vec<Result<Reply, Failure>>, Failure>,
@@ -74,8 +74,9 @@ impl<'a, C: Client> PendingNode<'a, C> {
         self.record(result, is_down)
     }
 
-    /// A reply of a former primary counts as missing: the new one may lack the change. A node that
-    /// reports that the cluster `is_down` may be cut off from it, so it becomes suspect.
+    /// A reply from a former primary is treated as a timeout, because the new primary may lack the
+    /// change. A node that reports that the cluster `is_down` may be partitioned from it, so it
+    /// becomes suspect.
     fn record<T>(self, result: Result<T, Failure>, is_down: bool) -> Result<T, Failure> {
         if result.is_ok() && self.node.demotions.load(Ordering::Relaxed) != self.demotions {
             let text = "the node has lost its slots before the reply came";

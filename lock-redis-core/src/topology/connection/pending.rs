@@ -1,4 +1,4 @@
-//! Tells the kit what the result of a request says about its connection.
+//! Reports to the backend kit what the result of a request shows about its connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,18 +14,18 @@ use crate::errors::server_error::is_missing_permission;
 use crate::reply::Reply;
 use crate::topology::server::Server;
 
-/// A request that has no reply yet. Dropping it, also because the caller gave up, counts as
-/// unanswered.
+/// A request that has no reply yet. Dropping it counts as a missing reply, even if the caller gave
+/// up.
 pub(super) struct PendingReply<'a, C: Client> {
     managed: &'a ManagedConnection<C>,
     pub(super) open: &'a Arc<OpenConnection<C>>,
     /// `None` once the request is finished.
     reply: Option<kit::PendingReply<'a, Server<C>>>,
-    /// Whether there was no reply since a long pause.
+    /// Whether there was no reply since a long idle period.
     pub(super) after_pause: bool,
     /// How the request fails if its connection is replaced before the reply.
     pub(super) if_replaced: FailureKind,
-    /// Whether another server has answered, if that would do.
+    /// Whether another server has responded, for a command that any server can serve.
     is_answered: Option<&'a AtomicBool>,
 }
 
@@ -58,13 +58,13 @@ impl<'a, C: Client> PendingReply<'a, C> {
         })
     }
 
-    /// Notes the result of one command.
+    /// Records the result of one command.
     pub(super) fn finish(self, result: &Result<Reply, Failure>) {
         let is_denied = is_rejected_with(result, is_missing_permission);
         self.record(result.as_ref().err(), is_denied);
     }
 
-    /// Notes the results of commands that were sent together.
+    /// Records the results of pipelined commands.
     pub(super) fn finish_all(self, result: &Result<Vec<Result<Reply, Failure>>, Failure>) {
         let is_unknown =
             |reply: &Result<_, _>| reply.as_ref().is_err_and(Failure::is_unknown_error);
@@ -79,7 +79,8 @@ impl<'a, C: Client> PendingReply<'a, C> {
         self.record(failure, is_denied);
     }
 
-    /// `is_denied`: the user lacks a permission. The application may have another user by now.
+    /// `is_denied` means that the user lacks a permission. The application may have switched to
+    /// another user since the login.
     fn record(mut self, failure: Option<&Failure>, is_denied: bool) {
         match failure {
             Some(failure) if failure.ends_connection() => self.managed.0.discard(self.open),

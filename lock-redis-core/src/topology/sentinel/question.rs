@@ -1,4 +1,4 @@
-//! Asking one sentinel for the address of the primary.
+//! Querying one sentinel for the address of the primary.
 
 use std::time::Duration;
 
@@ -13,14 +13,15 @@ use crate::reply::Reply;
 /// The minimum time that a sentinel has to accept a connection, whatever the connect timeout is.
 const MIN_CONNECT_TIME: Duration = Duration::from_secs(5);
 
-/// The sentinels to ask, and the name of the primary for them.
+/// The sentinels to query, and the name under which they monitor the primary.
 pub(super) struct Question<C: Client> {
     pub(super) sentinels: Vec<Endpoint<C::Settings>>,
     pub(super) name: String,
 }
 
 impl<C: Client> Question<C> {
-    /// Asks `sentinel` over `connection`, or over a new one. A connection that works is left there.
+    /// Queries `sentinel` over `connection`, or over a new one. Stores the connection in
+    /// `connection` if it works.
     pub(super) async fn ask(
         &self,
         sentinel: &Endpoint<C::Settings>,
@@ -48,7 +49,7 @@ impl<C: Client> Question<C> {
             *connection = Some(open);
             Ok::<_, Failure>(Some(reply))
         };
-        // Each failure names the sentinel. Otherwise it would read like one of the primary.
+        // Each failure names the sentinel, so that it is not mistaken for a failure of the primary.
         let (is_lasting, what) = match ask.await {
             Ok(Some(Reply::Nil)) => (false, format!("knows no primary called {:?}", self.name)),
             Ok(Some(reply)) => match address(&reply) {
@@ -73,7 +74,7 @@ impl<C: Client> Question<C> {
     }
 }
 
-/// The failure if no sentinel has given an answer or a reason.
+/// The failure if no sentinel has returned a response or an error.
 pub(super) fn no_answer() -> Failure {
     Failure::new(FailureKind::NotSent, "no sentinel answers")
 }

@@ -1,24 +1,24 @@
-//! Counting which server the sentinels name as the primary.
+//! Counting the sentinels' votes for the primary.
 
 use std::collections::BTreeMap;
 
 use crate::connect::endpoint::Address;
 use crate::errors::failure::Failure;
 
-/// The last answer of each sentinel.
+/// The last response of each sentinel.
 ///
-/// A sentinel that fails keeps its vote until another one changes its answer. So only a switch
-/// moves the client, and not the failure of sentinels that know better than an outdated one.
+/// A sentinel that fails keeps its vote until another one changes its response. So only a failover
+/// moves the client. An outdated sentinel cannot win just because the up-to-date ones have failed.
 pub(super) struct Votes {
     sentinels: usize,
-    /// By the index of the sentinel. `None` if asking it has failed. A sentinel whose answer is
-    /// still expected has no item.
+    /// Keyed by the index of the sentinel. `None` if the query failed. A sentinel whose response is
+    /// still pending has no item.
     answers: BTreeMap<usize, Option<Address>>,
-    /// What each sentinel has named last, and the value of `changes` at that time.
+    /// The address that each sentinel last reported, and the value of `changes` at that time.
     named: BTreeMap<usize, (Address, u64)>,
-    /// How often a sentinel has named another server than before.
+    /// How many times a sentinel has reported a different server than before.
     changes: u64,
-    /// Grows with each [recovery](Self::record_recovery).
+    /// Incremented on each [recovery](Self::record_recovery).
     period: u64,
     last_failure: Option<Failure>,
 }
@@ -40,7 +40,8 @@ impl Votes {
     }
 
     pub(super) fn record_answer(&mut self, sentinel: usize, primary: Address) {
-        // A first answer is no sign of a switch: an outdated sentinel may have started late.
+        // A first response does not indicate a failover: an outdated sentinel may have started
+        // late.
         let before = self.named.get(&sentinel);
         if before.is_some_and(|(before, _)| *before != primary) {
             self.changes = self.changes.wrapping_add(1);
@@ -49,14 +50,14 @@ impl Votes {
         self.answers.insert(sentinel, Some(primary));
     }
 
-    /// Records that a sentinel answers again after a failure. The network may have recovered, so
-    /// the failures of earlier questions say nothing about the other sentinels any more.
+    /// Records that a sentinel responds again after a failure. The network may have recovered, so
+    /// the earlier failures of the other sentinels are discarded.
     pub(super) fn record_recovery(&mut self) {
         self.answers.retain(|_, answer| answer.is_some());
         self.period = self.period.wrapping_add(1);
     }
 
-    /// Records the failure of a question that was sent in `period`.
+    /// Records the failure of a query that was sent in `period`.
     pub(super) fn record_failure(&mut self, sentinel: usize, period: u64, failure: Failure) {
         self.last_failure = Some(failure);
         if period == self.period {
@@ -66,7 +67,7 @@ impl Votes {
         }
     }
 
-    /// Removes the last answer of `sentinel`. The result waits for its next one.
+    /// Removes the last response of `sentinel`, so that its vote counts as pending.
     pub(super) fn expect_answer(&mut self, sentinel: usize) {
         self.answers.remove(&sentinel);
     }
@@ -87,8 +88,8 @@ impl Votes {
         counts.into_keys().cloned().collect()
     }
 
-    /// As [`leading`](Self::leading). `None` if there is no vote, or if the answers that are still
-    /// expected can change the result.
+    /// Like [`leading`](Self::leading), but returns `None` if there is no vote, or if the pending
+    /// responses can change the result.
     pub(super) fn leaders(&self) -> Option<Vec<Address>> {
         let mut ranking: Vec<_> = self.counts().into_values().collect();
         ranking.sort_unstable();
@@ -97,7 +98,7 @@ impl Votes {
         (expected == 0 || most > second.saturating_add(expected)).then(|| self.leading())
     }
 
-    /// How many sentinels name each server.
+    /// The number of votes for each server.
     fn counts(&self) -> BTreeMap<&Address, usize> {
         let mut counts = BTreeMap::<_, usize>::new();
         let votes = self.answers.iter().filter_map(|(sentinel, answer)| {
@@ -120,7 +121,7 @@ mod tests {
     #[test]
     fn the_leaders_are_known_when_no_missing_answer_can_change_them() {
         let server = |letter: char| Address::Tcp(letter.to_string(), 1);
-        // A letter is a server, `-` is a failure, and `?` is an answer that is missing.
+        // A letter is a server, `-` is a failure, and `?` is a pending response.
         for (answers, expected) in [
             ("a", Some("a")),
             ("a??", None),

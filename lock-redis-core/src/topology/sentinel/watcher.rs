@@ -1,4 +1,4 @@
-//! The task that asks the sentinels, and so notices a switch of the primary.
+//! The task that polls the sentinels to detect a change of the primary.
 //!
 //! It polls, because a subscription to `+switch-master` needs more permissions. It runs on
 //! lock-core's thread for connections, so it also works while the application's runtimes are
@@ -18,10 +18,10 @@ use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 
-/// The pause between two questions to a sentinel.
+/// The delay between two queries to a sentinel.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The pause after a failure, when the next question may need a new connection.
+/// The delay after a failure, when the next query may need a new connection.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(750);
 
 /// Starts the task. The task ends when this and all its [`Switch`]es are dropped.
@@ -36,12 +36,12 @@ pub(super) struct Watcher<C: Client> {
 struct State<C: Client> {
     question: Question<C>,
     votes: watch::Sender<Votes>,
-    /// The servers that most sentinels have named last: see [`Votes::leaders`]. Changed only while
+    /// The servers that most sentinels last reported: see [`Votes::leaders`]. Changed only while
     /// `votes` is locked.
     leaders: watch::Sender<Vec<Address>>,
 }
 
-/// Signals that the sentinels have named other servers since a connection was opened.
+/// Signals that the sentinels have reported other servers since a connection was opened.
 #[derive(Clone)]
 pub(crate) struct Switch(watch::Receiver<Vec<Address>>);
 
@@ -64,8 +64,8 @@ impl<C: Client> Watcher<C> {
         &self.state.question
     }
 
-    /// The servers that most sentinels name, and the signal of the next change. The first call
-    /// waits for all answers that can change the result, at most for `patience`.
+    /// Returns the servers that most sentinels report, and a signal for the next change. The first
+    /// call waits up to `patience` for all responses that can change the result.
     pub(super) async fn leaders(
         &self,
         patience: Duration,
@@ -74,8 +74,8 @@ impl<C: Client> Watcher<C> {
         self.state.leaders(patience).await
     }
 
-    /// Like [`leaders`](Self::leaders), for an open connection: its primary stays while no
-    /// sentinel responds.
+    /// Like [`leaders`](Self::leaders), but for an open connection, which keeps its primary while
+    /// no sentinel responds.
     pub(super) async fn last_leaders(
         &self,
         patience: Duration,
@@ -131,7 +131,7 @@ impl<C: Client> State<C> {
         drop(tokio::time::timeout(patience, is_known).await);
         let votes = self.votes.borrow();
         if !has_leaders() {
-            // The remaining sentinels count as silent until they answer.
+            // The remaining sentinels count as unresponsive until they respond.
             self.publish(votes.leading());
         }
         let mut switch = self.leaders.subscribe();
@@ -147,8 +147,8 @@ impl<C: Client> State<C> {
             .send_if_modified(|leaders| std::mem::replace(leaders, new) != *leaders);
     }
 
-    /// Asks each sentinel at its own pace, so that a silent one delays no other. While the votes
-    /// decide nothing, the leaders stay.
+    /// Polls each sentinel independently, so that an unresponsive one does not delay the others.
+    /// The leaders stay unchanged while the votes are inconclusive.
     async fn poll_all(&self) {
         let sentinels = self.question.sentinels.iter().enumerate();
         let loops = sentinels.map(|(index, sentinel)| self.poll(index, sentinel));
@@ -163,8 +163,8 @@ impl<C: Client> State<C> {
         loop {
             let (was_connected, period) = (connection.is_some(), self.votes.borrow().period());
             let answer = self.question.ask(sentinel, &mut connection).await;
-            // A connection that breaks says nothing about the sentinel. Without its vote, a
-            // minority could decide until the next question.
+            // A broken connection does not mean that the sentinel is down. Without its vote, a
+            // minority could decide until the next query.
             let has_broken = was_connected && connection.is_none();
             let pause = match answer {
                 Ok(_) => PAUSE,

@@ -14,11 +14,11 @@ use crate::reply::Reply;
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// In place of a port: the sentinel gives no answer, or refuses connections.
+/// Special ports that make the sentinel hang, or refuse connections.
 const SILENT: u16 = 0;
 const DOWN: u16 = 9;
 
-/// A sentinel in memory: the port of the primary that it names, and the time of a round trip.
+/// An in-memory sentinel: the port of the primary that it reports, and its round-trip time.
 #[derive(Clone, Default)]
 struct Sentinel(Arc<Mutex<(u16, Duration)>>);
 
@@ -118,7 +118,8 @@ impl Stage {
         stage
     }
 
-    /// Sets the answers. The first sentinel is near, and the others have this round trip.
+    /// Sets the responses. The first sentinel has no latency, and the others have this round-trip
+    /// time.
     fn set(&self, ports: [u16; 3], distance: Duration) {
         let answers = ports.into_iter().zip([Duration::ZERO, distance, distance]);
         for (sentinel, answer) in self.sentinels.iter().zip(answers) {
@@ -196,7 +197,7 @@ async fn a_majority_keeps_its_votes_at_any_distance_at_which_a_request_succeeds(
     assert!(!switch.has_happened());
 }
 
-/// The near sentinel is the first to answer again.
+/// The sentinel without latency is the first to respond again.
 #[tokio::test(start_paused = true)]
 async fn a_minority_does_not_decide_after_an_outage_of_the_network() {
     for outage in [DOWN, SILENT] {
