@@ -28,12 +28,12 @@ use crate::subscriber::RedisSubscriber;
 /// The client library redis-rs.
 pub(crate) enum RedisRs {}
 
-/// What redis-rs needs to connect besides an address and credentials.
+/// The settings that redis-rs needs in addition to an address and credentials.
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
     #[cfg(feature = "tls")]
     pub(crate) certificates: Option<redis::TlsCertificates>,
-    /// The settings of a client that the application made.
+    /// The settings of the application's client.
     template: Option<Box<ConnectionInfo>>,
 }
 
@@ -56,8 +56,8 @@ impl Client for RedisRs {
     }
 
     async fn connect(server: &Endpoint<Settings>) -> Result<Multiplexed, Failure> {
-        // redis-rs reports every refusal of `AUTH` as a wrong password, and of `SELECT` as a wrong
-        // database. A server that is full or busy says something else.
+        // redis-rs reports every rejection of `AUTH` as a wrong password, and of `SELECT` as a
+        // wrong database. That would hide the real error of a server that is full or busy.
         let sends_password = server.protocol == Protocol::Resp2;
         let has_ended = Arc::new(AtomicBool::new(false));
         let (mut config, (alive, end)) = (config(server), watch::channel(()));
@@ -85,7 +85,7 @@ impl Client for RedisRs {
                 let words: Vec<_> = words.into_iter().flatten().collect();
                 connection.send(&words).await?;
             } else {
-                // Shows that there is a server behind the address.
+                // Check that there is a server behind the address.
                 match connection.send(&["PING"]).await {
                     Err(failure) if !failure.is_missing_command() => return Err(failure),
                     _ => {}
@@ -114,7 +114,7 @@ impl Client for RedisRs {
     }
 }
 
-/// The server of a client that the application made, with all settings of that client.
+/// The server of the application's client, with all settings of that client.
 pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
     let info = client.get_connection_info();
     let settings = info.redis_settings();
@@ -154,8 +154,9 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
     }
 }
 
-/// Opens a connection for commands. redis-rs starts a task for it, unless we open the socket. That
-/// needs all its settings, which redis-rs hides for TLS and for clients of the application.
+/// Opens a connection for commands. redis-rs starts a task for it, unless we open the socket
+/// ourselves. To do that we need all settings, which redis-rs hides for TLS and for the
+/// application's clients.
 async fn connect(
     server: &Endpoint<Settings>,
     with_credentials: bool,
@@ -186,7 +187,7 @@ fn open(server: &Endpoint<Settings>, with_credentials: bool) -> RedisResult<redi
     if server.tls {
         crate::tls::ensure_provider()?;
     }
-    // No commands that an ACL would have to allow.
+    // Send no extra commands that an ACL would have to allow.
     let mut settings = RedisConnectionInfo::default()
         .set_skip_set_lib_name()
         .set_protocol(match server.protocol {
@@ -233,7 +234,7 @@ fn config(server: &Endpoint<Settings>) -> AsyncConnectionConfig {
     }
 }
 
-/// The result of a lookup that has ended. redis-rs gets the host's name as well, for TLS.
+/// An address that is already resolved. redis-rs also gets the host name, for TLS.
 struct Resolved(SocketAddr);
 
 impl AsyncDNSResolver for Resolved {

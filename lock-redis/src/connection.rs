@@ -13,15 +13,15 @@ use tokio::sync::watch;
 
 use crate::io_task::RunningIo;
 
-/// A connection for many requests at once. It ends when it breaks, and never sends a request twice.
+/// A connection for many concurrent requests. It never reconnects, and never sends a request twice.
 pub(crate) struct Multiplexed {
     pub(crate) connection: MultiplexedConnection,
-    /// `None` if redis-rs has a task of its own for it.
+    /// `None` if redis-rs runs the I/O in its own task.
     pub(crate) _io: Option<RunningIo>,
     /// Set once redis-rs reports the end of the connection, which it does over RESP3.
     pub(crate) has_ended: Arc<AtomicBool>,
-    /// Its senders are dropped when the connection ends. `None` if redis-rs hides that: over RESP2
-    /// in a task of its own.
+    /// Its senders are dropped when the connection closes. `None` if redis-rs does not report that,
+    /// which is the case over RESP2 with its own task.
     pub(crate) end: Option<watch::Receiver<()>>,
 }
 
@@ -34,8 +34,8 @@ impl Multiplexed {
         Ok(self.connection.clone())
     }
 
-    /// Also ends with the connection. A request that one thread queues while another one ends the
-    /// connection would otherwise wait for its timeout.
+    /// Waits for the reply, or until the connection closes. A request that one thread queues while
+    /// another one closes the connection would otherwise wait for its timeout.
     async fn reply_to<T>(
         &self,
         request: Pin<&mut impl Future<Output = RedisResult<T>>>,
@@ -44,7 +44,7 @@ impl Multiplexed {
             None => request.await,
             Some(mut end) => match select(request, pin!(end.changed())).await {
                 Either::Left((reply, _)) => reply,
-                // The reply may have come just before the end.
+                // The reply may have arrived just before the connection closed.
                 Either::Right((_, request)) => request
                     .now_or_never()
                     .unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::BrokenPipe).into())),
@@ -65,7 +65,7 @@ impl Connection for Multiplexed {
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        // A pipeline costs several allocations more.
+        // A pipeline costs several extra allocations.
         if let [command] = commands {
             let (mut connection, command) = (self.open()?, to_cmd(command));
             let sent = pin!(connection.send_packed_command(&command));
@@ -90,7 +90,7 @@ fn to_result(value: Value) -> Result<Reply, Failure> {
 }
 
 pub(crate) fn to_cmd(command: &[&str]) -> Cmd {
-    // A command that grows with each argument shows in a profile.
+    // Preallocate, because growing the buffer for each argument shows up in profiles.
     let bytes = command.iter().map(|word| word.len()).sum();
     let mut cmd = Cmd::with_capacity(command.len(), bytes);
     cmd.arg(command);
@@ -113,7 +113,7 @@ pub(crate) fn to_reply(value: Value) -> Reply {
     }
 }
 
-/// What an error of redis-rs says about the request and the connection.
+/// Converts a redis-rs error into a failure.
 pub(crate) fn failure(error: &RedisError) -> Failure {
     let (kind, text) = match error.kind() {
         ErrorKind::Server(_) | ErrorKind::Extension => {
@@ -124,7 +124,7 @@ pub(crate) fn failure(error: &RedisError) -> Failure {
         ErrorKind::RESP3NotSupported => return Failure::new(FailureKind::ServerError, "NOPROTO"),
         ErrorKind::AuthenticationFailed => (FailureKind::Auth, ""),
         ErrorKind::InvalidClientConfig => (FailureKind::Config, error.category()),
-        // The text of an I/O error is the system's. Other errors may repeat what was received.
+        // The text of an I/O error comes from the OS. Other errors may quote what was received.
         ErrorKind::Io => {
             let kind = if error.is_connection_refusal() {
                 FailureKind::NotSent
@@ -195,8 +195,8 @@ mod tests {
 #[error("I/O error")]
 struct IoError(#[source] io::Error);
 
-/// An I/O error of redis-rs as the source of ours. The original prints its cause both as its text
-/// and as its source, so a report of the whole chain would have that three times.
+/// Converts an I/O error of redis-rs into the source of our error. The original prints its cause
+/// both as its text and as its source, so a report of the whole chain would show it three times.
 fn io_source(error: &RedisError) -> RedisError {
     let kind = if error.is_connection_refusal() {
         io::ErrorKind::ConnectionRefused

@@ -1,4 +1,4 @@
-//! Connections that the application made.
+//! Connections that the application opened.
 
 use futures_util::future::BoxFuture;
 use lock_redis_core::{ExternalConnection, Failure, Reply};

@@ -1,7 +1,8 @@
 //! One task for each runtime reads and writes the sockets of all its connections.
 //!
-//! With a task for each connection, a request to several servers, as that of a quorum, makes
-//! several tasks ready at once. tokio then wakes another thread, which takes longer than the I/O.
+//! With a task for each connection, a request to several servers, as in a quorum, would make
+//! several tasks ready at the same time. tokio would then wake another thread, which takes longer
+//! than the I/O.
 
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
@@ -30,7 +31,7 @@ impl RunningIo {
         // A panic ends only this connection.
         let (io, abort) = abortable(AssertUnwindSafe(io).catch_unwind());
         let task = task_of(&Handle::current());
-        // If the runtime has ended, this closes the connection.
+        // If the runtime has shut down, this closes the connection.
         let _ = task.send(io.map(drop).boxed());
         Self { abort, _task: task }
     }

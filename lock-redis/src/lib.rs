@@ -15,9 +15,9 @@
 //! With the feature `tls`, connections use rustls with the system's CAs. The program
 //! chooses the crypto provider:
 //!
-//! - the feature `tls-ring` brings ring,
+//! - the feature `tls-ring` enables ring,
 //! - or the program depends on `rustls` 0.23 with the feature `ring` or `aws_lc_rs`,
-//! - or it installs a provider before it connects. It must do so if its crates turn on both.
+//! - or it installs a provider before it connects. It must do so if its dependencies enable both.
 //!
 //! Without a provider, connecting to a `rediss://` URL is an error.
 
@@ -55,8 +55,8 @@ lock_redis_core::public_types! {
 use {RedisBackend as Backend, RedisBackendBuilder as Builder};
 
 impl RedisBackend {
-    /// Opens its own connections with the settings of a client, such as TLS certificates. It
-    /// connects at the first call.
+    /// Creates a backend that opens its own connections with the settings of `client`, such as TLS
+    /// certificates. It connects on first use.
     ///
     /// **Warning:** A client has the address of one server. If you got it from a sentinel, the
     /// backend stays with that server after a failover, and grants locks there while it accepts
@@ -80,15 +80,15 @@ impl RedisBackend {
         ))
     }
 
-    /// Uses a connection manager of the application's.
+    /// Creates a backend that uses the application's connection manager.
     ///
-    /// Waiters are not woken but poll, and a connection that does not answer
-    /// is not replaced: both need connections of our own. Prefer [`connect`](Self::connect).
+    /// Waiters poll instead of being woken, and an unresponsive connection is not replaced, because
+    /// both features require the backend's own connections. Prefer [`connect`](Self::connect).
     ///
     /// **Warning:** The manager's response timeout applies to all requests, and redis-rs sets it to
-    /// 500 ms by default. If the server answers more slowly, each renewal fails and all locks are
+    /// 500 ms by default. If the server responds more slowly, every renewal fails and all locks are
     /// lost. Create the manager with `ConnectionManagerConfig::set_response_timeout(None)`: each
-    /// operation on a lock has a timeout of its own.
+    /// lock operation has its own timeout.
     ///
     /// **Warning:** The manager reconnects only when its connection breaks. After a failover it can
     /// stay on the demoted primary. It grants locks there while that server accepts writes, and
@@ -112,11 +112,12 @@ impl RedisBackend {
         ))
     }
 
-    /// Uses any connection to a single server. Waiters are not woken, as with
-    /// [`from_manager`](Self::from_manager), and the application repairs the connection.
+    /// Creates a backend that uses any connection to a single server. As with
+    /// [`from_manager`](Self::from_manager), waiters poll. The application is responsible for
+    /// reconnecting.
     ///
-    /// **Warning:** A `MultiplexedConnection` is never
-    /// repaired. When it breaks, this backend stops working.
+    /// **Warning:** A `MultiplexedConnection` never reconnects. When it breaks, this backend stops
+    /// working.
     ///
     /// **Warning:** The connection's response timeout applies, as with `from_manager`. Create the
     /// connection with `AsyncConnectionConfig::set_response_timeout(None)`.

@@ -13,7 +13,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::connection::failure;
 
-/// How many events can wait to be read.
+/// How many unread events are buffered.
 const MAX_EVENTS: usize = 1024;
 
 /// A connection for subscriptions.
@@ -38,7 +38,8 @@ impl RedisSubscriber {
         response_timeout: Duration,
     ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
         let connection = client.get_async_pubsub().await.map_err(|error| {
-            // redis-rs also says this if the server is full. The password is known to be right.
+            // redis-rs also returns this error if the server is full. The password is known to be
+            // correct.
             if error.kind() == ErrorKind::AuthenticationFailed {
                 Failure::new(FailureKind::NotSent, "the server refused the connection")
             } else {
@@ -50,7 +51,7 @@ impl RedisSubscriber {
             connection: Pushing::PubSub(sink),
             response_timeout,
         };
-        // Shows that there is a server behind the address. The user may have no permission to do
+        // Check that there is a server behind the address. The user may lack the permission for
         // this.
         match subscriber.ping().await {
             Err(failure) if !failure.is_answer() => return Err(failure),
@@ -69,7 +70,7 @@ impl RedisSubscriber {
         channels: ChannelKind,
         response_timeout: Duration,
     ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
-        // `None`: the connection is of no use any more.
+        // `None` means that the connection is unusable.
         let (sender, events) = broadcast::channel::<Option<Event>>(MAX_EVENTS);
         let unsubscribing = Unsubscribing::default();
         let ours = unsubscribing.clone();
@@ -84,9 +85,9 @@ impl RedisSubscriber {
             };
             let event = match push.kind {
                 PushKind::Message | PushKind::SMessage => Some(Event::Message(channel, text(1))),
-                // If we did not ask for it, the slot has moved. redis-rs 1.8.1 takes this push for
-                // the reply to its oldest request, so all later replies would be those of other
-                // requests.
+                // If we did not request this, the slot has moved. redis-rs 1.8.1 treats this push
+                // as the reply to its oldest request, so all later replies would be matched with
+                // the wrong requests.
                 PushKind::SUnsubscribe if !ours.send_if_modified(confirm) => None,
                 PushKind::Disconnection => None,
                 _ => return Ok(()),
@@ -107,7 +108,7 @@ impl RedisSubscriber {
         Ok((subscriber, events.boxed()))
     }
 
-    /// Waits for the server's answer, which may be a refusal.
+    /// Waits for the server's response, which may be a rejection.
     async fn answer<T>(
         &self,
         request: impl Future<Output = RedisResult<T>>,
@@ -144,7 +145,7 @@ impl Subscriber for RedisSubscriber {
                 if together.is_ok() {
                     return Ok(channels.iter().map(|_| Ok(())).collect());
                 }
-                // A refusal concerns one channel, but the server does not say which.
+                // A rejection is for one channel, but the server does not say which.
                 let mut results = Vec::with_capacity(channels.len());
                 for channel in channels {
                     results.push(self.answer(sink.clone().subscribe(channel)).await?);
@@ -202,14 +203,16 @@ impl Subscriber for RedisSubscriber {
     }
 }
 
-/// Returns when the server has confirmed the end of all these subscriptions. After an error, more
-/// replies may follow, and the connection is of no use any more.
+/// Returns when the server has confirmed that all these subscriptions have ended. After an error,
+/// more replies may follow, and the connection is unusable.
 ///
-/// Some versions of redis-rs take the confirmation of `SUNSUBSCRIBE` for the reply to their oldest
+/// Some versions of redis-rs treat the confirmation of `SUNSUBSCRIBE` as the reply to their oldest
 /// request, and others never do. All of them pass it to the push sender, and drop the replies that
-/// they do not expect. So redis-rs is told to expect one reply: the answer to a first
-/// `SUNSUBSCRIBE`, which may be a refusal, or else that to a `PING`. The last confirmation shows
-/// that no further reply is on its way.
+/// they do not expect.
+///
+/// So redis-rs is told to expect one reply: the response to a first `SUNSUBSCRIBE`, which may be a
+/// rejection, or else the response to a `PING`. The last confirmation shows that no further reply
+/// is pending.
 async fn unsubscribe_sharded(
     mut connection: MultiplexedConnection,
     unsubscribing: &Unsubscribing,

@@ -3,7 +3,7 @@
 
 use redis::{ErrorKind, RedisResult};
 
-/// Keeps rustls from panicking for want of a default provider.
+/// Prevents rustls from panicking because it has no default provider.
 pub(crate) fn ensure_provider() -> RedisResult<()> {
     lock_tls::ensure_default_provider()
         .map_err(|advice| (ErrorKind::InvalidClientConfig, advice).into())
