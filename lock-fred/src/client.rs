@@ -24,18 +24,18 @@ use crate::hello::{can_be_inlined, say_hello};
 use crate::subscriber::FredSubscriber;
 use crate::{resolver, sentinel_credentials};
 
-/// How many messages a connection keeps until they are read.
+/// How many unread messages a connection buffers.
 const MAX_MESSAGES: usize = 128;
 
 /// The client library fred.
 pub(crate) enum Fred {}
 
-/// What fred needs to connect besides an address and credentials.
+/// The settings that fred needs in addition to an address and credentials.
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
     #[cfg(feature = "tls")]
     pub(crate) certificates: Option<fred::types::config::TlsConnector>,
-    /// The settings of a client that the application made.
+    /// The settings of the application's client.
     template: Option<Box<Config>>,
     /// That client, if its resolver is used.
     lender: Option<FredClient>,
@@ -82,7 +82,7 @@ impl Client for Fred {
     }
 }
 
-/// The servers of a client that the application made, with all settings of that client.
+/// The servers of the application's client, with all settings of that client.
 pub(crate) fn deployment(client: &FredClient) -> Deployment<Fred> {
     let config = client.client_config();
     let nodes = config.server.hosts();
@@ -128,8 +128,8 @@ pub(crate) fn address(host: &str, port: u16) -> Address {
 
 fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
     let config = client.client_config();
-    // No check shows that a cluster is the application's. Older versions look up its nodes with the
-    // system's resolver, and all versions must reach the same cluster.
+    // Nothing verifies that a cluster is the same as the application's. Older versions resolve its
+    // nodes with the system's resolver, and all versions must reach the same cluster.
     let lender = Some(client.clone()).filter(|client| !client.is_clustered());
     Endpoint {
         address,
@@ -196,7 +196,7 @@ fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
     Ok(config)
 }
 
-/// The server at the address that was looked up, with the name for its certificate.
+/// The server at the resolved address, with the name for its certificate.
 #[cfg(feature = "tls")]
 fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
     let name = server.host_name.as_deref().unwrap_or(host);
@@ -207,8 +207,8 @@ fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
     node
 }
 
-/// The server at the address that was looked up. The application's client can use TLS although this
-/// crate has none. fred then gets the host name, because we cannot set `tls_server_name`.
+/// The server at the resolved address. The application's client can use TLS even if this crate is
+/// built without it. fred then gets the host name, because we cannot set `tls_server_name`.
 #[cfg(not(feature = "tls"))]
 fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
     let Some(template) = server.library.template.as_deref().filter(|_| server.tls) else {
@@ -231,7 +231,7 @@ fn in_brackets(host: &str) -> String {
     }
 }
 
-/// Opens a connection that keeps so many messages until they are read.
+/// Opens a connection that buffers up to `max_messages` unread messages.
 async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredConnection, Failure> {
     let performance = PerformanceConfig {
         broadcast_channel_capacity: max_messages,
@@ -251,11 +251,11 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
     if !can_be_inlined(&config) {
         config.version = RespVersion::RESP2;
     }
-    // Without a reconnect policy, the client ends with its connection. So it never sends anything
-    // again.
+    // Without a reconnect policy, the client stops when its connection closes, so it never resends
+    // anything.
     let client = FredClient::new(config, Some(performance), Some(connection), None);
     if let Some(lender) = &server.library.lender {
-        // fred looks up a name that it gets for TLS.
+        // fred resolves the host name itself if it gets one for TLS.
         resolver::lend(lender, &client).await;
     }
     let mut connected = client.reconnect_rx();
@@ -289,7 +289,7 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
     Ok(connection)
 }
 
-/// Each command is sent once at most, whatever happens to the connection.
+/// Each command is sent at most once, whatever happens to the connection.
 pub(crate) fn options(response_timeout: Duration) -> Options {
     Options {
         max_attempts: Some(1),

@@ -16,13 +16,13 @@ use lock_redis_core::{Connection, Failure, FailureKind, Reply, unless_all_failed
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 
-/// A fred client that never reconnects. So it never sends anything again, and ends with its
-/// connection.
+/// A fred client that never reconnects. It therefore never resends anything, and stops when its
+/// connection closes.
 pub(crate) struct FredConnection {
     pub(crate) client: WithOptions<Client>,
     requests: Requests,
-    /// Held for writing while commands are handed to the client between which no other may come.
-    /// Poisoning does not matter: the error of a poisoned lock holds the guard too.
+    /// Locked for writing while a pipeline is passed to the client, so that no other command gets
+    /// in between. Poisoning does not matter: the error of a poisoned lock holds the guard too.
     gate: RwLock<()>,
     /// Its sender is dropped when the connection has ended.
     pub(crate) ended: watch::Receiver<()>,
@@ -38,8 +38,8 @@ impl Connection for FredConnection {
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        // A task without budget would not hand a command over in its first poll, and `join_all`
-        // polls many futures in the order of their wake-ups afterwards.
+        // A task that has used up its tokio budget would not pass a command to the client in its
+        // first poll. After that, `join_all` polls many futures in the order of their wake-ups.
         let request = |command| unconstrained(self.request(command));
         let sent = join_all(commands.iter().map(Vec::as_slice).map(request));
         unless_all_failed(hold_while_handing_over(sent, || self.gate.write()).await)
@@ -70,8 +70,8 @@ impl FredConnection {
         let pending = self.requests.begin();
         let sent = self.while_open(send(&self.client, command)).await;
         let frame = sent.map_err(|error| {
-            // fred ends a connection on which this comes, and returns the answer to one request for
-            // all.
+            // fred closes a connection on this error, and returns the reply to one request for all
+            // of them.
             if pending.is_alone() && error.details().starts_with("CLUSTERDOWN ") {
                 Failure::new(FailureKind::ServerError, error.details())
             } else {
@@ -82,8 +82,8 @@ impl FredConnection {
         to_reply(frame)
     }
 
-    /// A client without a connection queues commands and never returns a result, so this also ends
-    /// with the connection.
+    /// A disconnected client queues commands and never returns a result, so this also returns when
+    /// the connection closes.
     pub(crate) async fn while_open<T>(
         &self,
         request: impl Future<Output = Result<T, Error>>,
@@ -117,10 +117,10 @@ async fn hold_while_handing_over<F: Future, G>(sent: F, lock: impl FnOnce() -> G
 #[derive(Default)]
 struct Requests {
     pending: AtomicUsize,
-    /// Requests that the caller gave up. Their replies may still come.
+    /// Requests that the caller abandoned. Their replies may still arrive.
     abandoned: AtomicUsize,
-    /// How many of the abandoned ones were sent before a request that has its reply. Theirs have
-    /// come too.
+    /// How many abandoned requests were sent before a request that has its reply, and so have got
+    /// their replies too.
     settled: AtomicUsize,
 }
 
@@ -144,7 +144,7 @@ struct PendingRequest<'a> {
 }
 
 impl PendingRequest<'_> {
-    /// Whether no other reply can come.
+    /// Whether no other reply can arrive.
     fn is_alone(&self) -> bool {
         let Requests {
             pending,
@@ -181,7 +181,7 @@ pub(crate) fn send<'a>(
     let (name, args) = command.split_first().unwrap_or((&"", &[]));
     // fred's routing is not used.
     let name = CustomCommand::new((*name).to_owned(), ClusterHash::FirstKey, false);
-    // Parts of one allocation. fred would make two for each word.
+    // All arguments are slices of one allocation. fred would allocate twice for each argument.
     let (text, mut start) = (Bytes::from(args.concat()), 0_usize);
     let value = |word: &&str| {
         let end = start.saturating_add(word.len());
@@ -220,17 +220,17 @@ fn value(frame: Resp3Frame) -> Reply {
     }
 }
 
-/// What an error of fred says about a request. The server's errors are not among them: they come as
-/// frames.
+/// Converts a fred error into the failure of a request. Server errors are not among these, because
+/// they arrive as frames.
 pub(crate) fn failure(error: &Error) -> Failure {
     let kind = match error.kind() {
         ErrorKind::Timeout => FailureKind::Timeout,
-        // Refused at once, or still waiting to be sent when the client ended.
+        // Rejected immediately, or still waiting to be sent when the client stopped.
         ErrorKind::Canceled | ErrorKind::Backpressure => FailureKind::NotSent,
         ErrorKind::Unknown if NEVER_SENT.contains(&error.details()) => FailureKind::NotSent,
-        // All requests that were under way when a connection ended. If the server's answer to one
-        // request ends it (CLUSTERDOWN, or NOAUTH with some settings), all others get that answer
-        // too.
+        // fred returns these for all requests in flight when a connection closes. If the server's
+        // reply to one request closes it (CLUSTERDOWN, or NOAUTH with some settings), all other
+        // requests get that reply too.
         ErrorKind::IO
         | ErrorKind::Protocol
         | ErrorKind::Cluster
@@ -248,8 +248,8 @@ const NEVER_SENT: [&str; 3] = [
     "Failed to route command.",
 ];
 
-/// What an error of fred says about an attempt to connect. Here fred returns the server's errors as
-/// its own, code first.
+/// Converts a fred error into the failure of a connection attempt. Here fred returns server errors
+/// as its own, starting with the code.
 pub(crate) fn connect_failure(error: &Error) -> Failure {
     let code = error.details().split(' ').next().unwrap_or_default();
     let is_code = code.len() > 1 && code.bytes().all(|byte| byte.is_ascii_uppercase());
@@ -264,7 +264,7 @@ pub(crate) fn connect_failure(error: &Error) -> Failure {
     described(kind, error)
 }
 
-/// Begins the `Debug` output of rustls's error, which fred uses as its text.
+/// The start of the `Debug` output of the rustls error, which fred uses as its message.
 const INVALID_CERTIFICATE: &str = "InvalidCertificate(";
 
 fn described(kind: FailureKind, error: &Error) -> Failure {
@@ -276,8 +276,7 @@ fn described(kind: FailureKind, error: &Error) -> Failure {
     }
 }
 
-/// fred shows errors of the system and of rustls as `Debug` prints them. Returns the message in
-/// them.
+/// Extracts the message from an OS or rustls error, which fred formats with `Debug`.
 pub(crate) fn readable(details: &str) -> String {
     if let Some((_, variant)) = details.split_once(INVALID_CERTIFICATE) {
         let name = variant.split(|c: char| !c.is_alphabetic()).next();

@@ -1,5 +1,5 @@
-//! A client that the application made. It reconnects as its own policy says, and never because of
-//! us: it would then send the application's pending commands again.
+//! The application's own client. It reconnects according to its own policy. The backend never
+//! triggers a reconnect, because the client would resend the application's pending commands.
 
 use std::pin::Pin;
 use std::sync::Mutex;
@@ -31,7 +31,7 @@ pub(crate) struct External {
 impl External {
     pub(crate) fn boxed(client: &Client) -> Box<dyn ApplicationClient> {
         let options = Options {
-            // A request that cannot be sent now must not be sent when its caller has given up.
+            // A request that cannot be sent now must not be sent after its caller has given up.
             fail_fast: true,
             ..options(DEFAULT_PROBE_TIMEOUT)
         };
@@ -67,9 +67,9 @@ impl ApplicationClient for External {
     }
 }
 
-/// What a client's events say about its connection. The client calls itself connected also while it
-/// waits before it reconnects, when it queues commands, and for ever after it has used up its
-/// policy.
+/// The state of a client's connection, derived from its events. The client itself also reports
+/// being connected while it waits to reconnect and queues commands, and forever after it has
+/// exhausted its reconnect policy.
 struct LinkState {
     is_up: bool,
     lost: Receiver<(Error, Option<Server>)>,
@@ -86,11 +86,12 @@ impl LinkState {
     }
 
     fn is_up(&mut self, client: &impl EventInterface) -> bool {
-        // In this order: if a loss and a connection come in between, the connection is seen later.
+        // The order matters: if the client disconnects and reconnects between the two reads, a
+        // later call sees the reconnect.
         match (any_event(&mut self.connected), any_event(&mut self.lost)) {
             // The client has quit, and may have been initialised again.
             (None, _) | (_, None) => *self = Self::new(client),
-            // If both have happened, the connection nearly always came last.
+            // If both have happened, the reconnect nearly always came last.
             (Some(true), _) => self.is_up = true,
             (_, Some(true)) => self.is_up = false,
             _ => {}
@@ -111,8 +112,8 @@ fn any_event<T: Clone>(events: &mut Receiver<T>) -> Option<bool> {
     }
 }
 
-/// A command that was handed to a client. If its caller gives up, a task waits for it instead: fred
-/// drops a command that waits for a connection after its timeout, but only if something polls it.
+/// A command that was passed to a client. If its caller gives up, a task waits for it instead. fred
+/// drops a queued command after its timeout, but only if something polls it.
 struct Sent {
     sent: Option<BoxFuture<'static, Result<Resp3Frame, Error>>>,
     is_polled: bool,

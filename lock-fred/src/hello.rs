@@ -1,12 +1,12 @@
 //! Switching to RESP3.
 //!
-//! fred sends `HELLO` when it connects, but not in all cases with success:
+//! fred sends `HELLO` when it connects, but that does not always work:
 //!
 //! - It writes an inline command, which the server splits at white space and quotes. With such
 //!   characters in user or password, the connection authenticates with RESP2 first.
-//! - If the server closes the connection instead of answering, fred takes that for an answer.
+//! - If the server closes the connection instead of replying, fred treats that as a reply.
 //!
-//! So `HELLO` is sent again when there is a connection.
+//! So `HELLO` is sent again once the connection is open.
 
 use fred::interfaces::AuthInterface;
 use fred::types::RespVersion;

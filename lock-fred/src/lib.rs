@@ -9,8 +9,8 @@
 //! # }
 //! ```
 //!
-//! For applications that use fred. It behaves like `lock-redis` and shares locks with it. fred's
-//! last release is of February 2025, so prefer `lock-redis` if you are free to choose.
+//! This crate is for applications that use fred. It behaves like `lock-redis` and shares locks with
+//! it. fred was last released in February 2025, so prefer `lock-redis` if you have the choice.
 //!
 //! The [`guide`] describes keys, servers, failover and the user's permissions. The implementation
 //! is in `lock-redis-core`; this crate connects, sends and subscribes.
@@ -20,20 +20,20 @@
 //!
 //! # Features of fred
 //!
-//! Cargo builds a crate once for a whole program, so a feature of fred that another crate turns on
+//! Cargo builds a crate once for the whole program, so a feature of fred that another crate enables
 //! also applies here.
 //!
-//! - `custom-reconnect-errors`: leave it off. fred then ends a connection on which a server says
-//!   that it loads its data, is a replica, or is in a cluster that is down, and the outcome of the
-//!   other requests on it is unknown.
-//! - `network-logs`: fred logs all that it sends and receives at the level `trace`, with passwords
-//!   and owners. Do not use it where logs are kept.
+//! - `custom-reconnect-errors`: leave it disabled. With it, fred closes a connection when the
+//!   server reports that it is loading its data, is a replica, or is in a cluster that is down. The
+//!   outcome of the other requests on that connection is then unknown.
+//! - `network-logs`: fred logs everything that it sends and receives at the level `trace`,
+//!   including passwords and owners. Do not use it where logs are kept.
 //!
 //! # Permissions
 //!
-//! fred asks each connection for `CLIENT ID` and `INFO server`, and continues if they are refused.
-//! `+client|id +info` keeps that out of the server's ACL log. The same holds for `+acl|whoami`,
-//! which a backend from [`FredBackend::from_client`] sends at its first call.
+//! fred sends `CLIENT ID` and `INFO server` on each connection, and continues if they are denied.
+//! Grant `+client|id +info` to keep these denials out of the server's ACL log. Likewise, grant
+//! `+acl|whoami`: a backend from [`FredBackend::from_client`] sends that command on first use.
 
 mod client;
 mod connection;
@@ -73,38 +73,40 @@ lock_redis_core::public_types! {
 use {FredBackend as Backend, FredBackendBuilder as Builder};
 
 impl FredBackend {
-    /// Uses the settings of a client that the application has initialised: its servers, database,
-    /// credentials, TLS and resolver. The backend opens its own connections with them at the first
-    /// call. So it replaces a silent connection and follows a Sentinel failover as one from
-    /// [`connect`](Self::connect) does. It never makes the application's client reconnect.
+    /// Creates a backend with the settings of a client that the application has initialised: its
+    /// servers, database, credentials, TLS and resolver. The backend opens its own connections with
+    /// these settings on first use. It therefore replaces an unresponsive connection and follows a
+    /// Sentinel failover, like a backend from [`connect`](Self::connect). It never makes the
+    /// application's client reconnect.
     ///
     /// The client may have sent `SELECT` or `AUTH` after `init`, which its settings do not show. So
     /// the first call writes a test key over the client's connection, deletes it over the
-    /// backend's, and compares the users of both. A call fails as
+    /// backend's, and compares the users of both. A call fails with
     /// [`Transient`](BackendErrorKind::Transient) if either connection does not respond. The
-    /// settings of a cluster's client are used without this check.
+    /// settings of a cluster client are used without this check.
     ///
     /// **Warning:** A `SELECT` after the backend's first call does not move its locks. Processes
     /// whose locks are in different databases do not exclude each other.
     ///
-    /// Renewals run on the runtime of the caller, except with a cluster's client. If you block that
+    /// Renewals run on the caller's runtime, except with a cluster client. If you block that
     /// runtime until a lock's deadline, the lock is lost.
     ///
     /// # If the settings lead elsewhere
     ///
-    /// If the backend's connection has another database or user, or the server rejects its login or
-    /// the check, all requests go over the client's connection. The backend logs a warning then.
-    /// To avoid this, put the database and the credentials into the client's `Config`.
+    /// If the backend's connection has a different database or user, or the server rejects its
+    /// login or the check, the backend logs a warning and sends all requests over the client's
+    /// connection. To avoid this, put the database and the credentials into the client's `Config`.
     ///
     /// - No request is sent twice, whatever the client's settings say.
-    /// - While the client has no connection, requests go to another one of its pool, or fail. A
-    ///   client that has used up its reconnect policy must be initialised again.
-    /// - Behind Sentinel, requests fail unless the client is connected to the primary that the
-    ///   sentinels name.
+    /// - While the client is disconnected, requests go to another client of its pool, or fail. A
+    ///   client that has exhausted its reconnect policy must be initialised again.
+    /// - With Sentinel, requests fail unless the client is connected to the primary that the
+    ///   sentinels report.
     ///
     /// **Warning:** The client's connection is not replaced when it hangs. Without Sentinel, it can
-    /// also stay on a demoted primary, and grant locks there for as long as that accepts writes.
-    /// When fred reconnects, it returns to the database of its settings, and so do the locks.
+    /// also stay on a demoted primary, and grant locks there for as long as that server accepts
+    /// writes. When fred reconnects, it returns to the database in its settings, and so do the
+    /// locks.
     ///
     /// **Warning:** A reply over the client's connection may take at most 1.9 s. Locks are lost if
     /// the server is slower, or if you block the client with `BLPOP`, `XREAD BLOCK` or `WAIT`. A
@@ -113,7 +115,7 @@ impl FredBackend {
     /// # Errors
     ///
     /// [`Invalid`](BackendErrorKind::Invalid) for a client without a reconnect policy, because it
-    /// would stop working when it loses its connection. A cluster's client does not need one.
+    /// would stop working when it loses its connection. A cluster client does not need one.
     ///
     /// ```
     /// # use lock_fred::{FredBackend, lock_core::Locks};
@@ -128,13 +130,13 @@ impl FredBackend {
         Self::from_clients(std::slice::from_ref(&client))
     }
 
-    /// As [`from_client`](Self::from_client), with the settings of a pool's clients. If the
-    /// backend has to use their connections, it uses them in turn.
+    /// Like [`from_client`](Self::from_client), but with the settings of a pool's clients. If the
+    /// backend has to use their connections, it uses them round-robin.
     ///
     /// # Errors
     ///
-    /// As [`from_client`](Self::from_client), and [`Invalid`](BackendErrorKind::Invalid) for an
-    /// empty pool.
+    /// The same as those of [`from_client`](Self::from_client), and
+    /// [`Invalid`](BackendErrorKind::Invalid) for an empty pool.
     ///
     /// ```
     /// # use lock_fred::{FredBackend, lock_core::Locks};

@@ -1,7 +1,7 @@
-//! Looking up host names as a client of the application does.
+//! Resolving host names with the resolver of the application's client.
 //!
-//! fred can set a client's resolver, but it returns it only through `ClientLike::inner`, which its
-//! reference hides. No other file of this crate uses that method.
+//! fred can set a client's resolver, but returns it only through `ClientLike::inner`, which is
+//! hidden from its documentation. No other file of this crate uses that method.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -12,9 +12,10 @@ use fred::interfaces::ClientLike;
 use lock_core::backend::SharedRuntime;
 use lock_redis_core::Resolver;
 
-/// Asks the resolver that `client` has at the time of each lookup.
+/// Returns a resolver that delegates each lookup to the current resolver of `client`.
 pub(crate) fn of(client: &Client) -> Resolver {
-    // The application's runtime may have ended. The resolver may keep tasks on this one.
+    // Use the shared runtime, because the application's may have shut down. The resolver may keep
+    // tasks running on it.
     let state = AssertUnwindSafe((client.clone(), OnceLock::new()));
     Resolver::new(move |host, port| {
         let (client, runtime) = &*state;

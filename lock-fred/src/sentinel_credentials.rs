@@ -1,8 +1,8 @@
-//! The credentials that a client of the application sends to its sentinels.
+//! The credentials that the application's client sends to its sentinels.
 //!
 //! fred has fields for them only with its feature `sentinel-auth`. Any crate of the program can
-//! turn that on, but our code can name the fields only if our own feature of that name is on too.
-//! Otherwise it reads them from fred's `Debug` output, because a backend that cannot ask the
+//! enable that, but this code can access the fields only if our own feature of that name is enabled
+//! too. Otherwise it reads them from fred's `Debug` output, because a backend that cannot query the
 //! sentinels grants no lock.
 
 use fred::types::config::{Config, ServerConfig};
@@ -25,7 +25,7 @@ pub(crate) fn of(config: &Config) -> Credentials {
 
 /// `None` if fred has no such fields.
 fn from_debug_output(mut server: ServerConfig) -> Option<Credentials> {
-    // These come first, and could contain the names of the fields.
+    // These fields are printed first, and could contain the field names that are searched for.
     if let ServerConfig::Sentinel {
         hosts,
         service_name,

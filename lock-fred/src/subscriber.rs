@@ -1,8 +1,8 @@
 //! Subscriptions with fred.
 //!
-//! fred drops the server's confirmations, and takes a refusal for the reply to the oldest request
-//! that has none. So numbered `PING`s are sent behind each command, and what comes in their place
-//! tells what happened.
+//! fred drops the server's confirmations, and treats a rejection as the reply to the oldest pending
+//! request. So a numbered `PING` follows each command, and the reply that arrives in its place
+//! shows what happened.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -27,11 +27,11 @@ pub(crate) struct FredSubscriber {
     /// A request that fred still waits for, because it has dropped the reply. See
     /// [`confirmed`](Self::confirmed).
     spare: Mutex<Option<PendingReply>>,
-    /// Whether replies come in the place of others, so that the connection is of no use any more.
+    /// Whether replies are matched with the wrong requests, which makes the connection unusable.
     is_shifted: AtomicBool,
 }
 
-/// A reply that is still to come.
+/// A reply that has not arrived yet.
 type PendingReply = BoxFuture<'static, Result<Reply, Failure>>;
 
 /// A channel without messages.
@@ -93,8 +93,8 @@ impl FredSubscriber {
             Ok(pong) if number_of(&pong) == Some(number) => Ok(Ok(())),
             Ok(_) => Err(unexpected("PING")),
             Err(refusal) if refusal.is_answer() => {
-                // The reply to the PING is still to come, and fred will take it for another
-                // request's.
+                // The reply to the PING is still pending, and fred will match it with another
+                // request.
                 self.is_shifted.store(true, Ordering::Relaxed);
                 Ok(Err(refusal))
             }
@@ -102,10 +102,10 @@ impl FredSubscriber {
         }
     }
 
-    /// Returns the server's answer to `sent`, a command without a reply of its own.
+    /// Returns the server's response to `sent`, a command without a reply of its own.
     ///
-    /// There is always one request with a reply that fred has dropped. A numbered `PING` goes out
-    /// behind `sent`. Either its number or the refusal comes in place of the dropped reply.
+    /// There is always one request whose reply fred has dropped. A numbered `PING` is sent after
+    /// `sent`. Either its number or the rejection arrives in place of the dropped reply.
     async fn confirmed(
         &self,
         sent: BoxFuture<'_, Result<(), Error>>,
@@ -123,8 +123,8 @@ impl FredSubscriber {
         self.settle(&mut spare, first).await
     }
 
-    /// Sends the `PING` and waits for what comes in place of the reply to `first`. The request that
-    /// has no reply then is the new spare.
+    /// Sends the `PING` and waits for what arrives in place of the reply to `first`. The request
+    /// that is then left without a reply becomes the new spare.
     async fn settle(
         &self,
         spare: &mut Option<PendingReply>,
@@ -140,8 +140,8 @@ impl FredSubscriber {
             Ok(_) => return Err(unexpected("PING")),
             Err(failure) => return Err(failure),
         };
-        // The server may have refused the PING instead. Then it refuses the next one too, and one
-        // more has no reply.
+        // The server may have rejected the PING instead. In that case it rejects the next one too,
+        // which leaves one more request without a reply.
         let (next, third) = self.numbered_ping();
         match self.received(second).await {
             Ok(pong) if number_of(&pong) == Some(number) => {
@@ -162,7 +162,7 @@ impl FredSubscriber {
         (number, self.send(&["PING", &number.to_string()]))
     }
 
-    /// Sends a command now. Its reply has no timeout.
+    /// Sends a command immediately. Its reply has no timeout.
     fn send(&self, command: &[&str]) -> PendingReply {
         let options = Options {
             timeout: None,
@@ -213,7 +213,7 @@ impl Subscriber for FredSubscriber {
         if self.subscribe_plain(channels).await?.is_ok() {
             return Ok(channels.iter().map(|_| Ok(())).collect());
         }
-        // A refusal concerns one channel, but the server does not say which.
+        // A rejection is for one channel, but the server does not say which.
         let mut results = Vec::with_capacity(channels.len());
         for channel in channels {
             results.push(self.subscribe_plain(std::slice::from_ref(channel)).await?);
@@ -239,7 +239,7 @@ impl Subscriber for FredSubscriber {
         self.check()?;
         let mut spare = self.spare.lock().await;
         let (number, mut pong) = self.numbered_ping();
-        // It comes in place of the reply that fred has dropped, if there is one.
+        // The reply arrives in place of the one that fred has dropped, if there is one.
         if let Some(first) = spare.take() {
             *spare = Some(std::mem::replace(&mut pong, first));
         }
@@ -275,8 +275,8 @@ fn confirms(parts: &[Reply], channel: &str) -> bool {
     matches!(parts, [_, Reply::Text(named), _] if named == channel.as_bytes())
 }
 
-/// The number of the `PING` that this answers. Over RESP2 a connection with subscriptions answers
-/// with a list.
+/// The number of the `PING` that this is the reply to. Over RESP2, a connection with subscriptions
+/// replies with a list.
 fn number_of(pong: &Reply) -> Option<u64> {
     let text = match pong {
         Reply::Text(text) => text,

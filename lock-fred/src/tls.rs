@@ -13,8 +13,8 @@ pub(crate) fn connector(certificates: Option<&TlsConnector>) -> Result<TlsConnec
     Ok(config.into())
 }
 
-/// The name that a server's certificate must have if that is not its host: the one in the settings
-/// of the application's client, or the one that these map the address to.
+/// The name that a server's certificate must have, if it differs from the host. This is the name in
+/// the settings of the application's client, or the one to which those settings map the address.
 pub(crate) fn server_name(config: &Config, host: &str, port: u16) -> Option<String> {
     let tls = config.tls.as_ref()?;
     let known = config.server.hosts();
