@@ -9,22 +9,22 @@ use tokio_rustls::client::TlsStream;
 
 use crate::{Advice, Settings};
 
-/// Encrypts open connections.
+/// Adds TLS to open connections.
 pub struct Connector(TlsConnector);
 
 impl Connector {
-    /// A connector that offers `protocols` to the server with ALPN, such as `h2`.
+    /// Creates a connector that offers `protocols`, such as `h2`, to the server with ALPN.
     ///
     /// # Errors
     ///
-    /// Those of [`Settings::client_config`].
+    /// The same as those of [`Settings::client_config`].
     pub fn new(settings: &Settings, protocols: &[&str]) -> Result<Self, Advice> {
         let mut config = settings.client_config()?;
         config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().into()).collect();
         Ok(Self(Arc::new(config).into()))
     }
 
-    /// Runs the handshake over `stream`, which leads to the server with the name or address `host`.
+    /// Performs the handshake over `stream`. `host` is the name or address of the server.
     ///
     /// # Errors
     ///

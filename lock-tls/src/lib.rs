@@ -1,14 +1,14 @@
 //! The TLS settings that the stores of fencelock share. This API can change in any version.
 //!
-//! By default, a connection checks the server's certificate against the CAs of the system.
-//! Its crypto provider is the first of these:
+//! By default, a connection verifies the server's certificate against the system's CAs. It uses the
+//! first available of these crypto providers:
 //!
 //! 1. the one that the program has installed as the default of rustls,
-//! 2. ring, if any crate of the program turns it on, as the feature `ring` does,
-//! 3. aws-lc-rs, if any crate turns it on.
+//! 2. ring, if any crate of the program enables it, as the feature `ring` does,
+//! 3. aws-lc-rs, if any crate enables it.
 //!
-//! Installing a provider changes other libraries' connections, so this crate does it only where
-//! rustls would panic otherwise: see [`ensure_default_provider`].
+//! Installing a provider affects the connections of other libraries, so this crate installs one
+//! only where rustls would otherwise panic: see [`ensure_default_provider`].
 
 mod connector;
 mod verifier;
@@ -23,14 +23,14 @@ use rustls::{ClientConfig, RootCertStore};
 pub use crate::connector::Connector;
 use crate::verifier::Verifier;
 
-/// Why TLS cannot be used, and what the user can do.
+/// An error message that says why TLS cannot be used, and what the user can do.
 pub type Advice = &'static str;
 
 const NO_PROVIDER: Advice = "TLS needs a crypto provider: enable the feature `tls` of fencelock, \
     or `tls-ring` of the store's crate, or install one with `CryptoProvider::install_default`";
 
-/// The settings of a connection. This reads the system's CAs, and skips those that cannot
-/// be read.
+/// Returns the default rustls configuration. This loads the system's CAs, and skips those that
+/// cannot be read.
 ///
 /// # Errors
 ///
@@ -39,17 +39,18 @@ pub fn client_config() -> Result<ClientConfig, Advice> {
     Settings::default().client_config()
 }
 
-/// What is checked of a server's certificate.
+/// How the server's certificate is verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Verification {
-    /// Its CA and its name.
+    /// Verify the CA and the host name.
     #[default]
     Full,
-    /// Only its CA.
+    /// Verify only the CA.
     Authority,
-    /// Only that the server has its key, which channel binding relies on.
+    /// Verify only that the server has the certificate's private key. Channel binding relies on
+    /// this.
     Key,
-    /// Nothing. Only for a connection that would otherwise not be encrypted.
+    /// Verify nothing. Use this only for a connection that would otherwise be unencrypted.
     None,
 }
 
@@ -59,19 +60,19 @@ impl Verification {
     }
 }
 
-/// The settings of a connection with certificates of the user.
+/// The TLS settings of a connection, including the user's own certificates.
 #[derive(Default)]
 pub struct Settings {
-    /// What is checked of the server's certificate.
+    /// How the server's certificate is verified.
     pub verification: Verification,
-    /// The CAs as PEM, in place of those of the system.
+    /// The CA certificates as PEM, which replace the system's CAs.
     pub authorities: Option<Vec<u8>>,
     /// The client's certificate as PEM, and its key as PEM or DER.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Settings {
-    /// The same for rustls.
+    /// Builds a rustls configuration from these settings.
     ///
     /// # Errors
     ///
@@ -119,7 +120,7 @@ impl Settings {
     }
 }
 
-/// Without the key.
+/// Omits the private key.
 impl std::fmt::Debug for Settings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Settings")
@@ -128,7 +129,7 @@ impl std::fmt::Debug for Settings {
     }
 }
 
-/// `None` if there are none, or one is damaged.
+/// Parses PEM certificates. Returns `None` if there are none, or if one is malformed.
 fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     let all = CertificateDer::pem_slice_iter(without_bom(pem)).collect::<Result<Vec<_>, _>>();
     all.ok().filter(|all| !all.is_empty())
@@ -138,11 +139,11 @@ fn without_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
-/// For a client library that accepts no settings, and uses the default provider of rustls. If the
-/// program has not installed one, this installs the preferred one.
+/// Installs the preferred crypto provider as the default of rustls, unless the program has
+/// installed one. This is for client libraries that accept no TLS settings and use that default.
 ///
-/// With one built-in provider, rustls would do the same. With two it would panic, and a program
-/// gets two as soon as one of its libraries brings the other.
+/// With one built-in provider, rustls would do the same. With two it would panic, and a program has
+/// two as soon as one of its dependencies enables the other one.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! Checks a server's certificate against CAs that the user has named, or not at all.
+//! Verifies a server's certificate against CAs that the user provided, or skips that check.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::Verification;
 pub(crate) struct Verifier {
     pub(crate) verification: Verification,
     pub(crate) authorities: RootCertStore,
-    /// The certificates that the user has named. A server may present one of them itself.
+    /// The certificates that the user provided. A server may present one of them as its own.
     pub(crate) named: Vec<CertificateDer<'static>>,
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
 impl Verifier {
-    /// rustls cannot read the key in a certificate of X.509 version 1, which many servers have.
+    /// rustls cannot read the key in an X.509 version 1 certificate, which many servers have.
     fn skips_signature(&self, certificate: &CertificateDer<'_>) -> bool {
         self.verification == Verification::None && ParsedCertificate::try_from(certificate).is_err()
     }
@@ -49,8 +49,8 @@ impl ServerCertVerifier for Verifier {
             now,
             algorithms,
         ) {
-            // `openssl req -x509` marks its certificate as a CA, which rustls refuses for a
-            // server. The dates are checked before that.
+            // `openssl req -x509` marks its certificate as a CA, which rustls rejects for a server.
+            // rustls checks the validity period before that.
             Err(Error::InvalidCertificate(
                 CertificateError::Other(_) | CertificateError::UnknownIssuer,
             )) if self.named.contains(own) => {}
