@@ -1,4 +1,4 @@
-//! The public type: what it is connected to, and the set-up of its table.
+//! The public backend type: its constructors, and the set-up of its table.
 
 use std::fmt;
 use std::sync::Arc;
@@ -38,65 +38,65 @@ use crate::{table, url};
 ///
 /// The user needs `SELECT`, `INSERT`, `UPDATE` and `DELETE` on the table, `USAGE` on its schema,
 /// and a policy if the table has row-level security. `DELETE` is only needed to delete old rows.
-/// The first attempt names a missing table or permission.
+/// The first attempt reports a missing table or permission.
 ///
 /// # Connections
 ///
-/// A backend needs one session, and opens up to seven more under load. It closes those after 5 to
-/// 10 idle seconds, and the spare one for renewals after 10 to 20.
+/// A backend needs one session, and opens up to seven more under load. It closes the extra sessions
+/// after 5 to 10 idle seconds, and the spare session for renewals after 10 to 20.
 ///
-/// A connection that is closed or gets no replies is replaced. With several hosts, the client moves
-/// to the one that accepts writes. A replaced session stays in the server while it waits for a
-/// standby or for the table, so allow 15 sessions in all. While four are stuck, a request that
-/// needs a new connection fails with a transient error.
+/// The backend replaces a closed or unresponsive connection. With several hosts, it switches to the
+/// one that accepts writes. A replaced session remains on the server while it waits for a standby
+/// or for the table, so allow for 15 sessions in total. While four sessions are stuck, a request
+/// that needs a new connection fails with a transient error.
 ///
-/// Requests that are ready together share a commit, so slow commits do not limit the number of held
-/// locks. `extend` and `renew_for` share the statement of the renewals, and take up to four round
-/// trips. The default timeouts work at a round trip of 400 ms.
+/// Concurrent requests share a commit, so slow commits do not limit the number of held locks.
+/// `extend` and `renew_for` are batched with the renewals, and take up to four round trips. The
+/// default timeouts work at a round-trip time of 400 ms.
 ///
 /// # Which failures are retried
 ///
-/// | Failure | Kind of the error | `acquire` |
+/// | Failure | Error kind | `acquire` |
 /// |---|---|---|
-/// | no connection, too many connections, a server that starts, stops or is a standby, a full disk, a serialization failure, a row or table that another transaction has locked | `Transient`: not applied | retries |
-/// | no reply in time, a connection that breaks, or a session that the server ends | `Unknown`: perhaps applied | retries, and releases a grant that may exist |
+/// | no connection, too many connections, a server that is starting, stopping or a standby, a full disk, a serialization failure, a row or table that another transaction has locked | `Transient`: not applied | retries |
+/// | no reply in time, a connection that breaks, or a session that the server terminates | `Unknown`: possibly applied | retries, and releases a grant that may exist |
 /// | wrong credentials, a certificate that is not trusted, a missing database, table or permission | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
 ///
-/// A crash of the server can undo a release of the last second, except a forced one.
+/// A server crash can undo the releases of the last second, except forced ones.
 ///
 /// # Waiters
 ///
 /// Waiters enter a queue in the lock's row, and a release sends `NOTIFY` to the next processes in
-/// it. The server wakes every session that listens, so releases get slower if many processes wait,
-/// for any locks in the database.
+/// the queue. The server wakes every listening session, so releases slow down if many processes are
+/// waiting for locks in the database, even for different locks.
 ///
 /// While a lock changes hands every 25 ms or faster, the next exclusive waiter *parks* its attempt:
 /// the statement waits in the server for an advisory lock of the holder, and runs right after the
 /// release. The row still decides the holder, and your own advisory locks are never released.
 ///
-/// A backend parks for one lock at a time. It does not park behind a pooler, on sqlx or a client of
-/// yours, or without the permission for the advisory functions.
+/// A backend parks for one lock at a time. It does not park behind a pooler, with sqlx or your own
+/// client, or without permission to call the advisory lock functions.
 ///
 /// While a lock has a parked waiter, or more than four waiters, listeners outside the queue, such
-/// as `fencelock watch`, are told of at most four releases a second.
+/// as `fencelock watch`, are notified of at most four releases per second.
 ///
-/// The server logs an error each time that a request has waited 50 ms for a row that another
-/// transaction has locked, or a parked attempt for a frozen holder. The waiter keeps its place in
-/// the queue.
+/// The server logs an error each time a request has waited 50 ms for a row that another transaction
+/// has locked, or a parked attempt has waited that long for a frozen holder. The waiter keeps its
+/// place in the queue.
 #[derive(Clone)]
 pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
     /// `None` if waiters are not woken.
     pub(crate) listener: Option<Listener>,
-    /// Whether releases send messages.
+    /// Whether releases send wake-ups.
     pub(crate) wakes: bool,
     pub(crate) survives_restart: bool,
-    /// For the URL of a listener.
+    /// The credentials callback, kept for the connection of `with_listener`.
     pub(crate) credentials: Option<CredentialsSource>,
 }
 
 impl PostgresBackend {
-    /// The statement that creates the table of the locks, for migrations. It is enough for
+    /// The statement that creates the lock table, for use in migrations. It is sufficient for
     /// exclusive locks.
     pub const TABLE: &'static str = table::TABLE;
 
@@ -104,8 +104,8 @@ impl PostgresBackend {
     /// [table](Self::TABLE). It is idempotent. Running processes keep their locks, and notice the
     /// new columns without a restart.
     ///
-    /// Lock requests wait from this statement until the end of its transaction. So give it a
-    /// migration of its own.
+    /// This statement blocks lock requests until its transaction ends, so put it in a separate
+    /// migration.
     pub const MIGRATION: &'static str = table::MIGRATION;
 
     /// The statement that checks a lock in a transaction, for a program that has only the key and
@@ -114,9 +114,9 @@ impl PostgresBackend {
     /// `search_path` finds.
     ///
     /// It raises an error (SQLSTATE 22P02) if the lock is not held with this token. Otherwise the
-    /// next holder waits for the end of the transaction. Above `READ COMMITTED` it must be the
-    /// transaction's first statement. With an older snapshot it can pass after a release, and in a
-    /// rare race after the next grant.
+    /// next holder waits until the transaction ends. At isolation levels above `READ COMMITTED`, it
+    /// must be the transaction's first statement. With an older snapshot, the check can pass after
+    /// a release, and in a rare race even after the next grant.
     ///
     /// Behind a pooler without prepared statements, send the parameters with their types, `BYTEA`
     /// and `INT8`.
@@ -136,16 +136,17 @@ impl PostgresBackend {
     /// ```
     pub const CHECK: &'static str = include_str!("sql/check.sql");
 
-    /// Connects to the database at `url`, as in `postgres://user:password@host/database`. The
-    /// [builder](crate::PostgresBackendBuilder) lists the parameters and the variables that count.
+    /// Connects to the database at `url`, such as `postgres://user:password@host/database`. The
+    /// [builder](crate::PostgresBackendBuilder) lists the supported parameters and environment
+    /// variables.
     ///
     /// # Errors
     ///
-    /// If the URL is invalid, or there is no connection.
+    /// If the URL is invalid, or the connection fails.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost but the connection.
+    /// Dropping the future only abandons the connection.
     ///
     /// ```
     /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
@@ -159,7 +160,7 @@ impl PostgresBackend {
         Self::builder(url).connect().await
     }
 
-    /// Like [`connect`](Self::connect), but connects at the first call. For a service that starts
+    /// Like [`connect`](Self::connect), but connects on first use, so that a service can start
     /// before its database.
     ///
     /// # Errors
@@ -178,15 +179,15 @@ impl PostgresBackend {
         Self::builder(url).connect_lazy()
     }
 
-    /// Like [`connect_lazy`](Self::connect_lazy), with settings and a TLS library of the
-    /// application's. No variable or file adds to the settings.
+    /// Like [`connect_lazy`](Self::connect_lazy), but with the application's own configuration and
+    /// TLS library. No environment variable or file is read.
     ///
-    /// With a TLS library, a password goes over a network only encrypted, unless the settings
-    /// disable that.
+    /// With a TLS library, a password is never sent over a network unencrypted, unless the
+    /// configuration disables TLS.
     ///
     /// # Errors
     ///
-    /// If the system has no thread left.
+    /// If the background thread cannot be spawned.
     ///
     /// ```
     /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
@@ -226,16 +227,16 @@ impl PostgresBackend {
         }
     }
 
-    /// Uses a client of the application's, which also replaces it when its connection has ended.
-    /// Prefer [`connect`](Self::connect): connections that the store owns are safer and faster.
+    /// Creates a backend that uses the application's client. The application must replace it when
+    /// its connection closes. Prefer [`connect`](Self::connect): the backend's own connections are
+    /// safer and faster.
     ///
-    /// The client is of tokio-postgres 0.7, which this crate exports.
-    /// While it is in a transaction, requests change nothing and fail with a transient error.
+    /// The client must be from tokio-postgres 0.7, which this crate re-exports. While it is in a
+    /// transaction, requests change nothing and fail with a transient error.
     ///
-    /// Waiters are not woken but poll: see
-    /// [`with_listener`](Self::with_listener). Locks are renewed only while the application does
-    /// not block the runtime of the connection. A long list of locks delays all other requests of
-    /// this client until it is read or dropped.
+    /// Waiters poll unless you call [`with_listener`](Self::with_listener). Locks are not renewed
+    /// while the application blocks the connection's runtime. Listing many locks delays all other
+    /// requests of this client until the list is read or dropped.
     ///
     /// The backend never closes the connection, and changes no setting of its session. It leaves
     /// prepared statements there, whose names begin with `fencelock_`.
@@ -260,14 +261,15 @@ impl PostgresBackend {
         Self::new(transport, TableName::default())
     }
 
-    /// Uses a pool of the application's. What [`from_client`](Self::from_client) says applies too.
+    /// Creates a backend that uses the application's pool. The notes on
+    /// [`from_client`](Self::from_client) apply here too.
     ///
-    /// The pool is of deadpool-postgres 0.14 or 0.15, and cargo may choose another of them for this
-    /// crate than the application has. Then use the exported one, or
-    /// run `cargo update deadpool-postgres@0.15 --precise 0.14.1`.
+    /// The pool must be from deadpool-postgres 0.14 or 0.15. Cargo may select a different one of
+    /// these versions for this crate than for the application. In that case, use the re-exported
+    /// crate, or run `cargo update deadpool-postgres@0.15 --precise 0.14.1`.
     ///
-    /// **Warning:** renewals wait for a connection of the pool. If the application keeps all of
-    /// them for a ttl, its locks are lost.
+    /// **Warning:** renewals wait for a connection from the pool. If the application holds all
+    /// connections for a ttl, its locks are lost.
     ///
     /// **Warning:** after a failover, the pool's open connections stay on the old primary until the
     /// application or that server closes them. Requests over them fail if the server is read-only.
@@ -290,12 +292,12 @@ impl PostgresBackend {
         Self::new(transport, TableName::default())
     }
 
-    /// Uses the table in this schema, whatever the `search_path` is. `?schema=` in a URL does the
-    /// same. The name is taken as it is, with capitals and without quotes.
+    /// Uses the table in this schema, regardless of the `search_path`. `?schema=` in a URL does the
+    /// same. The name is used verbatim: it is case-sensitive, and needs no quotes.
     ///
-    /// You must create the schema first. If no schema is named, and the `search_path` finds no
-    /// table but another schema has one, the error names that schema. If several schemas have such
-    /// a table, a warning names them.
+    /// You must create the schema first. If no schema is set, and the table exists only in a schema
+    /// outside the `search_path`, the error names that schema. If several schemas have such a
+    /// table, a warning lists them.
     ///
     /// # Errors
     ///
@@ -306,12 +308,13 @@ impl PostgresBackend {
         Ok(self)
     }
 
-    /// Wakes waiters over a connection to `url`. For a client or a pool of the application's, and
-    /// for a backend that connects to a pooler, which does not pass messages on: `url` leads to the
-    /// server itself. The function of `with_credentials` is asked for this connection too.
+    /// Receives wake-ups over a separate connection to `url`, which must point directly to the
+    /// server. Use this with the application's client or pool, or when the backend connects to a
+    /// pooler, which does not forward notifications. The callback of `with_credentials` is also
+    /// used for this connection.
     ///
-    /// A warning says if the server at `url` rejects the connection, or if `url` leads to a pooler
-    /// or to another database.
+    /// The backend logs a warning if the server rejects the connection, or if `url` points to a
+    /// pooler or to another database.
     ///
     /// If this connection does not work, waiters keep their FIFO order and poll.
     ///
@@ -326,8 +329,8 @@ impl PostgresBackend {
         Ok(self)
     }
 
-    /// Waiters are not woken but poll, and are served in no order. This
-    /// saves a connection. Releases send no `NOTIFY`, so the waiters of other processes poll too.
+    /// Disables wake-ups, which saves a connection. Waiters poll instead, and are served in no
+    /// particular order. Releases send no `NOTIFY`, so the waiters of other processes poll too.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         (self.listener, self.wakes) = (None, false);
@@ -335,21 +338,22 @@ impl PostgresBackend {
     }
 
     /// Declares that the table is unlogged (`ALTER TABLE fencelock SET UNLOGGED`). Grants then do
-    /// not wait for the disk, and a crash or a failover loses all locks. Fencing tokens still grow.
+    /// not wait for the disk, and a crash or a failover loses all locks. Fencing tokens still
+    /// increase.
     #[must_use]
     pub const fn with_unlogged_table(mut self) -> Self {
         self.survives_restart = false;
         self
     }
 
-    /// Creates the table of the locks if there is none, with all columns. A table that exists is
-    /// not changed.
+    /// Creates the lock table with all columns, if it does not exist. An existing table is not
+    /// changed.
     ///
     /// # Errors
     ///
-    /// If the server refuses it or does not answer within 45 s. Also if no schema is named, and the
-    /// table is in one that the `search_path` does not find: a second table would not exclude its
-    /// locks.
+    /// If the server rejects the statement or does not respond within 45 s. Also if no schema is
+    /// set, and the table exists in a schema outside the `search_path`: locks in a second table
+    /// would not exclude those in the first.
     ///
     /// # Cancel safety
     ///
@@ -361,15 +365,16 @@ impl PostgresBackend {
     }
 
     /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
-    /// table lacks it. The user needs that permission only if there is something to do.
+    /// table is not migrated yet. The user needs the permissions for this only if there is
+    /// something to change.
     ///
     /// Creating the table needs `CREATE` on its schema, which new users lack in `public` from
     /// PostgreSQL 15 on. Only the owner of the table can migrate it.
     ///
     /// # Errors
     ///
-    /// Those of [`create_table`](Self::create_table). Also if another transaction uses the table
-    /// for half a minute.
+    /// The same as those of [`create_table`](Self::create_table). Also if another transaction uses
+    /// the table for 30 seconds.
     ///
     /// # Cancel safety
     ///
@@ -379,7 +384,7 @@ impl PostgresBackend {
     }
 }
 
-/// The runtime for our own connections.
+/// Returns the runtime for the backend's own connections.
 fn runtime() -> Result<SharedRuntime, BackendError> {
     SharedRuntime::get().ok_or_else(|| BackendError::transient("the system has no thread left"))
 }

@@ -10,7 +10,7 @@ use crate::backend::PostgresBackend;
 use crate::client::Connector;
 use crate::url;
 
-/// Connects a [`PostgresBackend`]. [`PostgresBackend::builder`] creates it.
+/// A builder for a [`PostgresBackend`], created by [`PostgresBackend::builder`].
 ///
 /// # URLs
 ///
@@ -29,21 +29,21 @@ use crate::url;
 /// | settings of pools and caches, such as `pgbouncer` and `statement-cache-capacity` | none |
 /// | `service`, `sslcrl`, `sslpassword`, `require_auth`, `gssencmode=require`, unknown ones | the URL is rejected |
 ///
-/// A login may take 15 s on each host, and more after a timeout. `connect_timeout` sets a fixed
-/// limit.
+/// A login may take 15 s per host, and this limit grows after a timeout. `connect_timeout` sets a
+/// fixed limit.
 ///
 /// # Variables
 ///
-/// `PGPASSWORD`, `PGPASSFILE` or `~/.pgpass`, `PGSSLMODE` and the other variables for TLS fill in
-/// what the URL leaves out.
+/// `PGPASSWORD`, `PGPASSFILE` or `~/.pgpass`, `PGSSLMODE` and the other TLS environment variables
+/// supply the settings that the URL omits.
 ///
 /// `PGHOST`, `PGPORT`, `PGUSER`, `PGDATABASE` and `PGOPTIONS` apply only to a URL without a host.
 /// Version 0.1.0 ignores these five, and processes of all versions must use the same table.
 ///
-/// If the URL has a host, and one of them would select another server, user, database or schema, a
-/// warning says what to add to the URL. It is an error instead if the URL has a form that version
-/// 0.1.0 does not accept. Warnings go to standard error, unless the feature `tracing` is on and the
-/// program has installed a subscriber.
+/// If the URL has a host, and one of these variables would select another server, user, database or
+/// schema, a warning says what to add to the URL. If the URL has a form that version 0.1.0 does not
+/// accept, this is an error instead. Warnings go to standard error, unless the feature `tracing` is
+/// enabled and the program has installed a subscriber.
 ///
 /// # TLS
 ///
@@ -67,7 +67,7 @@ pub struct PostgresBackendBuilder {
 }
 
 impl PostgresBackend {
-    /// Settings for the database at `url`: see [`connect`](Self::connect).
+    /// Returns a builder for the database at `url`: see [`connect`](Self::connect).
     ///
     /// ```
     /// # use lock_postgres::PostgresBackend;
@@ -90,12 +90,13 @@ impl PostgresBackend {
 }
 
 impl PostgresBackendBuilder {
-    /// Asks for user and password each time that a connection is opened: for passwords that expire
-    /// or are rotated. They replace those of the URL. An empty user stands for the one of the URL.
+    /// Sets a callback that returns the user and password for each new connection. Use it for
+    /// passwords that expire or are rotated. They replace those in the URL. An empty user means the
+    /// user of the URL.
     ///
-    /// The function may take up to 30 seconds. Its error becomes a part of a [`Transient`] error,
-    /// so it must not contain a secret. A refusal by the server is transient too, because the next
-    /// credentials may be right.
+    /// The callback may take up to 30 seconds. Its error is included in a [`Transient`] error, so
+    /// it must not contain a secret. A rejection by the server is also transient, because the next
+    /// credentials may be valid.
     ///
     /// [`Transient`]: lock_core::BackendErrorKind::Transient
     ///
@@ -125,18 +126,18 @@ impl PostgresBackendBuilder {
     ///
     /// # Errors
     ///
-    /// If the URL is invalid, or there is no connection.
+    /// If the URL is invalid, or the connection fails.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost but the connection.
+    /// Dropping the future only abandons the connection.
     pub async fn connect(self) -> Result<PostgresBackend, BackendError> {
         let backend = self.connect_lazy()?;
         backend.store.database.connect().await?;
         Ok(backend)
     }
 
-    /// Like [`connect`](Self::connect), but connects at the first call.
+    /// Like [`connect`](Self::connect), but connects on first use.
     ///
     /// # Errors
     ///
@@ -152,7 +153,7 @@ impl PostgresBackendBuilder {
     }
 }
 
-/// Without the URL, which may contain a password.
+/// Omits the URL, which may contain a password.
 impl fmt::Debug for PostgresBackendBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresBackendBuilder")

@@ -42,27 +42,28 @@ impl LockCheck {
         }
     }
 
-    /// How long the transaction may wait for its next statement, or over TCP for its client to read
-    /// an answer, before the server ends its session.
-    /// Default: the ttl of the lock. A shorter limit of the session stays.
+    /// Sets how long the transaction may be idle before the server terminates its session. Over
+    /// TCP, this also limits how long the server waits for the client to read a response. Default:
+    /// the ttl of the lock. If the session already has a shorter limit, that limit is kept.
     ///
-    /// The limit for a client that stops reading needs a server with `tcp_user_timeout`.
+    /// The limit for a client that stops reading requires a server that supports
+    /// `tcp_user_timeout`.
     ///
-    /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock without
-    /// limit.
+    /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock
+    /// indefinitely.
     pub const fn with_idle_limit(mut self, limit: Option<Duration>) -> Self {
         self.idle_limit = limit;
         self
     }
 
-    /// The isolation level of the transaction, which cannot be set after the check. Default: that
-    /// of the session.
+    /// Sets the isolation level of the transaction, which cannot be changed after the check.
+    /// Default: the session's level.
     pub const fn with_isolation(mut self, level: IsolationLevel) -> Self {
         self.isolation = Some(level);
         self
     }
 
-    /// In milliseconds, and 0 for none.
+    /// The idle limit in milliseconds, or 0 for no limit.
     fn idle_milliseconds(&self) -> i64 {
         let milliseconds = |limit: Duration| i32::try_from(limit.as_millis()).unwrap_or(i32::MAX);
         self.idle_limit
@@ -98,8 +99,9 @@ impl From<LossHandle> for LockCheck {
     }
 }
 
-/// Where [`begin_checked`](PostgresBackend::begin_checked) can open a transaction: `&mut Client` of
-/// tokio-postgres or of deadpool-postgres, and `&PgPool` of sqlx. Only this crate implements it.
+/// A client or pool on which [`begin_checked`](PostgresBackend::begin_checked) can open a
+/// transaction: `&mut Client` of tokio-postgres or deadpool-postgres, or `&PgPool` of sqlx. Only
+/// this crate implements it.
 #[diagnostic::on_unimplemented(
     message = "`begin_checked` cannot open a transaction on `{Self}`",
     note = "pass `&mut client` of tokio-postgres 0.7, or `&pool` of sqlx",
@@ -112,7 +114,7 @@ pub trait TransactionSource: Sized + Send {
     #[doc(hidden)]
     fn begin(self) -> impl Future<Output = Result<Self::Transaction, BackendError>> + Send;
 
-    /// Runs a statement, and returns the text at the beginning of its answer.
+    /// Runs a statement, and returns the first column of its first row as text.
     #[doc(hidden)]
     fn ask(
         transaction: &mut Self::Transaction,
@@ -147,20 +149,23 @@ impl<'a> TransactionSource for &'a mut deadpool_postgres::Client {
 }
 
 impl PostgresBackend {
-    /// Opens a transaction of the application, checks the lock in it, and returns it.
+    /// Begins a transaction for the application, checks the lock in it, and returns the
+    /// transaction.
     ///
-    /// No other holder gets the lock before the transaction ends, so all that it writes is written
-    /// under the lock. For a reader, no writer gets the lock before then. Renewals and releases go
-    /// on meanwhile. The transaction must be in the database of the locks.
+    /// No other holder gets the lock before the transaction ends, so all its writes happen under
+    /// the lock. For a read lock, no writer gets the lock before then. Renewals and releases still
+    /// work meanwhile. The transaction must be in the same database as the locks.
     ///
-    /// If the transaction is idle for the ttl of the lock, the server ends its session. So a holder
-    /// that freezes does not block the lock for ever. [`LockCheck`] changes this limit.
+    /// If the transaction is idle for the ttl of the lock, the server terminates its session, so a
+    /// frozen holder does not block the lock forever. [`LockCheck`] changes this limit.
     ///
-    /// The transaction can still commit after the guard's release. If it is open after its lock has
-    /// ended, it keeps that lock busy, as "held by a transaction". `status()` and a `Busy` error
-    /// name its server process if they can, and `fencelock list` leaves the lock out.
-    /// `fencelock release --force --end-transaction` and `ForceRelease::end_blocker` end that
-    /// session, as its user or as a member of `pg_signal_backend`.
+    /// The transaction can still commit after the guard is released. If it stays open after its
+    /// lock is released or expires, it keeps that lock busy, as "held by a transaction". `status()`
+    /// and a `Busy` error report its server process if they can, and `fencelock list` omits the
+    /// lock.
+    ///
+    /// `fencelock release --force --end-transaction` and `ForceRelease::end_blocker` terminate that
+    /// session. They must run as the session's user or as a member of `pg_signal_backend`.
     ///
     /// A user that only checks locks needs `GRANT SELECT, UPDATE (key) ON fencelock`.
     ///
@@ -189,7 +194,7 @@ impl PostgresBackend {
     ///
     /// - [`LockError::Lost`] if the lock is lost, or is not from this backend's table.
     /// - [`LockError::Unsupported`] for a semaphore, and for a lock without a fencing token.
-    /// - [`LockError::Backend`] if the server refuses the transaction or does not answer.
+    /// - [`LockError::Backend`] if the server rejects the transaction or does not respond.
     ///
     /// # Cancel safety
     ///
@@ -224,12 +229,13 @@ impl PostgresBackend {
         Ok(transaction)
     }
 
-    /// Returns the two halves of [`begin_checked`](Self::begin_checked) for any other client, such
-    /// as diesel or sea-orm: the statement, and the verdict on its answer. The statement has the
-    /// same effects, including the idle limit.
+    /// Returns the two parts of [`begin_checked`](Self::begin_checked) for use with any other
+    /// client, such as diesel or sea-orm: the statement, and a method that evaluates its result.
+    /// The statement has the same effects, including the idle limit.
     ///
-    /// Run it **first in the transaction**. Above `READ COMMITTED`, an older snapshot can let it
-    /// pass after a release. Set the isolation level with your client when you begin.
+    /// Run it **first in the transaction**. At isolation levels above `READ COMMITTED`, an older
+    /// snapshot can let the check pass after a release. Set the isolation level with your client
+    /// when you begin the transaction.
     ///
     /// ```no_run
     /// # use lock_postgres::{PostgresBackend, lock_core::LockGuard, tokio_postgres::Client};
@@ -260,7 +266,7 @@ impl PostgresBackend {
 
     fn statement_for(&self, check: &LockCheck) -> Result<CheckStatement, LockError> {
         CheckStatement::new(check.lock.clone(), |token| {
-            // A greater token is from another store, and matches no row.
+            // A token beyond `i64::MAX` is from another store, so use one that matches no row.
             let token = token.get().try_into().unwrap_or(-1);
             let (key, idle) = (check.lock.key(), check.idle_milliseconds());
             let database = &self.store.database;

@@ -1,4 +1,4 @@
-//! How a statement gets to the table: over which connection, and in which text.
+//! Chooses the connection and the SQL text with which a statement runs.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,9 +12,9 @@ use crate::driver::Row;
 use crate::error::{Failure, code};
 use crate::statement::{Argument, Layout, Statement, TableName, Text};
 
-/// How many times a request waits for a row that is locked, for 50 ms each time. Other clients of
-/// the lock keep its row locked until they have committed, which takes longer on a slow disk or a
-/// busy machine.
+/// How many times a request waits for a locked row, for 50 ms each time. Other clients of the lock
+/// keep its row locked until they have committed, which takes longer on a slow disk or a busy
+/// machine.
 pub(crate) const WAITS: u32 = 30;
 
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub(crate) enum Transport {
     Borrowed(Borrowed),
 }
 
-/// The table of the locks, and the way to it.
+/// The lock table, and the connections to it.
 pub(crate) struct Database {
     pub(crate) transport: Transport,
     pub(crate) table: TableName,
@@ -62,8 +62,8 @@ impl Database {
         self.state().layout
     }
 
-    /// An answer from before the migration can arrive after one that shows it. So only a statement
-    /// that fails makes the table count as unmigrated again.
+    /// A response from before the migration can arrive after one that shows the migration. So only
+    /// a failed statement makes the table count as unmigrated again.
     pub(crate) fn note_layout(&self, layout: Layout) {
         let known = &mut self.state().layout;
         if *known != Some(Layout::Migrated) {
@@ -111,8 +111,8 @@ impl Database {
         })
     }
 
-    /// Runs a statement that locks a row, and waits for the row at most `waits` times. After each
-    /// time, other requests get their turn on the connection.
+    /// Runs a statement that locks a row, and waits for the row at most `waits` times. Between the
+    /// waits, other requests can use the connection.
     pub(crate) async fn run_on_row(
         &self,
         statement: &'static Statement,

@@ -97,7 +97,7 @@ impl Database {
     }
 }
 
-/// The advice of an error replaces the general one, which is about the network.
+/// Prefers the error's own advice to the generic advice, which is about the network.
 fn not_connected(error: &BackendError) -> Finding {
     match (error.known_cause(), error.advice()) {
         (None, Some(advice)) => {

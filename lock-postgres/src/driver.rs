@@ -1,4 +1,5 @@
-//! What the store needs of a client library. tokio-postgres and sqlx provide it.
+//! The traits that the store requires from a client library. They are implemented for
+//! tokio-postgres and sqlx.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -10,40 +11,41 @@ use lock_core::backend::force::{Finding, Verdict};
 use crate::error::Failure;
 use crate::statement::{Argument, Text};
 
-/// Gets the messages that a connection listens to: the sender's process, and the payload.
+/// A callback for each notification on a connection, with the sender's process ID and the payload.
 pub(crate) type OnMessage = Box<dyn FnMut(i64, &str) + Send>;
 
-/// Outside the calls for a lock, another login starts after this time beside one that hangs, unless
-/// the URL has a `connect_timeout`.
+/// Outside lock operations, a second login starts concurrently once the first has hung for this
+/// long, unless the URL has a `connect_timeout`.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long opening a connection may take, unless the URL has a `connect_timeout`. A server that
-/// sleeps while it is not used needs several seconds. The limit grows after a timeout.
+/// How long opening a connection may take, unless the URL has a `connect_timeout`. A server that is
+/// suspended while idle needs several seconds to resume. The limit grows after a timeout.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Opens connections to one database. It displays the hosts, without secrets.
+/// Opens connections to one database. `Display` prints the hosts, without secrets.
 #[async_trait]
 pub(crate) trait Driver: Display + Send + Sync + 'static {
     /// Opens a connection on the current runtime, to a server that accepts writes.
     async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError>;
 
-    /// After this time, another login starts beside one that hangs, as at a proxy in a failover.
+    /// A second login starts concurrently once the first has hung for this long, as it can at a
+    /// proxy during a failover.
     fn connect_timeout(&self) -> Duration {
         CONNECT_TIMEOUT
     }
 
-    /// Whether a connection sends a request before the last one has its answer. If not,
-    /// [`Connection::query`] also takes several statements, and sends them as one request.
+    /// Whether a connection can send a request before the previous response has arrived. If not,
+    /// [`Connection::query`] also accepts several statements, and sends them as one request.
     fn pipelines(&self) -> bool {
         true
     }
 
-    /// Connects to each of several hosts.
+    /// Tests the connection to each host, if there are several.
     async fn diagnose_hosts(&self) -> Vec<Finding> {
         Vec::new()
     }
 
-    /// Whether the connections are encrypted, or need not be.
+    /// Reports whether the connections are encrypted, or need no encryption.
     fn diagnose_tls(&self) -> Finding {
         let (text, advice) = ("the application's client decides", "check its sslmode");
         Finding::new("tls", Verdict::Unknown, text, advice)
@@ -59,10 +61,11 @@ pub(crate) trait Connection: Send + Sync {
     /// Runs statements without secrets, in one transaction.
     async fn execute(&self, text: &str) -> Result<(), Failure>;
 
-    /// Without pipelining, waits for the answers to all earlier requests, also dropped ones.
+    /// Without pipelining, waits for the responses to all earlier requests, including dropped ones.
     async fn idle(&self) {}
 
-    /// Without pipelining, whether the next answer is not overdue, judged by the last round trip.
+    /// Without pipelining, whether the next response is still on time, based on the last round
+    /// trip.
     fn is_on_time(&self) -> bool {
         false
     }
@@ -72,29 +75,29 @@ pub(crate) trait Connection: Send + Sync {
     /// Waits until the connection is closed.
     async fn closed(&self);
 
-    /// The connection, if it is known to lead to the server itself and not to a pooler.
+    /// Returns the connection if it is known to go directly to the server, and not to a pooler.
     fn as_direct(&self) -> Option<&dyn Direct>;
 }
 
-/// A connection with a session of its own, which limits its waits for rows.
+/// A connection with a dedicated session, which has a timeout for waiting on row locks.
 #[async_trait]
 pub(crate) trait Direct: Send + Sync {
-    /// Whether the user had the permission for the functions of advisory locks at the login.
+    /// Whether the user had permission to call the advisory lock functions at login.
     fn has_advisory_locks(&self) -> bool;
 
-    /// Runs a statement that the session keeps, so that the server gets only the arguments.
+    /// Runs a prepared statement, so that only the arguments are sent to the server.
     async fn run(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure>;
 }
 
-/// A row of an answer.
+/// A row of a result.
 pub(crate) struct Row(pub(crate) Vec<Value>);
 
 pub(crate) enum Value {
-    /// Also a value of a type that this crate does not read.
+    /// Null, or a value of a type that this crate does not read.
     Null,
-    /// Also a boolean.
+    /// An integer or a boolean.
     Number(i64),
-    /// Also a text.
+    /// Bytes or text.
     Bytes(Vec<u8>),
 }
 
@@ -106,7 +109,7 @@ impl Row {
         }
     }
 
-    /// 0 for null and for a negative number.
+    /// Returns 0 for null and for a negative number.
     pub(crate) fn unsigned(&self, column: usize) -> u64 {
         u64::try_from(self.number(column).unwrap_or_default()).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! What an error of the server means for a request.
+//! What a server error means for a request.
 
 use std::fmt::Display;
 
@@ -16,13 +16,13 @@ pub(crate) mod code {
     pub(crate) const INSUFFICIENT_PRIVILEGE: &str = "42501";
     pub(crate) const UNDEFINED_COLUMN: &str = "42703";
     pub(crate) const UNDEFINED_TABLE: &str = "42P01";
-    /// Among others: the queue of `NOTIFY` is full.
+    /// Returned, among other cases, when the `NOTIFY` queue is full.
     pub(crate) const LIMIT_EXCEEDED: &str = "54000";
     /// A lock timeout, a serialization failure and a deadlock.
     pub(super) const CONFLICTS: [&str; 3] = ["55P03", "40001", "40P01"];
 }
 
-/// How PgBouncer's refusals of a login begin or end. It has one code for all its errors.
+/// Parts of the messages with which PgBouncer rejects a login. It uses one code for all its errors.
 const REFUSALS_OF_POOLER: [&str; 5] = [
     "authentication failed",
     "login rejected",
@@ -38,12 +38,12 @@ pub(crate) enum Failure {
     Other(BackendError),
 }
 
-/// An error of the server. Its details may contain an owner, so only the message is kept.
+/// An error from the server. Its details may contain an owner, so only the message is kept.
 #[derive(Clone)]
 pub(crate) struct Refusal {
     pub(crate) code: String,
     pub(crate) message: String,
-    /// The server ends the session.
+    /// Whether the server terminates the session.
     pub(crate) is_fatal: bool,
 }
 
@@ -52,8 +52,8 @@ impl Failure {
         matches!(self, Self::Refused(refusal) if refusal.code == code)
     }
 
-    /// Whether the error says nothing about the statement, the user or other transactions. The
-    /// server may be broken then, and its address may lead to another one by now.
+    /// Whether the error is unrelated to the statement, the user and other transactions. The server
+    /// may then be broken, and its address may already point to a replacement.
     pub(crate) fn blames_server(&self) -> bool {
         // The classes for data, constraints, transactions, prepared statements, schemas, syntax
         // and permissions, resources, limits, the state of an object, and cancellations.
@@ -65,8 +65,8 @@ impl Failure {
         matches!(self, Self::Refused(refusal) if !is_understood(refusal))
     }
 
-    /// Whether the session's role may have been dropped. The server keeps such a session open. It
-    /// hides the table if the role has lost its permission for the schema.
+    /// Whether the session's role may have been dropped. The server keeps such a session open, and
+    /// reports the table as missing if the role has lost its permission for the schema.
     pub(crate) fn blames_user(&self) -> bool {
         self.has_code(code::INSUFFICIENT_PRIVILEGE) || self.has_code(code::UNDEFINED_TABLE)
     }
@@ -104,7 +104,7 @@ pub(crate) fn row_is_locked() -> BackendError {
 /// How tokio-postgres describes a session that is read-only.
 pub(crate) const NO_WRITES: &str = "database does not allow writes";
 
-/// The error of a login to a read-only session. A failover may make the server writable.
+/// The error if a login yields a read-only session. A failover may make the server writable.
 pub(crate) fn read_only(servers: impl Display) -> BackendError {
     BackendError::transient(format!("cannot connect to {servers}: {NO_WRITES}")).with_advice(
         "check that the URL names the primary and not only a standby, that the primary runs, and \
@@ -152,11 +152,11 @@ impl Refusal {
         error
     }
 
-    /// Whether waiting may help.
+    /// The error kind, depending on whether a later retry may succeed.
     fn remedy(&self) -> BackendErrorKind {
         match self.code.get(..2).unwrap_or_default() {
-            // Connections, conflicts with other transactions, missing resources, shutdowns, a full
-            // or broken disk, a server that was a primary, and internal errors.
+            // Connection errors, conflicts with other transactions, missing resources, shutdowns, a
+            // full or broken disk, a demoted primary, and internal errors.
             "08" | "25" | "40" | "53" | "55" | "57" | "58" | "XX" => BackendErrorKind::Transient,
             _ => BackendErrorKind::Permanent,
         }
@@ -168,7 +168,8 @@ impl Refusal {
             .then_some(BackendErrorCause::Credentials)
     }
 
-    /// The kind of a refused login. With `has_new_credentials`, the next attempt may have others.
+    /// The error kind of a rejected login. With `has_new_credentials`, the next attempt may use
+    /// different credentials.
     pub(crate) fn kind_at_login(&self, has_new_credentials: bool) -> BackendErrorKind {
         let is_of_pooler = |text: &&str| self.code == "08P01" && self.message.contains(text);
         let is_refused = self.code.starts_with("28") || REFUSALS_OF_POOLER.iter().any(is_of_pooler);

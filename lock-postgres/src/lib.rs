@@ -10,8 +10,8 @@
 //! # }
 //! ```
 //!
-//! The [`guide`] describes the table, the permissions of the user, poolers, and a check of the lock
-//! in the transactions of the application.
+//! The [`guide`] describes the table, the required permissions, poolers, and how to check a lock
+//! inside the application's transactions.
 //!
 //! # Features
 //!

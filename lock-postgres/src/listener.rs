@@ -1,4 +1,4 @@
-//! Waking waiters. A process has one connection for that while its tasks wait.
+//! Waking waiters. A process keeps one connection for this while its tasks wait.
 //!
 //! | Channel | Payload | Wakes |
 //! |---|---|---|
@@ -6,8 +6,8 @@
 //! | `fencelock` | a key's hash | all subscribers, and processes of version 0.1.0+c76189f |
 //! | `fencelock` | the hash, a space and 0 | none. The next message is only for subscribers without a place |
 //!
-//! The server wakes every session that listens, for each release of any lock. So a process without
-//! waiters stops listening when messages keep coming, and keeps the connection for its next waiter.
+//! The server wakes every listening session for each release of any lock. So a process without
+//! waiters stops listening if messages keep arriving, and keeps the connection for its next waiter.
 //!
 //! The session also holds a shared advisory lock, its *presence lock*. The server releases that
 //! when the process dies, because an idle session notices a closed connection immediately. A parked
@@ -30,8 +30,8 @@ use crate::driver::{Direct, OnMessage, Row};
 use crate::error::Failure;
 use crate::statement::{self, Layout, hash};
 
-/// How often the connection is checked while there are waiters, and how long the answer may take.
-/// The connection is closed after one to two times this without a waiter.
+/// How often the connection is checked while there are waiters, and the timeout of that check. The
+/// connection is closed after one to two of these intervals without a waiter.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How many messages in a row a process without waiters ignores before it stops listening. Its own
@@ -42,8 +42,8 @@ const IGNORED_MESSAGES: u32 = 2;
 /// number of the listener's channel.
 const PRESENCE_CLASS: i64 = 0x6665_6e63 << 32;
 
-/// The payload of the messages for `key`. Keys with the same one wake each other, which is
-/// harmless.
+/// The payload of the messages for `key`. Keys with the same payload wake each other's waiters,
+/// which is harmless.
 pub(crate) fn payload(key: &LockKey) -> String {
     format!("{:016x}", hash(key.as_str().as_bytes()))
 }
@@ -54,22 +54,22 @@ pub(crate) struct Listener(Arc<Waiters>);
 
 struct Waiters {
     server: Server,
-    /// The database of the locks, if the application has named `server` by a URL of its own.
+    /// The database of the locks, if the application has given `server` a separate URL.
     locks: Option<Arc<Database>>,
     runtime: SharedRuntime,
     subscribers: Subscribers<Subscriber>,
-    /// The number of its own channel. Processes with the same one get needless messages.
+    /// The number of this listener's channel. Processes with the same number get needless messages.
     channel: u32,
-    /// The task that has the connection.
+    /// The task that owns the connection.
     task: Mutex<Option<AbortOnDrop>>,
     listening: watch::Sender<Listening>,
     /// Tells the task that it may have to stop or resume listening.
     demand_changed: Arc<Notify>,
-    /// Whether listening works, but for outages. `None` before the first attempt.
+    /// Whether listening works, apart from outages. `None` before the first attempt.
     hears: Mutex<Option<bool>>,
-    /// Whether the server has granted the presence lock to the present connection.
+    /// Whether the server has granted the presence lock to the current connection.
     is_present: AtomicBool,
-    /// The server is behind a pooler, so there is no further attempt.
+    /// Whether the server is behind a pooler, in which case listening is not retried.
     is_pooled: AtomicBool,
     was_used: AtomicBool,
 }
@@ -80,7 +80,8 @@ struct Subscriber {
     _listener: Listener,
 }
 
-/// Whether releases are heard. `None` while connecting, and while listening is paused.
+/// Whether notifications are being received. `None` while connecting, and while listening is
+/// paused.
 type Listening = Option<Result<(), BackendError>>;
 
 fn pooled() -> BackendError {
@@ -111,7 +112,7 @@ impl Listener {
         }))
     }
 
-    /// Whether listening works, but for outages. `None` before the first attempt.
+    /// Whether listening works, apart from outages. `None` before the first attempt.
     pub(crate) fn hears(&self) -> Option<bool> {
         *lock(&self.0.hears)
     }
@@ -180,7 +181,7 @@ impl Waiters {
         }
     }
 
-    /// Ends the task if there are no waiters, so that the next one starts another.
+    /// Ends the task if there are no waiters. The next waiter starts a new one.
     fn end_idle_task(&self) -> bool {
         let mut task = lock(&self.task);
         let is_idle = self.subscribers.is_empty();
@@ -215,7 +216,7 @@ impl Waiters {
             ));
         }
         self.listening.send_replace(listening);
-        // Releases before this moment were not heard.
+        // Notifications before this moment may have been missed.
         self.subscribers.wake_all();
     }
 }
@@ -255,11 +256,11 @@ impl Receiver {
         self.waiters.upgrade().map(|waiters| step(&waiters))
     }
 
-    /// Wakes waiters over one connection, until it is closed, silent, demoted or idle.
+    /// Wakes waiters over one connection, until it is closed, unresponsive, demoted or idle.
     async fn listen(&self) -> Result<(), BackendError> {
         // The login is not hedged: waiters poll until the connection is open.
         let session = self.server.open(self.on_message()).await?;
-        // Other clients of a pooler would inherit the `LISTEN`, and this one would hear nothing.
+        // Other clients of a pooler would inherit the `LISTEN`, and this one would receive nothing.
         let is_direct = session.connection.as_direct().is_some();
         if !is_direct && !self.server.in_time(self.is_kept(&session)).await? {
             self.with_waiters(|waiters| waiters.is_pooled.store(true, Ordering::Relaxed));
@@ -308,7 +309,7 @@ impl Receiver {
         rows.first().is_some_and(|row| row.is_true(0))
     }
 
-    /// Stops and resumes listening. Returns when that fails. `check` limits the time.
+    /// Pauses and resumes listening. Returns when that fails. `check` provides the timeout.
     async fn pause_while_idle(&self, session: &Session) -> Option<()> {
         let connection = &session.connection;
         loop {
@@ -326,8 +327,9 @@ impl Receiver {
         }
     }
 
-    /// Whether all requests of a connection reach one session, which no other client uses. A pooler
-    /// in transaction mode lends that session to the next request of any client, or uses several.
+    /// Whether all requests of the connection reach one session that no other client uses. A pooler
+    /// in transaction mode gives that session to the next request of any client, or uses several
+    /// sessions.
     async fn is_kept(&self, session: &Session) -> Result<bool, Failure> {
         let other = self.server.open_for_requests().await?;
         let marker = format!("{:x}", fastrand::u64(..));
@@ -373,7 +375,7 @@ impl Receiver {
         })
     }
 
-    /// Returns when the connection is silent, demoted or idle.
+    /// Returns when the connection is unresponsive, demoted or idle.
     async fn check(&self, session: &Session) -> Option<()> {
         loop {
             sleep(CHECK_INTERVAL).await;

@@ -25,13 +25,13 @@ use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout};
 pub(crate) const TABLE: &str = include_str!("sql/table.sql");
 pub(crate) const MIGRATION: &str = include_str!("sql/migration.sql");
 
-/// The longest pause between two searches for old rows.
+/// The longest delay between two searches for old rows.
 pub(crate) const CLEANING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// The time limit for creating or migrating the table: a login, and half a minute of waiting.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How to name a schema.
+/// The advice on how to select a schema.
 const NAMING: &str = "`?schema=` in the URL, or with `with_schema` if sqlx reads the URL";
 
 /// How many rows `sql/clean.sql` deletes at most.
@@ -75,8 +75,8 @@ impl Database {
         Ok(())
     }
 
-    /// Waits for a connection, and finds the table if that is not known. If this fails, nothing was
-    /// changed.
+    /// Waits for a connection, and looks up the table unless its layout is known. If this fails,
+    /// nothing was changed.
     pub(crate) async fn ready(&self) -> Result<Layout, BackendError> {
         if let Transport::Own(connections) = &self.transport {
             connections.ready().await?;
@@ -96,7 +96,7 @@ impl Database {
         }
     }
 
-    /// Reads the table's present state from the catalog.
+    /// Reads the table's current state from the catalog.
     pub(crate) async fn examine(&self) -> Result<Layout, BackendError> {
         let rows = self.run(Route::Any, &statement::TABLES, Vec::new()).await;
         let rows = rows.map_err(|failure| match BackendError::from(failure) {
@@ -223,13 +223,15 @@ impl Database {
 /// Deletes rows of locks that have been free for a day. This reads the whole table.
 async fn clean(database: Weak<Database>, interval: Duration) {
     loop {
-        // A random part of it, so that the processes of an application take turns.
+        // Sleep for a random part of the interval, so that the processes of an application take
+        // turns.
         sleep(interval.mul_f64(fastrand::f64())).await;
         let Some(database) = database.upgrade() else {
             return;
         };
         let delete = || database.run(Route::Own, &statement::CLEAN, Vec::new());
-        // Without the right to delete, rows stay. The time limit is for a silent connection.
+        // Without the permission to delete, rows stay. The timeout is for an unresponsive
+        // connection.
         while let Ok(Ok(rows)) = timeout(CLEANING_INTERVAL, delete()).await
             && rows.len() >= CLEANED_AT_ONCE
         {}

@@ -1,4 +1,4 @@
-//! The rows and errors of tokio-postgres, in this crate's types.
+//! Converts the rows and errors of tokio-postgres to this crate's types.
 
 use std::error::Error as _;
 use std::io;
@@ -59,7 +59,7 @@ pub(crate) fn failure(error: Error) -> Failure {
     }
 }
 
-/// Why a connection was not opened, for people.
+/// A human-readable reason why a connection could not be opened.
 pub(super) fn cause(error: &Error) -> String {
     let text = match (error.as_db_error(), error.source()) {
         (Some(answer), _) => return answer.message().to_owned(),
@@ -88,8 +88,8 @@ pub(super) fn cause(error: &Error) -> String {
     }
 }
 
-/// The error of a connection that was not opened. `servers` are hosts and ports. With
-/// `has_new_credentials`, the next attempt asks the application for them again.
+/// The error for a failed connection attempt. `servers` are hosts and ports. `has_new_credentials`
+/// means that the next attempt asks the application for fresh credentials.
 pub(super) fn connect_failed(
     servers: &str,
     cause: &str,
@@ -104,7 +104,7 @@ pub(super) fn connect_failed(
     }
     let kind = match (error.as_db_error(), error.source()) {
         (Some(answer), _) => refusal(answer).kind_at_login(has_new_credentials),
-        // The network may recover. A setting does not, such as a missing password.
+        // A network error may go away. A wrong setting, such as a missing password, does not.
         (None, Some(source))
             if !source.is::<io::Error>() || cause.starts_with("invalid peer certificate") =>
         {
@@ -125,7 +125,7 @@ pub(super) fn connect_failed(
         .with_source(error)
 }
 
-/// The client shows the kind of its error only as a fixed text.
+/// tokio-postgres exposes the kind of its error only as a fixed text.
 pub(super) fn is_about_tls(error: &Error) -> bool {
     error.to_string().contains("TLS handshake")
 }

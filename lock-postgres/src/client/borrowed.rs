@@ -1,7 +1,7 @@
-//! A client or a pool of the application's.
+//! Running statements on the application's own client or pool.
 //!
 //! The application may have begun a transaction on the connection, and its `ROLLBACK` would undo a
-//! grant. So each statement goes out between two markers. A marker lasts until the end of its
+//! grant. So each statement is sent between two markers. A marker lasts until the end of its
 //! transaction, and a statement that sees one does nothing.
 //!
 //! Calling a statement that the session does not have is an error, which would abort the
@@ -38,7 +38,8 @@ impl Borrowed {
     }
 
     pub(crate) async fn execute(&self, text: &str) -> Result<(), Failure> {
-        // In a transaction of the application, their local settings and locks would remain.
+        // Inside the application's transaction, these statements would leave local settings and
+        // locks.
         let text = format!(
             "DO $do$ BEGIN IF current_setting('fencelock.marker', true) IS DISTINCT FROM 'on' \
              THEN EXECUTE $execute${text}$execute$; END IF; END $do$"
@@ -70,7 +71,8 @@ async fn run(client: &Client, text: &Text, arguments: &[Argument]) -> Result<Vec
     between_markers(client, "", &text.with_arguments(preamble, arguments)).await
 }
 
-/// All three requests go out at once, in this order. `prepare` is a part of the first one.
+/// Pipelines three requests: a marker, the statement and another marker. `prepare` is part of the
+/// first request.
 async fn between_markers(client: &Client, prepare: &str, text: &str) -> Result<Vec<Row>, Failure> {
     let (before, after) = (set_marker(client, prepare), set_marker(client, ""));
     let (before, rows, after) = tokio::join!(biased; before, query(client, text), after);
@@ -81,7 +83,7 @@ async fn between_markers(client: &Client, prepare: &str, text: &str) -> Result<V
         (_, Err(failure), _) => Err(failure),
         (Ok(false), Ok(rows), Ok(false)) => Ok(rows),
         // Another thread has sent its `BEGIN` between these statements, or the connection has
-        // ended.
+        // closed.
         (_, Ok(_), _) => Err(BackendError::unknown(text).into()),
     }
 }

@@ -21,13 +21,13 @@ use crate::driver::{Connection, Direct, OnMessage, Row};
 use crate::error::Failure;
 use crate::statement::{Argument, Preamble, Text, tagged};
 
-/// How long a dropped connection waits for its last replies. It may be silent.
+/// How long a dropped connection waits for its last replies, since it may be unresponsive.
 const CLOSING: Duration = Duration::from_secs(3);
 
 /// Whether the user may call the functions that a parked attempt needs.
 const HAS_ADVISORY_LOCKS: &str = include_str!("../sql/parts/has_advisory_locks.sql");
 
-/// The messages of the server. The client works while they are read.
+/// The server's messages. The client makes progress only while this stream is polled.
 pub(super) type Messages = BoxStream<'static, Result<AsyncMessage, Error>>;
 
 pub(super) struct ClientConnection {
@@ -36,16 +36,17 @@ pub(super) struct ClientConnection {
     /// session may have another statement with that number.
     is_direct: bool,
     has_advisory_locks: bool,
-    /// By the hash of their text.
+    /// Prepared statements, keyed by the hash of their text.
     prepared: Mutex<HashMap<u64, Statement>>,
     /// How often the server has stopped waiting for a synchronous standby.
     unreplicated: Arc<AtomicU64>,
-    /// The task that reads the messages has the receiver. Each side learns of the other's end.
+    /// The task that reads the messages holds the receiver, so each side notices when the other
+    /// ends.
     alive: watch::Sender<Option<Infallible>>,
 }
 
 impl ClientConnection {
-    /// Starts the task of a new connection, and sets a direct session up.
+    /// Starts the task of a new connection, and configures the session if there is no pooler.
     pub(super) async fn start(
         client: Client,
         messages: Messages,
@@ -60,9 +61,10 @@ impl ClientConnection {
                 () = dropped.changed().then(|_| tokio::time::sleep(CLOSING)) => {}
             }
         });
-        // The server would plan each statement anew for its first five runs, which takes longer
-        // than the runs. No plan gains from the values of the arguments. A plan for a small table
-        // must not scan it after it has grown. The cost of a forbidden scan would start the JIT.
+        // By default, the server replans each statement for its first five runs, which takes longer
+        // than running it. No plan benefits from the argument values. Sequential scans are disabled
+        // because a plan for a small table is kept after the table has grown. JIT is disabled
+        // because the cost penalty of a disabled scan would trigger it.
         let set_up = format!(
             "SELECT ({HAS_ADVISORY_LOCKS}), set_config('lock_timeout', '50ms', false), \
                set_config('client_min_messages', 'warning', false), \
@@ -90,9 +92,9 @@ impl ClientConnection {
         lock(&self.prepared)
     }
 
-    /// If the wait for a synchronous standby is cancelled, the server only warns, and a failover
-    /// may forget the commit. The warning names no request, so it counts for all that are under
-    /// way.
+    /// If the wait for a synchronous standby is cancelled, the server only sends a warning, and a
+    /// failover may lose the commit. The warning does not identify a request, so it applies to all
+    /// requests in flight.
     async fn replicated<T>(
         &self,
         request: impl Future<Output = Result<T, Failure>>,
@@ -127,7 +129,7 @@ impl ClientConnection {
                 .try_collect::<Vec<_>>()
                 .await
         };
-        // Both go out at once, which saves a round trip.
+        // Pipeline both requests, which saves a round trip.
         let (answer, prepared) = tokio::join!(biased; run, client.prepare_typed(&whole, types));
         if let Ok(prepared) = prepared {
             self.prepared().insert(text.hash, prepared);

@@ -28,17 +28,19 @@ use crate::driver::{CONNECT_TIMEOUT, Connection, Driver, LOGIN_TIMEOUT, OnMessag
 use crate::error::code;
 use crate::url::{Mode, PasswordFile, Settings};
 
-/// How long a connection can be idle before TCP checks it, unless the URL says otherwise.
+/// How long a connection may be idle before TCP sends keepalive probes, unless the URL says
+/// otherwise.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The default of the client, which is too long for firewalls between client and server.
 const CLIENT_KEEPALIVE: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// A connection on which nothing arrives for so long is lost, unless the URL says otherwise. A
-/// server that is only slow still confirms what it gets, but a congested network may need seconds.
+/// A connection that receives nothing for this long counts as lost, unless the URL says otherwise.
+/// A server that is merely slow still acknowledges packets, but a congested network may need
+/// seconds.
 const LOST_AFTER: Duration = Duration::from_secs(10);
 
-/// How to turn TLS on.
+/// The advice on how to enable TLS.
 const ENCRYPTION: &str = "add sslmode=require to the URL";
 
 type Opened = (Client, Messages);
@@ -47,19 +49,21 @@ type Opening = BoxFuture<'static, Result<Opened, Error>>;
 /// Connects with one TLS library.
 pub(super) type Connect = dyn Fn(Config) -> Result<Opening, BackendError> + Send + Sync;
 
-/// A database. It prints its hosts only, because the configuration has a password in it.
+/// Opens connections to a database. It prints only its hosts, because the configuration contains a
+/// password.
 pub(crate) struct Connector {
     config: Config,
     connect: Box<Connect>,
-    /// How to try again if TLS fails, or if the server refuses the login with or without it.
+    /// The mode to retry with if TLS fails, or if the server rejects the login with or without TLS.
     second_mode: Option<SslMode>,
     credentials: Option<CredentialsSource>,
     password_file: Option<PasswordFile>,
-    /// The time limit of one address.
+    /// The login timeout for one address.
     login_timeout: LoginTimeout,
-    /// Only here: a pool of the application may have other settings at its next login.
+    /// The backoff between failed logins. Only this driver has one, because the application's pool
+    /// may have different settings at its next login.
     pauses: LoginPauses,
-    /// The index of the host that has answered last.
+    /// The index of the host that responded last.
     last_host: AtomicUsize,
 }
 
@@ -127,7 +131,7 @@ impl Connector {
         if config.get_keepalives_interval().is_none() {
             config.keepalives_interval(LOST_AFTER);
         }
-        // Of several hosts, a standby cannot grant locks.
+        // Skip standbys among the hosts, because they cannot grant locks.
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         Self {
             config,
@@ -180,7 +184,7 @@ impl Connector {
         })
     }
 
-    /// Logs in at the first address of `host` that answers.
+    /// Logs in at the first address of `host` that responds.
     async fn open_addresses(&self, host: &Config) -> Result<Opened, BackendError> {
         let Some(name) = hosts::name_to_look_up(host) else {
             return self.log_in(host.clone()).await;
@@ -191,7 +195,7 @@ impl Connector {
         let addresses = self.in_time(addresses).await?;
         let open = |address: SocketAddr| {
             let mut host = host.clone();
-            // The client takes no zone of an IPv6 address, but finds it when it looks the name up.
+            // tokio-postgres does not accept an IPv6 zone ID, but finds it by resolving the name.
             if !matches!(address, SocketAddr::V6(address) if address.scope_id() != 0) {
                 host.hostaddr(address.ip());
             }
@@ -269,7 +273,7 @@ impl Connector {
         self.login_timeout.run(login, timed_out).await
     }
 
-    /// Limits the time of a step before or after the login.
+    /// Applies a timeout to a step before or after the login.
     async fn in_time<T>(
         &self,
         step: impl Future<Output = Result<T, BackendError>>,
@@ -317,7 +321,7 @@ impl Driver for Connector {
         Finding::of_hosts(join_all(asked).await)
     }
 
-    /// Begins with the host that has answered last.
+    /// Starts with the host that responded last.
     async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError> {
         let hosts = hosts::split(&self.authenticated().await?);
         let mut hosts: Vec<_> = hosts.iter().enumerate().collect();
@@ -344,7 +348,7 @@ impl fmt::Display for Connector {
     }
 }
 
-/// The server repeats the name of a user that it refuses. With an encoded colon, as in
+/// The server's error quotes the name of a user that it rejects. With an encoded colon, as in
 /// `user%3Apassword@host`, that name contains the password.
 fn without_misplaced_password(error: BackendError, user: Option<&str>) -> BackendError {
     let is_from_server = error.source().is_some_and(|source| {
@@ -398,7 +402,8 @@ fn password_in(file: &PasswordFile, host: &Config) -> Option<Vec<u8>> {
     )
 }
 
-/// Whether an error of [`connect_failed`] is about the password. No other host is sent it then.
+/// Whether an error of [`connect_failed`] is about the password. If so, the password is not sent to
+/// any other host.
 fn is_wrong_password(error: &BackendError) -> bool {
     // `without_misplaced_password` has removed the source.
     if error.source().is_none() {

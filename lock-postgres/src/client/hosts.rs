@@ -1,5 +1,5 @@
-//! The hosts of a URL. tokio-postgres tries them one after the other, without a time limit for the
-//! login. So each host gets settings of its own, and the kit of lock-core chooses among them.
+//! The hosts of a URL. tokio-postgres tries them sequentially, without a login timeout. So each
+//! host gets its own settings, and the backend kit of lock-core chooses among them.
 
 use std::ops::Range;
 
@@ -39,11 +39,11 @@ pub(super) fn name_to_look_up(config: &Config) -> Option<&str> {
     }
 }
 
-/// The settings for each host.
+/// Splits the settings into one configuration per host.
 ///
-/// They stay in one piece if a copy would differ from them. That happens if the lists of hosts,
-/// addresses and ports do not fit, which the client then reports. It also happens with a setting
-/// that a later version of the client adds, which must not be lost.
+/// The settings are not split if a copy would differ from the original. That happens if the lists
+/// of hosts, addresses and ports do not match, which the client then reports. It also happens with
+/// a setting that a later version of the client adds, which must not be lost.
 pub(super) fn split(config: &Config) -> Vec<Config> {
     let count = names(config).len();
     let lengths = [config.get_hosts().len(), config.get_ports().len()];

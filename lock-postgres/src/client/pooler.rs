@@ -1,7 +1,7 @@
-//! The process id that tells the server itself from a pooler.
+//! The process ID that distinguishes a direct connection from a pooler.
 //!
-//! At the login, a client gets a process id for cancelling requests. The server names the process
-//! of the session. A pooler makes one up, because the client may use any of its sessions.
+//! At login, a client gets a process ID for cancelling requests. The server sends the ID of the
+//! session's process. A pooler makes one up, because the client may use any of its sessions.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::Client;
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 
-/// The client shows this id only in a cancel request, so one is written to memory. It ends with the
-/// id and a key, four bytes each.
+/// tokio-postgres exposes this ID only in a cancel request, so this writes one to memory. The
+/// request ends with the ID and a key, four bytes each.
 pub(super) async fn announced_process(client: &Client) -> Option<i32> {
     let (token, mut request) = (client.cancel_token(), Vec::new());
     let written = token.cancel_query_raw(Recorder(&mut request), NoHandshake);
@@ -23,7 +23,7 @@ pub(super) async fn announced_process(client: &Client) -> Option<i32> {
     Some(i32::from_be_bytes(*id))
 }
 
-/// A stream that keeps what is written to it, and agrees if the client asks for TLS.
+/// A stream that records what is written to it, and accepts the client's request for TLS.
 struct Recorder<'a>(&'a mut Vec<u8>);
 
 impl AsyncRead for Recorder<'_> {
@@ -60,7 +60,7 @@ impl TlsStream for Recorder<'_> {
     }
 }
 
-/// Takes the place of TLS for a [`Recorder`].
+/// A no-op replacement for TLS, for a [`Recorder`].
 struct NoHandshake;
 
 impl<'a> TlsConnect<Recorder<'a>> for NoHandshake {

@@ -6,8 +6,8 @@ use tokio_postgres::NoTls;
 use super::connector::{Connect, with_tls};
 use crate::url::Security;
 
-/// Connects as `security` says. `None` if that asks for nothing that this program cannot do, and
-/// connections are not encrypted.
+/// Returns a function that connects with the TLS settings in `security`. Returns `None` for
+/// unencrypted connections: TLS is disabled, or it is optional and unavailable.
 pub(super) fn for_url(security: &Security) -> Result<Option<Box<Connect>>, BackendError> {
     if security.is_disabled() {
         return Ok(None);
@@ -34,7 +34,7 @@ fn encrypted(_: &Security) -> Result<Box<Connect>, BackendError> {
 #[cfg(feature = "tls")]
 fn encrypted(security: &Security) -> Result<Box<Connect>, BackendError> {
     let (first, security) = (rustls(security)?, security.clone());
-    // Certificates are replaced while a process runs, so each connection reads their files.
+    // Certificates can be rotated while a process runs, so each connection rereads their files.
     Ok(with_tls(move || {
         if security.has_files() {
             rustls(&security)
@@ -53,7 +53,7 @@ fn rustls(security: &Security) -> Result<tokio_postgres_rustls::MakeRustlsConnec
     let invalid = |text| BackendError::new(BackendErrorKind::Invalid, text);
     let read = |name: &str, file: &Option<String>| match file {
         None => Ok(None),
-        // sqlx also takes the content of a file.
+        // sqlx also accepts PEM content in place of a file name.
         Some(pem) if pem.trim_start().starts_with("-----") => Ok(Some(pem.clone().into_bytes())),
         Some(file) => lock_core::backend::kit::read_credentials_file(file)
             .map(Some)

@@ -1,13 +1,13 @@
 //! Bounds the sessions that this process leaves on the server.
 //!
-//! A server process that waits, for a standby or for the table, does not notice that its client has
-//! gone. So each replaced connection can leave one behind. Cancelling it would commit a grant that
-//! no standby has. Instead, the client counts them, and keeps no new connection while there are
-//! too many.
+//! A server process that waits for a standby or for the table does not notice that its client has
+//! gone. So each replaced connection can leave a stuck session behind. Cancelling it would commit a
+//! grant that no standby has. Instead, the client counts these sessions, and keeps no new
+//! connection while there are too many.
 //!
 //! The client must log in to count the stuck sessions. While there are too many, it closes that
-//! session at once, and starts one such login a second for all connections of a backend together.
-//! Otherwise hedged logins would add up beside the stuck sessions.
+//! session immediately, and limits such logins to one per second across all connections of a
+//! backend. Otherwise hedged logins would pile up in addition to the stuck sessions.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,7 +28,7 @@ pub(super) const MAX_STUCK: u64 = 4;
 /// may all be opened just below their limit, and then get stuck.
 pub(super) const MAX_STUCK_FOR_SPARE: u64 = MAX_STUCK + 1 + FURTHER as u64;
 
-/// The time between two logins that only count the stuck sessions.
+/// The delay between two logins that only count the stuck sessions.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The sessions that may still run a statement whose caller has given up.
@@ -66,7 +66,7 @@ impl AbandonedSessions {
         Ok(())
     }
 
-    /// Ends the pause. The server may be down, and the last count must not hide that error.
+    /// Cancels the delay. The server may be down, and the last count must not hide that error.
     pub(super) fn login_failed(&self) {
         *lock(&self.last_login) = None;
     }

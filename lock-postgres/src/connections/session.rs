@@ -1,8 +1,8 @@
 //! A database, and how a statement runs over a connection to it.
 //!
-//! A pooler sends each transaction over another session. So a statement is called by name. If the
-//! session does not have it, the whole text is sent, and the session gets it for later calls.
-//! Planning the text takes several times as long as running it.
+//! A pooler may send each transaction over a different session. So a statement is first called by
+//! name. If the session does not have it, the full text is sent, and the statement is prepared for
+//! later calls. Planning the text takes several times as long as running it.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -29,17 +29,17 @@ pub(crate) type Epoch = u64;
 #[derive(Clone)]
 pub(crate) struct Server {
     shared: Arc<Shared>,
-    /// With this many stuck sessions, it opens no connection.
+    /// With this many stuck sessions, no connection is opened.
     max_stuck: u64,
-    /// Whether requests work without the connection. Its login is not hedged then, because the
-    /// server may be slow for lack of capacity.
+    /// Whether requests work without this connection. If so, its login is not hedged, because the
+    /// server may be slow from overload.
     is_optional: bool,
 }
 
 struct Shared {
     driver: Box<dyn Driver>,
     epoch: watch::Sender<Epoch>,
-    /// Some poolers refuse `PREPARE`, or close the connection then.
+    /// Some poolers reject `PREPARE`, or close the connection on it.
     accepts_prepare: OnceLock<bool>,
     abandoned: AbandonedSessions,
 }
@@ -49,10 +49,10 @@ pub(crate) struct Session {
     pub(crate) connection: Box<dyn Connection>,
     turns: Turns,
     epoch: Epoch,
-    /// The hashes of the statements that had their first use. The server may still lack them: the
+    /// The hashes of the statements that have been used before. The server may still lack them: the
     /// request may have been dropped, or a pooler may have changed the session.
     used: Mutex<HashSet<u64>>,
-    /// Whether a statement was dropped since the last answer.
+    /// Whether a statement was dropped since the last response.
     is_abandoned: AtomicBool,
     server: Server,
 }
@@ -83,7 +83,7 @@ impl Server {
         }
     }
 
-    /// The same database, for a further connection.
+    /// The same database, for an additional connection.
     pub(super) fn for_further(&self) -> Self {
         Self {
             is_optional: true,
@@ -133,7 +133,7 @@ impl Server {
         self.open(Box::new(|_, _| {})).await
     }
 
-    /// Limits the time of a step of connecting. No request was sent if the step fails.
+    /// Applies a timeout to a step of connecting. If the step fails, no request was sent.
     pub(crate) async fn in_time<T>(
         &self,
         step: impl Future<Output = Result<T, Failure>>,
@@ -270,7 +270,7 @@ impl Session {
         used.insert(text.hash)
     }
 
-    /// Notes that the server refuses writes. All connections of this epoch are replaced.
+    /// Records that the server rejects writes. All connections of this epoch are replaced.
     pub(crate) fn end_epoch(&self) {
         self.server.shared.epoch.send_if_modified(|current| {
             let is_current = *current == self.epoch;
@@ -282,7 +282,7 @@ impl Session {
     /// Waits for the end of this connection's epoch.
     pub(crate) async fn epoch_ended(&self) {
         let mut epoch = self.server.shared.epoch.subscribe();
-        // The server has the sender, so there is no error.
+        // This cannot fail, because `self.server` owns the sender.
         let _ = epoch.wait_for(|current| *current != self.epoch).await;
     }
 }

@@ -23,7 +23,7 @@ struct State {
     logins: AtomicU64,
     sessions: AtomicU64,
     most_sessions: AtomicU64,
-    /// The answer to a count of the stuck sessions.
+    /// The result of the query that counts stuck sessions.
     stuck: AtomicU64,
     is_down: AtomicBool,
     /// How long a login takes. Its session exists from the start.
@@ -32,7 +32,7 @@ struct State {
 
 struct FakeDriver(Arc<State>);
 
-/// Answers the query that counts stuck sessions. Any other query hangs.
+/// Responds to the query that counts stuck sessions. Any other query hangs.
 struct FakeConnection(Arc<State>);
 
 impl fmt::Display for FakeDriver {
@@ -238,7 +238,7 @@ async fn the_spare_connection_is_closed_with_the_first_one() {
         state.is_down.store(true, Relaxed);
         Arc::downgrade(&all.spare())
     };
-    // Otherwise it would stay open beside its successor, until it has been idle for long enough.
+    // Otherwise it would stay open next to its successor, until it has been idle for long enough.
     assert!(spare.upgrade().is_none());
     eventually("it is closed", async || state.sessions.load(Relaxed) <= 1).await;
 }

@@ -1,4 +1,4 @@
-//! Turns on a connection without pipelining, as those of sqlx.
+//! Schedules statements on a connection without pipelining, such as those of sqlx.
 
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -6,13 +6,13 @@ use crate::driver::Connection;
 
 #[derive(Default)]
 pub(super) struct Turns {
-    /// Other statements pass this first, so that renewals wait for one of them at most.
+    /// Other statements lock this first, so that renewals wait for at most one of them.
     others: Mutex<()>,
     turn: Mutex<()>,
 }
 
 impl Turns {
-    /// Waits until `connection` sends the next statement at once.
+    /// Waits until `connection` can send the next statement immediately.
     pub(super) async fn for_renewals(&self, connection: &dyn Connection) -> MutexGuard<'_, ()> {
         let turn = self.turn.lock().await;
         connection.idle().await;

@@ -1,4 +1,4 @@
-//! Transactions that have checked a lock, and keep it from its next holder.
+//! Transactions that have checked a lock, and block its next holder.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::error::{Failure, code};
 use crate::statement;
 use crate::statement::Argument::{Number, Word};
 
-/// How many times a blocked lock is read after its transactions were told to end, and the pause
-/// between them.
+/// How many times a blocked lock is polled after its transactions were told to terminate, and the
+/// delay between the polls.
 const LOOKS: u32 = 100;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -59,7 +59,7 @@ impl Blockers {
 }
 
 impl Store {
-    /// `None` if the lock has an entry, or nothing blocks it.
+    /// Returns `None` if the lock has an entry, or nothing blocks it.
     pub(super) async fn blockers(&self, key: &LockKey) -> Result<Option<Blockers>, Failure> {
         let rows = self
             .database

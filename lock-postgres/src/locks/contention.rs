@@ -1,7 +1,8 @@
-//! A guess of which locks are uncontended, so that the shortest statements fit them.
+//! Guesses which locks are uncontended, so that the shortest statements can be used for them.
 //!
 //! Such a statement *misses* if the lock is busy, shared or has waiters. It then changes nothing,
-//! and a longer statement follows. So a wrong guess costs a round trip, and never a wrong answer.
+//! and a longer statement follows. So a wrong guess costs a round trip, but never gives a wrong
+//! result.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -20,7 +21,7 @@ const GRANTS_TO_RECOVER: u8 = 8;
 pub(super) struct Contention([AtomicU8; COUNTERS]);
 
 impl Contention {
-    /// Each lock needs one grant at first, so that a process that only tries once does not miss.
+    /// Each lock initially needs one grant, so that a process that only tries once does not miss.
     pub(super) const fn new() -> Self {
         Self([const { AtomicU8::new(1) }; COUNTERS])
     }
@@ -30,14 +31,14 @@ impl Contention {
             .is_some_and(|it| it.load(Ordering::Relaxed) == 0)
     }
 
-    /// Notes a busy answer, a miss, or an attempt that needs the general statement.
+    /// Records a busy response, a miss, or an attempt that needs the general statement.
     pub(super) fn note_contended(&self, key: &LockKey) {
         if let Some(counter) = self.counter(key) {
             counter.store(GRANTS_TO_RECOVER, Ordering::Relaxed);
         }
     }
 
-    /// Notes the exclusive grant of a lock that had no waiters.
+    /// Records the exclusive grant of a lock that had no waiters.
     pub(super) fn note_grant(&self, key: &LockKey) {
         if let Some(counter) = self.counter(key) {
             // The error means that the counter is 0 already.

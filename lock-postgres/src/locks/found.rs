@@ -6,7 +6,7 @@ use lock_core::{FencingToken, Holder, Owner};
 
 use crate::driver::Row;
 
-/// The first four columns of each answer about a lock.
+/// The first four columns of each result row that describes a lock.
 pub(super) struct Found<'a> {
     pub(super) token: FencingToken,
     /// `None` if the lock has no entry.

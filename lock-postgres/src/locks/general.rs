@@ -1,4 +1,4 @@
-//! The general statement for attempts. It carries all attempts that are ready for one key.
+//! The general statement for attempts. It batches all attempts that are ready for one key.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const WAITS_OF_ATTEMPT: u32 = 3;
 pub(super) struct Group {
     pub(super) at_most: u32,
     pub(super) channel: u32,
-    /// The old and the new owner, so that each hand-over goes alone.
+    /// The old and the new owner, so that each hand-over is sent alone.
     pub(super) hand_over: Option<(Owner, Owner)>,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Try {
 #[derive(Clone)]
 pub(super) enum Outcome {
     Granted(FencingToken),
-    /// With the server's time in microseconds, and the pause until the next attempt.
+    /// The holder, the server's time in microseconds, and the delay until the next attempt.
     Busy(Holder, u64, Duration),
     /// The lock is held, and another transaction keeps its row locked.
     Locked(Holder),
@@ -47,7 +47,7 @@ impl Store {
         group: &Group,
         tries: Vec<Try>,
     ) -> Result<Vec<Outcome>, BackendError> {
-        // The copies of an attempt share its answer.
+        // Duplicates of an attempt share its result.
         let mut different: Vec<_> = tries.iter().collect();
         different.sort_by_key(|it| it.owner.expose());
         different.dedup_by_key(|it| it.owner.expose());

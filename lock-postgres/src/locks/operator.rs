@@ -1,4 +1,4 @@
-//! For operators: taking a lock from its holders, and showing locks.
+//! Forced releases and lock listings, for operators.
 
 use std::time::Duration;
 
@@ -77,8 +77,9 @@ impl Store {
         )))
     }
 
-    /// In a transaction of its own, which writes nothing. One that waits for a standby would block
-    /// each `NOTIFY` on the server. If this fails, waiters find the lock free at their next poll.
+    /// Notifies the waiters in a separate transaction that writes nothing. A transaction that waits
+    /// for a standby would block every `NOTIFY` on the server. If this fails, waiters find the lock
+    /// free at their next poll.
     pub(super) async fn wake(&self, key: &LockKey) {
         let arguments = vec![Word(payload(key))];
         let _ = self
@@ -102,7 +103,7 @@ impl Store {
                 waiters.push(WaiterDetails::new(passed, at_most));
                 continue;
             };
-            // An exclusive entry has no time of its grant, but its token is that time.
+            // An exclusive entry stores no grant timestamp, but its token is that timestamp.
             let age = passed.map(Age::exactly).or(Age::of_token(found.token, now));
             holders.push(HolderDetails::new(holder, age, at_most));
         }
@@ -124,7 +125,7 @@ impl Store {
         let arguments = vec![Bytes(prefix.to_owned()), Number(at_most)];
         let rows = self.database.run(Route::Own, &statement::LIST, arguments);
         let lock = |row: &Row| {
-            // Another program may have locks that are not text.
+            // Another program may have keys that are not text.
             let key = row.text(4)?;
             let name = key.strip_prefix(prefix).unwrap_or_default();
             // The prefix may be a whole key.

@@ -22,21 +22,21 @@ use crate::statement::Argument::Number;
 /// after a long hold, and the lock would stay free while the poller sleeps.
 const MAX_TURN: Duration = Duration::from_millis(32);
 
-/// What a poll has read.
+/// The result of a poll.
 #[cfg_attr(test, derive(Default))]
 struct Position {
     holder: Holder,
-    /// Only the general statement grants the lock, and names a transaction that blocks it.
+    /// Only the general statement can grant the lock, or report a transaction that blocks it.
     has_room_or_is_stalled: bool,
     /// The number of earlier waiters.
     ahead: u32,
-    /// The number of all waiters.
+    /// The total number of waiters.
     length: u32,
     /// The time until the poller's place expires. Zero if it is not in the queue.
     remaining: Duration,
     /// How long the first waiter has waited.
     longest_wait: Duration,
-    /// The time since the lock was last granted, or since it came free.
+    /// The time since the lock was last granted, or since it became free.
     unchanged_for: Duration,
 }
 
@@ -44,7 +44,7 @@ impl Position {
     fn read(row: &Row) -> Self {
         let count = |column| u32::try_from(row.unsigned(column)).unwrap_or(u32::MAX);
         let time = |column| Duration::from_micros(row.unsigned(column));
-        // Tokens are ahead of a clock that was set back, and then tell no time.
+        // After the clock was set back, tokens are ahead of it, and cannot serve as timestamps.
         let has_grant_time = row.number(9).is_some_and(|time| time >= 0);
         Self {
             holder: Found::read(row).holder().unwrap_or_default(),
@@ -57,7 +57,7 @@ impl Position {
         }
     }
 
-    /// The pause until the next poll: half of the time that the earlier waiters probably need, and
+    /// The delay until the next poll: half of the time that the earlier waiters probably need, plus
     /// a quarter of a hold. So the lock stays free for about a quarter of a hold at most.
     fn pause(&self) -> Duration {
         let divide = |time: Duration, by| time.checked_div(by).unwrap_or_default();
@@ -68,8 +68,8 @@ impl Position {
         until_first.saturating_add(part_of_hold)
     }
 
-    /// The time until the general statement is needed. It writes a place once in the longest pause,
-    /// because the rest of `max_silence` is for the way to the server.
+    /// The time until the general statement is needed. It refreshes a place once per maximum retry
+    /// delay, because the rest of `max_silence` is reserved for the latency to the server.
     fn until_write(&self, max_silence: Duration) -> Duration {
         if self.has_room_or_is_stalled || self.remaining.is_zero() {
             return Duration::ZERO;
@@ -79,7 +79,7 @@ impl Position {
     }
 }
 
-/// How a poller goes on if the lock is busy.
+/// When a poller retries if the lock is busy, and whether it is first in the queue.
 #[derive(Clone, Copy)]
 pub(super) struct Pace {
     pause: Duration,
@@ -124,7 +124,7 @@ impl Store {
         };
         let until_write = position.until_write(request.max_silence);
         if until_write <= RECHECK.0 {
-            // On a slow server, a poll and a write together would time out each time.
+            // On a slow server, a poll followed by a write would time out every time.
             lock(&self.due_writes).insert(place, pace);
             let needed = latency.saturating_mul(4);
             let has_time = request.patience.is_none_or(|timeout| needed < timeout);
@@ -137,7 +137,7 @@ impl Store {
         Ok(pace.apply(busy))
     }
 
-    /// Takes the lock, or keeps the place alive.
+    /// Acquires the lock, or keeps the place alive.
     async fn write(
         &self,
         request: &AcquireRequest<'_>,

@@ -34,7 +34,7 @@ impl Store {
         Ok(row.map(|row| Found::read(&row).holder().unwrap_or_default()))
     }
 
-    /// Takes the lock after a wake-up.
+    /// Acquires the lock after a wake-up.
     pub(super) async fn take(
         &self,
         request: &AcquireRequest<'_>,

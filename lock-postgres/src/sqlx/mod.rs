@@ -1,5 +1,5 @@
-//! Connections that are made as a pool of sqlx makes them. `version.rs` is compiled once for each
-//! version of sqlx.
+//! Connections that are opened with the settings of an sqlx pool. `version.rs` is compiled once for
+//! each version of sqlx.
 
 use lock_core::BackendError;
 
@@ -23,7 +23,7 @@ mod v0_8 {
 mod v0_9 {
     use sqlx_0_9 as sqlx;
 
-    /// The text has no text of users in it: see `statement/argument.rs`.
+    /// The SQL contains no raw user input: see `statement/argument.rs`.
     fn raw_sql(text: &str) -> sqlx::RawSql {
         sqlx::raw_sql(sqlx::AssertSqlSafe(text))
     }
@@ -44,14 +44,16 @@ pub trait SqlxPool {
 }
 
 impl PostgresBackend {
-    /// Locks in the database of a pool of sqlx 0.8 or 0.9. Each version has a feature.
+    /// Creates a backend for the database of an sqlx 0.8 or 0.9 pool. Each version has its own
+    /// feature.
     ///
-    /// The backend has connections of its own, so it keeps its locks while the pool is exhausted.
-    /// They are made as the pool makes them: with its present options, its TLS and its
-    /// `after_connect`. They come on top of `max_connections`, and are opened at the first call.
+    /// The backend has its own connections, so it keeps its locks while the pool is exhausted. It
+    /// opens them the same way as the pool: with the pool's current options, TLS and
+    /// `after_connect`. They do not count towards `max_connections`, and are opened on first use.
     ///
-    /// sqlx has no pipelining: a request waits for the earlier ones on its connection. At a latency
-    /// of seconds, that can delay renewals. [`connect`](Self::connect) has no such limit.
+    /// sqlx has no pipelining: a request waits for the earlier ones on its connection. If the
+    /// latency is in the range of seconds, this can delay renewals. [`connect`](Self::connect) has
+    /// no such limit.
     ///
     /// **Warning:** PgBouncer has one pool for each user and database. If the application exhausts
     /// that one, locks are lost. Behind PgBouncer, give the locks a user of their own.
@@ -60,7 +62,7 @@ impl PostgresBackend {
     ///
     /// # Errors
     ///
-    /// If the system has no thread left.
+    /// If the background thread cannot be spawned.
     ///
     /// ```
     /// # use lock_postgres::{PostgresBackend, lock_core::Locks};

@@ -1,7 +1,7 @@
 //! The code for one version of sqlx.
 //!
-//! A connection of sqlx runs one request at a time, and is not safe to leave in the middle of one.
-//! So a task owns it, and skips the requests that have no caller any more.
+//! An sqlx connection runs one request at a time, and a request is not safe to cancel midway. So a
+//! task owns the connection, and skips the requests whose caller has gone.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -49,14 +49,15 @@ impl TransactionSource for &PgPool {
     }
 }
 
-/// Opens connections beside those of the application's pool.
+/// Opens connections in addition to those of the application's pool.
 struct Sibling {
     pool: PgPool,
     login_timeout: LoginTimeout,
 }
 
 impl Sibling {
-    /// Only a listener notices that an idle connection is closed, so each connection is one.
+    /// Each connection is a `PgListener`, because only a listener notices that an idle connection
+    /// was closed.
     async fn connect(&self) -> Result<Owned, Error> {
         // The text of a statement contains owners.
         let options = (*self.pool.connect_options())
@@ -100,8 +101,7 @@ impl Driver for Sibling {
                     self.cannot_connect(BackendErrorKind::Permanent, &error)
                         .with_cause(cause)
                 }
-                // sqlx tries again while the server refuses connections, and keeps the cause to
-                // itself.
+                // sqlx retries while the server refuses connections, and does not report the cause.
                 (_, Error::PoolTimedOut) => transient(&"no connection in time"),
                 (_, error) => transient(&error),
             })?;
@@ -153,13 +153,13 @@ impl fmt::Display for Sibling {
 type Request = (String, oneshot::Sender<Result<Vec<Row>, Failure>>);
 
 /// Closes the queue, and fails its requests. Dropping the queue is not enough: a request that
-/// another thread adds at that moment would never get an answer.
+/// another thread adds at that moment would never get a response.
 async fn fail_remaining(mut queue: mpsc::UnboundedReceiver<Request>) {
     queue.close();
     while queue.recv().await.is_some() {}
 }
 
-/// When the last request was sent, and the latency of the last answer.
+/// When the last request was sent, and the latency of the last response.
 struct Pace {
     sent: Moment,
     latency: Duration,
@@ -169,7 +169,7 @@ struct Pace {
 struct Owned(Option<PgListener>);
 
 impl Owned {
-    /// Returns when the connection has ended. sqlx must not open another one in silence.
+    /// Returns when the connection has closed. sqlx must not silently reconnect.
     async fn serve(
         mut self,
         queue: &mut mpsc::UnboundedReceiver<Request>,
@@ -211,8 +211,8 @@ impl Owned {
     }
 }
 
-/// A listener that is dropped starts a task, which would wait for ever on a silent connection. On a
-/// runtime that has ended, that task is dropped at once, and closes the socket.
+/// Dropping a listener spawns a task, which would wait forever on an unresponsive connection. On a
+/// runtime that has shut down, that task is dropped immediately, which closes the socket.
 impl Drop for Owned {
     fn drop(&mut self) {
         if let Ok(runtime) = Builder::new_current_thread().build() {
@@ -224,7 +224,7 @@ impl Drop for Owned {
     }
 }
 
-/// The way to the task of a connection.
+/// A handle to the task that owns a connection.
 struct Remote {
     requests: mpsc::UnboundedSender<Request>,
     pace: watch::Receiver<Pace>,
@@ -237,7 +237,7 @@ impl Connection for Remote {
     async fn query(&self, text: &str) -> Result<Vec<Row>, Failure> {
         let (caller, answer) = oneshot::channel();
         let _ = self.requests.send((text.to_owned(), caller));
-        // The task answers each request that it has sent, as long as this value lives.
+        // The task responds to each request that it has sent, as long as this value lives.
         let not_sent = |_| Err(BackendError::transient("the connection was closed").into());
         answer.await.unwrap_or_else(not_sent)
     }
@@ -263,7 +263,7 @@ impl Connection for Remote {
         self.requests.closed().await;
     }
 
-    /// sqlx does not show the process id that tells the server from a pooler.
+    /// sqlx does not expose the process ID that distinguishes the server from a pooler.
     fn as_direct(&self) -> Option<&dyn Direct> {
         None
     }
@@ -362,7 +362,7 @@ mod tests {
 
     #[test]
     fn a_request_fails_if_the_queue_closes_while_it_is_added() {
-        // Few rounds meet the race.
+        // Only a few rounds hit the race.
         let start = Moment::now();
         while start.elapsed() < Duration::from_secs(2) {
             send_while_the_queue_closes();

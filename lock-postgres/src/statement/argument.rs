@@ -11,13 +11,13 @@ use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 /// A value of the type that its statement declares. `Display` writes it as an SQL literal.
 #[derive(Clone)]
 pub(crate) enum Argument {
-    /// A `bytea`, because `text` refuses NUL and depends on the encoding of the database.
+    /// A `bytea`, because `text` rejects NUL and depends on the encoding of the database.
     Bytes(String),
-    /// Letters and digits of this crate.
+    /// Letters and digits that this crate generated.
     Word(String),
     Number(i64),
     Flag(bool),
-    /// Not empty.
+    /// Must not be empty.
     Array(Vec<Self>),
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn literals(values: &[Argument]) -> String {
     literals.join(", ")
 }
 
-/// The client logs parameters in this form, and owners are secret.
+/// Hides the value, because the client logs parameters with `Debug`, and owners are secret.
 impl fmt::Debug for Argument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("..")

@@ -1,4 +1,4 @@
-//! The name of the table in SQL. The schema is text of the user, so every character that could mean
+//! The name of the table in SQL. The schema is user input, so every character that could mean
 //! something to SQL or to a template is escaped.
 
 use lock_core::{BackendError, BackendErrorKind};
@@ -11,7 +11,7 @@ pub(crate) struct TableName {
 
 impl TableName {
     pub(crate) fn in_schema(schema: &str) -> Result<Self, BackendError> {
-        // The server would cut a longer name short.
+        // The server would truncate a longer name.
         if schema.is_empty() || schema.len() > 63 || schema.contains('\0') {
             let text = "the name of a schema has 1 to 63 bytes, and no NUL";
             return Err(BackendError::new(BackendErrorKind::Invalid, text));
@@ -50,7 +50,7 @@ impl TableName {
     }
 }
 
-/// Writes all of ASCII but letters and digits as `prefix` and two hex digits.
+/// Escapes every ASCII character except letters and digits as `prefix` and two hex digits.
 fn escaped(text: &str, prefix: &str) -> String {
     let escape = |c: char| match u8::try_from(c) {
         Ok(byte) if byte.is_ascii() && !byte.is_ascii_alphanumeric() => {

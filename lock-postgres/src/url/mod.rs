@@ -1,5 +1,5 @@
-//! Reading the URL of a database. What psql or sqlx accepts has the same meaning here, or is
-//! refused with the cure.
+//! Parsing the URL of a database. A URL that psql or sqlx accepts either has the same meaning here,
+//! or is rejected with an error that says how to fix it.
 
 mod parameters;
 mod password_file;
@@ -22,7 +22,7 @@ pub(crate) use self::password_file::PasswordFile;
 pub(crate) use self::security::{Mode, Security};
 use crate::statement::TableName;
 
-/// All that a URL and the variables say.
+/// All settings from a URL and the environment variables.
 pub(crate) struct Settings {
     /// Without its TLS mode.
     pub(crate) config: Config,
@@ -41,7 +41,7 @@ pub(crate) fn parse(url: &str) -> Result<Settings, BackendError> {
     Ok(settings)
 }
 
-/// Returns the settings and warnings. An error repeats no value of the URL.
+/// Returns the settings and warnings. An error never quotes a value from the URL.
 fn read(
     url: &str,
     variable: &dyn Fn(&str) -> Option<String>,
@@ -84,18 +84,19 @@ fn worked_before(url: &str) -> bool {
     known.parse().is_ok_and(has_host)
 }
 
-/// The user of a URL that names none.
+/// The default user, for a URL without one.
 fn os_user() -> String {
     whoami::username().unwrap_or_default()
 }
 
-/// The parameters so far, by their usual names.
+/// The parameters read so far, under their canonical names.
 struct Reader {
     /// The names of all parameters as the URL has them, in its order.
     names: Vec<String>,
     values: BTreeMap<&'static str, String>,
     password: Option<Vec<u8>>,
-    /// The names of parameters without an effect. They still come before their variables.
+    /// The names of ignored parameters. They still take precedence over their environment
+    /// variables.
     ignored: Vec<String>,
     /// `None` unless the URL must keep the meaning that it has in earlier versions.
     warnings: Option<Vec<String>>,
@@ -111,8 +112,8 @@ impl Reader {
         self.values.get(name).map(String::as_str)
     }
 
-    /// Refuses a setting that cannot mean what it means for psql. If earlier versions accept the
-    /// URL, only warns.
+    /// Rejects a setting that cannot have the same meaning as in psql. Only warns if earlier
+    /// versions accept the URL.
     fn conflict(&mut self, cure: String) -> Result<(), String> {
         match &mut self.warnings {
             Some(warnings) => warnings.push(cure),
@@ -140,7 +141,7 @@ impl Reader {
             }
             Some(Treatment::Refuse(cure)) => Err(format!("`{name}` is not supported: {cure}")),
             None => {
-                // A part of a password that is not escaped is taken for a parameter.
+                // A part of an unescaped password may be parsed as a parameter.
                 let query = url.split_once('?').map_or("", |(_, query)| query);
                 let is_name = name
                     .chars()
@@ -166,7 +167,7 @@ impl Reader {
             return Ok(());
         }
         let value = String::from_utf8(value).map_err(|_| format!("`{name}` is not UTF-8"))?;
-        // Errors repeat these values, and would show the password of the second URL.
+        // Errors quote these values, and would show the password of the second URL.
         if name != "application_name" && value.contains("://") {
             return Err("put a blank between two URLs".to_owned());
         }
@@ -211,7 +212,7 @@ impl Reader {
         Ok((settings, self.warnings.unwrap_or_default()))
     }
 
-    /// A `search_path` of one plain name is taken for the schema, because poolers drop `options`.
+    /// A `search_path` with one plain name is used as the schema, because poolers drop `options`.
     fn table(&mut self) -> Result<TableName, String> {
         let mut schema = self.values.remove("schema");
         if let Some(path) = self.values.remove("search_path") {

@@ -1,11 +1,11 @@
 //! The parameters that clients of PostgreSQL know, and what each means here.
 
-/// What happens with a parameter.
+/// How a parameter is handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Treatment {
-    /// It counts, under this name.
+    /// It is applied, under this canonical name.
     Honour(&'static str),
-    /// It is for a pool or a cache, or asks for what happens anyway.
+    /// It configures a pool or a cache, or requests what happens anyway.
     Ignore,
     /// It decides where the locks are or how safe the connection is, and cannot be honoured.
     Refuse(&'static str),

@@ -1,5 +1,5 @@
 //! The password file of libpq. Each line is `host:port:database:user:password`, and `*` matches
-//! all.
+//! anything.
 
 use std::fs;
 

@@ -1,9 +1,10 @@
-//! Parameters that psql refuses, or reads in another way. Their meaning here is released.
+//! Parameters that psql rejects or interprets differently. Their meaning here cannot change,
+//! because released versions accept them.
 
 use super::Mode;
 use super::parameters::{Treatment, treatment};
 
-/// A warning for each.
+/// Returns a warning for each such parameter.
 pub(super) fn find(parameters: &[(String, Vec<u8>)]) -> Vec<String> {
     let values = |usual_name| {
         let named = parameters

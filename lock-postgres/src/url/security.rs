@@ -43,18 +43,18 @@ pub(super) fn sslmode_for_ssl(value: &str) -> &str {
     }
 }
 
-/// Of several parameters `ssl`, the strictest counts. For `sslmode` it is the last, as in libpq.
+/// If `ssl` is repeated, the strictest value wins. For `sslmode` the last one wins, as in libpq.
 pub(super) fn keep_strictest_ssl(parameters: &mut Pairs) {
     let values = parameters.iter().filter(|(name, _)| name == "ssl");
     let strictest = values.filter_map(|(_, value)| Mode::of_ssl(value)).max();
     parameters.retain(|(name, value)| name != "ssl" || Mode::of_ssl(value) == strictest);
 }
 
-/// The mode, and the names of files.
+/// The TLS mode, and the names of the certificate and key files.
 #[derive(Clone)]
 pub(crate) struct Security {
     pub(crate) mode: Mode,
-    /// `None` for those of the system.
+    /// The file of the CAs. `None` for the system's CAs.
     pub(crate) authorities: Option<String>,
     pub(crate) certificate: Option<String>,
     pub(crate) key: Option<String>,
@@ -68,7 +68,7 @@ impl Security {
         let name = reader.get("sslmode").unwrap_or("prefer");
         let mode = match Mode::of_sslmode(name.as_bytes()) {
             Some(Mode::Disable) => Mode::Disable,
-            // libpq has no weaker mode with these authorities.
+            // libpq allows no weaker mode with the system's CAs.
             _ if trusts_system => Mode::VerifyFull,
             Some(mode) => mode,
             None => {
@@ -96,7 +96,7 @@ impl Security {
         self.mode == Mode::Disable
     }
 
-    /// Whether a program without TLS may connect without it.
+    /// Whether a program without TLS support may connect unencrypted.
     pub(crate) fn is_optional(&self) -> bool {
         matches!(self.mode, Mode::Allow | Mode::Prefer) && !self.has_files() && !self.binds_channel
     }

@@ -6,12 +6,12 @@ use percent_encoding::percent_decode_str;
 /// Names and values, in the order of the text. A password need not be UTF-8.
 pub(super) type Pairs = Vec<(String, Vec<u8>)>;
 
-/// What is wrong with a text. It repeats no part of it.
+/// An error message that never quotes the input.
 pub(super) type Advice = &'static str;
 
 #[derive(Default)]
 pub(super) struct Parts {
-    /// What a URL has before its `?`.
+    /// The settings before the `?` of a URL.
     pub(super) address: Pairs,
     pub(super) parameters: Pairs,
 }
@@ -77,7 +77,7 @@ fn split_url(url: &str, is_known: impl Fn(&str) -> bool) -> Result<Parts, Advice
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').ok_or("a parameter has no `=`")?;
         let name = String::from_utf8_lossy(&decode(name)).into_owned();
-        // Encoders of forms write `+` for a space.
+        // Form encoding writes `+` for a space.
         let has_plus = name == "options" && value.starts_with("-c+");
         let value = if has_plus {
             &value.replace('+', " ")
@@ -102,7 +102,7 @@ fn decode(text: &str) -> Vec<u8> {
     percent_decode_str(text).collect()
 }
 
-/// A value may stand in single quotes, and a backslash escapes the next character.
+/// A value may be in single quotes, and a backslash escapes the next character.
 fn split_words(text: &str) -> Result<Pairs, Advice> {
     let no_url = "write postgres://user@host/database, or host=.. dbname=..";
     let (mut pairs, mut rest) = (Pairs::new(), text.trim_start());

@@ -1,4 +1,4 @@
-//! The variables `PG*`, which fill in what a URL leaves out.
+//! The `PG*` environment variables, which supply the settings that a URL omits.
 //!
 //! Earlier versions of this crate ignore them. So for a URL with a host, no variable may move the
 //! locks: old and new processes would not exclude each other.
@@ -20,7 +20,7 @@ const FILLING_IN: [(&str, &str); 19] = [
     ("PGSSLKEY", "sslkey"),
     ("PGSSLNEGOTIATION", "sslnegotiation"),
     ("PGCHANNELBINDING", "channel_binding"),
-    // These are ignored or refused, as the parameters are.
+    // These are ignored or rejected, like their parameters.
     ("PGSERVICE", "service"),
     ("PGREQUIREAUTH", "require_auth"),
     ("PGREQUIREPEER", "requirepeer"),
@@ -32,7 +32,8 @@ const FILLING_IN: [(&str, &str); 19] = [
     ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version"),
 ];
 
-/// The variables that do. The user comes before the database, because it is its default.
+/// The variables that decide where the locks are. The user comes before the database, because the
+/// database defaults to the user's name.
 const MOVING: [(&str, &str); 5] = [
     ("PGHOSTADDR", "hostaddr"),
     ("PGPORT", "port"),
