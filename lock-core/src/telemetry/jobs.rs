@@ -56,12 +56,24 @@ impl<'a> JobLog<'a> {
         report.send();
     }
 
+    /// The body has seen the stop signal, and has returned before its work was done.
+    pub(crate) fn stopped(self, period: &str) {
+        let report = Report {
+            period: Some(period),
+            ..self.report(Severity::Info, "a run of a job was stopped", None)
+        };
+        report.send();
+    }
+
     /// The job has used all its starts in `period`, counted across all machines.
-    pub(crate) fn out_of_starts(self, period: &str, error: &LockError) {
+    pub(crate) fn out_of_starts(self, period: &str, limit: u32) {
         let message = "a job has reached its limit of starts, and waits for the next period";
         let report = Report {
             period: Some(period),
-            ..self.report(Severity::Error, message, Some(error))
+            reason: Some(format!(
+                "none of its starts ({limit}) succeeded; to run it again, raise or remove the limit"
+            )),
+            ..self.report(Severity::Error, message, None)
         };
         report.send();
     }

@@ -276,15 +276,6 @@ pub(crate) fn slow_request(latency: Duration, is_first: bool) {
     });
 }
 
-/// The store responds again. This has the level of the warning about the outage, so that nobody
-/// sees only the beginning of an outage.
-pub(crate) fn store_works_again() {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", "the store works again");
-    });
-}
-
 /// The deadline of a held lock is capped, because a request to shorten it may still reach the
 /// store.
 pub(crate) fn renewals_end() {

@@ -2,19 +2,25 @@
 //! store works again. Each is reported once for all of these callers.
 
 use std::sync::Mutex;
+use std::time::Duration;
 
 use super::cause::Keys;
 use super::report::{REPEAT_INTERVAL, Report};
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::lock;
-use crate::telemetry;
 use crate::types::error::{BackendErrorCause, LockError};
+
+/// A program without a subscriber prints an outage that lasts longer than an ordinary failover.
+const LONG_OUTAGE: Duration = Duration::from_secs(30);
 
 /// The current outage of the store of one [`Locks`](crate::Locks), if there is one.
 #[derive(Default)]
 pub(crate) struct OutageLog(Mutex<Option<Outage>>);
 
 struct Outage {
+    began: Moment,
+    /// Whether a request has failed after [`LONG_OUTAGE`].
+    is_long: bool,
     /// The number of retry loops whose last request has failed.
     loops: usize,
     /// The kinds of errors that the log has shown during this outage.
@@ -44,6 +50,8 @@ impl OutageLog {
 impl Outage {
     fn new(error: &LockError) -> Self {
         Self {
+            began: Moment::now(),
+            is_long: false,
             loops: 0,
             kinds: vec![kind_of(error)],
             last: (summary_of(error), Moment::now()),
@@ -84,35 +92,50 @@ impl Retrying<'_> {
         if !std::mem::replace(&mut self.is_failing, true) {
             outage.loops = outage.loops.saturating_add(1);
         }
+        let was_long = outage.is_long;
+        outage.is_long = outage.began.elapsed() >= LONG_OUTAGE;
+        let prints = outage.is_long && (!was_long || message.is_some());
         // Unlock before logging, because a subscriber may use locks itself.
         drop(state);
+        let report = |message| Report {
+            message,
+            reason: Some(keys.cause(error)),
+            ..Report::default()
+        };
         if let Some(message) = message {
-            let report = Report {
-                message,
-                reason: Some(keys.cause(error)),
-                ..Report::default()
-            };
-            report.send();
+            report(message).send();
+        }
+        if prints {
+            report("the store keeps failing; trying again").print("warning");
         }
     }
 
     /// The store has responded to a request.
     pub(crate) fn answered(&mut self) {
-        if self.leave() {
-            telemetry::store_works_again();
+        let Some(outage) = self.leave() else {
+            return;
+        };
+        // This has the level of the warning, so that nobody sees only the beginning of an outage.
+        let report = Report {
+            message: "the store works again",
+            ..Report::default()
+        };
+        report.send();
+        if outage.is_long {
+            report.print("warning");
         }
     }
 
-    /// Returns whether this was the last loop that failed.
-    fn leave(&mut self) -> bool {
+    /// Returns the outage if this was the last loop that failed.
+    fn leave(&mut self) -> Option<Outage> {
         if !std::mem::take(&mut self.is_failing) {
-            return false;
+            return None;
         }
         let is_over = |outage: &mut Outage| {
             outage.loops = outage.loops.saturating_sub(1);
             outage.loops == 0
         };
-        lock(&self.log.0).take_if(is_over).is_some()
+        lock(&self.log.0).take_if(is_over)
     }
 }
 

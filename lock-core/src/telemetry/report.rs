@@ -55,14 +55,22 @@ pub(super) struct Report<'a> {
 
 impl Report<'_> {
     pub(super) fn send(&self) {
+        // Emit the event even without a subscriber, because tracing can forward it to `log`.
+        #[cfg(feature = "tracing")]
+        catch_panic(|| self.log());
+        match self.severity {
+            Severity::Info | Severity::Warning => {}
+            #[cfg(feature = "calendar")]
+            Severity::MissedWork => self.print("warning"),
+            Severity::Error => self.print("error"),
+        }
+    }
+
+    /// Prints the report to standard error, unless there is a subscriber.
+    pub(super) fn print(&self, level: &str) {
         catch_panic(|| {
-            // Emit the event even without a subscriber, because tracing can forward it to `log`.
-            #[cfg(feature = "tracing")]
-            self.log();
-            if !has_subscriber()
-                && let Some(line) = self.line()
-            {
-                print_limited(line);
+            if !has_subscriber() {
+                print_limited(self.line(level));
             }
         });
     }
@@ -90,14 +98,7 @@ impl Report<'_> {
         }
     }
 
-    /// The line for standard error, if this report needs one.
-    fn line(&self) -> Option<String> {
-        let level = match self.severity {
-            Severity::Info | Severity::Warning => return None,
-            #[cfg(feature = "calendar")]
-            Severity::MissedWork => "warning",
-            Severity::Error => "error",
-        };
+    fn line(&self, level: &str) -> String {
         let job = self.job.map(|name| format!("job {}", Quoted(name)));
         let election = self
             .election
@@ -112,7 +113,7 @@ impl Report<'_> {
             // A server's message must not be able to inject log lines.
             line = format!("{line}: {}", reason.replace(char::is_control, " "));
         }
-        Some(line)
+        line
     }
 }
 

@@ -81,6 +81,34 @@ async fn a_flood_of_failures_is_cut_off() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_long_outage_is_printed_with_its_cause_and_its_end() {
+    if let Some(lines) = stderr_of("only_a_long_outage_is_printed_with_its_cause_and_its_end") {
+        let fails = "warning: the store keeps failing; trying again: long";
+        return assert_eq!(lines, [fails, "warning: the store works again"]);
+    }
+    for (cause, outage) in [("short", 20 * SECOND), ("long", 10 * MINUTE)] {
+        let store = crate::store();
+        store.fail_until_healed(BackendError::transient(cause));
+        let _candidate = Locks::new(store.clone()).election("secret").spawn();
+        sleep(outage).await;
+        store.heal();
+        sleep(MINUTE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_follows_the_stop_signal_prints_nothing() {
+    if let Some(lines) = stderr_of("a_run_that_follows_the_stop_signal_prints_nothing") {
+        return assert!(lines.is_empty(), "{lines:?}");
+    }
+    let hourly = job(&Locks::new(crate::store()), Per::Hour);
+    let handle = hourly.spawn(async |guard| Err::<(), _>(guard.stopped().await));
+    sleep(SECOND).await;
+    handle.stop();
+    handle.ended().await.unwrap();
+}
+
 #[cfg(feature = "tracing")]
 #[tokio::test(start_paused = true)]
 async fn nothing_is_printed_if_there_is_a_subscriber() {

@@ -148,11 +148,11 @@ impl Repeater {
                     return Ok(Some(run));
                 }
                 Err(NoRun::Stopped | NoRun::Failed(LockError::Closed { .. })) => break,
-                Err(NoRun::Failed(error @ LockError::TooManyStarts { .. })) => {
+                Err(NoRun::Failed(error @ LockError::TooManyStarts { limit, .. })) => {
                     if self.progress.rejections == 0 {
                         self.job
                             .log()
-                            .out_of_starts(&window.period.to_string(), &error);
+                            .out_of_starts(&window.period.to_string(), limit);
                     }
                     self.progress.last_error = Some(error);
                     self.progress.pause_after_rejection();
@@ -199,6 +199,10 @@ impl Repeater {
             timer::sleep(SHUTDOWN_LIMIT).await;
         });
         let (cause, text) = match result {
+            Err((cause @ JobFailure::Cancelled, _)) if run.guard.stop.was_seen() => {
+                Box::pin(run.guard.failed_with(cause)).await;
+                return self.job.log().stopped(&period.to_string());
+            }
             Err((cause, text)) => {
                 Box::pin(run.guard.failed_with(cause)).await;
                 (cause, text)
