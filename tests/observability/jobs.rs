@@ -212,7 +212,9 @@ async fn the_limit_on_starts_is_logged_once_in_each_period() {
         job.repeat(sleep(two_hours), body).await.unwrap();
     })
     .await;
-    let events = text.lines().filter(|line| line.contains("limit of starts"));
+    let events = text
+        .lines()
+        .filter(|line| line.contains("a job has reached"));
     let events: Vec<_> = events.collect();
     assert_eq!(events.len(), 2, "{text}");
     for part in ["ERROR", "job=\"report\" period=\"hour ", "starts (2)"] {

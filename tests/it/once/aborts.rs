@@ -76,7 +76,7 @@ fn assert_three_starts_on_each_day(url: &str) {
         let read = |name| fs::read_to_string(directory.path().join(name)).unwrap_or_default();
         let start = || Replica::start(url, directory.path(), library.trim(), day);
         let mut replicas = [start(), start()];
-        let limit = format!("job=\"import\" period=\"day {day}\" limit=3");
+        let limit = format!("job=\"import\" period=\"day {day}\" reason=\"none of its starts (3)");
         lock_testkit::eventually_blocking("both replicas have logged the limit", || {
             for replica in &mut replicas {
                 if let Some(status) = replica.0.try_wait().unwrap() {

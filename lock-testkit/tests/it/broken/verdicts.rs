@@ -131,7 +131,7 @@ lifecycle::a_busy_answer_names_the_holder | CutsLongLabels | xxxx
 lifecycle::a_busy_answer_names_the_holder | HidesTheLabel | left: None & right: Some("web-1")
 lifecycle::a_busy_answer_names_the_holder | ReportsTheWholeTtl | busy reported 30s
 lifecycle::declared_gaps_match_what_the_store_lacks | HidesFencing | missing fencing tokens
-lifecycle::a_dropped_call_leaves_the_store_usable | StaysLockedWhenDropped | an attempt is answered: BackendError
+lifecycle::a_dropped_call_leaves_the_store_usable | StaysLockedWhenDropped | an attempt is answered: the connection is in use
 lifecycle::first_calls_of_many_clients_are_answered | FirstCallsCollide | an attempt is answered
 lifecycle::two_hundred_holds_leave_no_task_behind | LeavesATask | tasks alive
 lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing | RepeatsOutliveTheEntry | should be held and is free
@@ -158,7 +158,7 @@ names::an_empty_or_too_long_name_is_refused_before_it_is_sent | CutsLongKeys | t
 names::guards_of_nearly_equal_names_are_held_side_by_side | NormalizesNames | is busy
 names::guards_work_for_names_with_unusual_characters | ListensForTrimmedNames | was not woken
 names::nearly_equal_names_are_different_locks | IgnoresCase | should be free and is busy
-names::keys_with_unusual_characters_work | RefusesControlCharacters | an attempt is answered: BackendError
+names::keys_with_unusual_characters_work | RefusesControlCharacters | an attempt is answered: control character
 names::keys_with_unusual_characters_get_wakeups | ListensForTrimmedNames | not woken within
 names::prefix_and_name_together_are_the_key | LocksNamesWithoutPrefix | is held and was granted again
 names::the_longest_key_works | CutsLongKeys | should be free and is busy
@@ -201,7 +201,7 @@ renewal::a_renewal_with_at_least_never_shortens_an_entry | AtLeastShortens | and
 renewal::a_renewal_with_exactly_can_shorten_an_entry | ExactlyIsAtLeast | was requested
 renewal::extending_beside_renewals_keeps_the_longer_time | ReadsThenRenews | but its guard lasts
 renewal::extending_a_lost_lock_reports_the_loss | RenewsForStrangers | a lost lock was extended: ()
-renewal::one_key_that_fails_does_not_keep_the_others_from_being_renewed | OneErrorFailsAll | [Err(BackendError { kind: Conflict
+renewal::one_key_that_fails_does_not_keep_the_others_from_being_renewed | OneErrorFailsAll | [Err(a list (Conflict))
 renewal::renewing_after_a_release_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent
 renewal::renewing_after_a_takeover_leaves_the_new_holder_alone | RenewsForStrangers | left: Held & right: Taken
 renewal::renewing_after_an_eviction_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent
