@@ -13,7 +13,7 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
         return vec![not_connected(&error)];
     }
     let answers = format!("etcd at {connector} answers, and has a leader");
-    // This release changes nothing, but etcd checks the permissions to read and to write.
+    // Releasing for an empty owner changes nothing, but needs the permissions to read and write.
     let rights = match store.release(key, &Owner::from_exposed("")).await {
         Ok(_) => Finding::passed("rights", "the user may read and write the keys of locks"),
         Err(error) if error.kind() == BackendErrorKind::Permanent => {

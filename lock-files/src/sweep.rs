@@ -50,7 +50,7 @@ pub(crate) fn sweep(directory: &Directory) {
     let Some(mut marker) = lock_if_possible(&path) else {
         return;
     };
-    // On a full disk this fails, and the sweep frees space.
+    // Ignore a failure: on a full disk, the sweep must still run to free space.
     let _ = marker.write("fencelock deletes old files here\n".to_owned());
     let is_old = |path: &PathBuf| age(path).is_some_and(|age| age >= KEPT_FOR);
     for path in directory.lock_files().into_iter().flatten().filter(is_old) {

@@ -255,7 +255,7 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
     // anything.
     let client = FredClient::new(config, Some(performance), Some(connection), None);
     if let Some(lender) = &server.library.lender {
-        // fred resolves the host name itself if it gets one for TLS.
+        // With TLS, fred resolves the host name itself, so it needs the application's resolver.
         resolver::lend(lender, &client).await;
     }
     let mut connected = client.reconnect_rx();

@@ -13,7 +13,7 @@ use lock_core::backend::kit::{UrlParts, invalid_url, misplaced_password};
 pub struct Url {
     /// The scheme, in lowercase.
     pub scheme: String,
-    /// The part in the position of the host.
+    /// The part after `://`, where other URLs have the host.
     pub name: String,
     /// The path, without leading and trailing slashes.
     pub path: String,

@@ -250,7 +250,7 @@ impl Drop for Permit {
 struct Waiter<C: Client> {
     registration: Registration<C>,
     registries: Arc<Registries<C>>,
-    /// When `notified` returns, after a wake-up with a delay.
+    /// The time at which `notified` returns, if a wake-up had a delay.
     resumes: Option<Deadline>,
     /// `None` for a waiter beyond the limit that shares the subscription of others.
     _permit: Option<Permit>,

@@ -1,5 +1,9 @@
-//! What a queue head waits for between two attempts: the release of its last attempt, a
-//! subscription, the end of its delay or a wake-up, and a request permit.
+//! The waits of a queue head between two attempts. It may wait for:
+//!
+//! - the release that cleans up after its last attempt, if that attempt may have left an entry,
+//! - a subscription to wake-ups,
+//! - a wake-up, or the end of its retry delay,
+//! - a request permit.
 //!
 //! `wait.rs` decides which of these are needed. No wait here lasts beyond the caller's time limit.
 //! Each begins with a heartbeat, so that the waiters behind the head do not take over its position.

@@ -383,7 +383,7 @@ impl Drop for Lease {
 mod tests {
     use super::*;
 
-    /// A process may hold 100,000 locks.
+    /// A lease must stay small, because a process may hold 100,000 of them.
     #[test]
     #[cfg(target_pointer_width = "64")]
     fn a_lease_is_small() {
