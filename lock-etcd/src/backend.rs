@@ -4,11 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
+use lock_core::Holder;
+use lock_core::backend::force::{
+    Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails,
+};
 use lock_core::backend::kit::{OPERATOR_TIMEOUT, within};
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
-    LockKey, Owner, Ownership, RenewRequest, Wakeups,
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Owner, Ownership,
+    RenewRequest, Wakeups,
 };
 
 use crate::diagnosis::diagnose;

@@ -4,9 +4,8 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use lock_core::BackendError;
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::CredentialsSource;
+use lock_core::backend::{BackendError, SharedRuntime};
 
 use crate::backend::EtcdBackend;
 use crate::client::{Client, Connector};

@@ -1,7 +1,7 @@
 //! Checks the connection and the user's permissions, for operators.
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendError, BackendErrorKind, LockKey, Owner};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Owner};
 
 use crate::client::messages::{LeaseGrant, Txn};
 use crate::client::{Effect, Keys};

@@ -16,10 +16,9 @@
 
 use std::str::FromStr;
 
-use lock_core::{
-    BackendError, BackendErrorKind, FencingRange, FencingToken, Holder, MAX_TOKENS, Owner,
-    Ownership,
-};
+use lock_core::Holder;
+use lock_core::backend::{BackendError, BackendErrorKind, Owner, Ownership};
+use lock_core::fencing::{FencingRange, FencingToken, MAX_TOKENS};
 
 use crate::client::messages::KeyValue;
 use crate::layout::{Directory, OURS};

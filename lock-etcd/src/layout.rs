@@ -5,7 +5,7 @@
 //! do our waiters in `<folder><lock>%queue/`. In the lock's directory, their keys would starve
 //! older versions.
 
-use lock_core::LockKey;
+use lock_core::backend::LockKey;
 
 /// The prefix of the names of our keys.
 pub(crate) const OURS: &str = "fencelock-";

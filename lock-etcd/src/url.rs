@@ -1,6 +1,6 @@
 //! Parses URLs. Errors never quote the URL, because a password may be in the wrong place.
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 pub(crate) use lock_core::backend::kit::{HostPort as Member, invalid_url as invalid};
 use lock_core::backend::kit::{UrlParts, misplaced_password};
 
@@ -135,7 +135,7 @@ mod tests {
             "etcds://h?cacert=",
         ] {
             let error = Url::parse(text).err().expect(text);
-            assert_eq!(error.kind(), lock_core::BackendErrorKind::Invalid);
+            assert_eq!(error.kind(), lock_core::backend::BackendErrorKind::Invalid);
             assert!(!format!("{error:?}").contains("secret"), "{error}");
         }
     }

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{AbortOnDrop, Backoff};
-use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
+use lock_core::backend::{BackendError, LockKey, Moment, Place, SharedRuntime, Wakeup, Wakeups};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 

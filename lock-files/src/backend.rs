@@ -7,12 +7,14 @@ use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails, Verdict};
-use lock_core::backend::kit::JobKeys;
-use lock_core::backend::kit::warn;
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
-    LockKey, Owner, Ownership, Place, RenewRequest, Wakeups,
+use lock_core::Holder;
+use lock_core::backend::force::{
+    Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails, Verdict,
+};
+use lock_core::backend::kit::{JobKeys, warn};
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Owner, Ownership,
+    Place, RenewRequest, Wakeups,
 };
 use lock_record::renew_each;
 use lock_record::rules::{Now, Step};

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::backend::FileBackend;
 use crate::client::Client;

@@ -7,8 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::SharedRuntime;
-use lock_core::{BackendError, LockKey, Moment, Place};
+use lock_core::backend::{BackendError, LockKey, Moment, Place, SharedRuntime};
 use lock_record::rules::Step;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -218,7 +217,7 @@ impl<T> Applied<T> {
 
 #[cfg(test)]
 mod tests {
-    use lock_core::{AcquireRequest, Owner};
+    use lock_core::backend::{AcquireRequest, Owner};
     use lock_record::rules::Now;
 
     use super::*;

@@ -4,7 +4,7 @@ use std::io::ErrorKind::{NotFound, PermissionDenied};
 use std::sync::OnceLock;
 use std::time::{Duration, UNIX_EPOCH};
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 
 use crate::os;
 

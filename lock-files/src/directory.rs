@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::warn;
-use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, LockKey};
 
 use crate::error::{failed, of_kind};
 use crate::os;

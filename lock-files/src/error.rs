@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 /// The error of a system call that has changed no lock.
 pub(crate) fn failed(action: &str, path: &Path, error: io::Error) -> BackendError {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use lock_core::backend::kit::{Subscribers, Subscription, lock};
-use lock_core::{BackendError, Place};
+use lock_core::backend::{BackendError, Place};
 use nix::libc::ENXIO;
 use nix::sys::stat::Mode;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lock_core::Moment;
+use lock_core::backend::Moment;
 use lock_core::backend::kit::lock;
 
 use crate::clock::Reading;

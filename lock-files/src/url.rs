@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use lock_core::backend::kit::{UrlParts, misplaced_password};
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 use percent_encoding::percent_decode_str;
 
 use crate::os;

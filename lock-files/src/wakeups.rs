@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::kit::Subscription;
-use lock_core::{BackendError, LockKey, Place, Wakeup, Wakeups};
+use lock_core::backend::{BackendError, LockKey, Place, Wakeup, Wakeups};
 use lock_record::rules::Step;
 
 use crate::client::{Client, IfMissing};

@@ -50,7 +50,7 @@ mod with_resolver;
 
 use ::fred::clients::{Client, Pool};
 use ::fred::interfaces::ClientLike;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use client::Fred;
 use external::External;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::misplaced_password;
 use lock_record::RecordBackend;
 use lock_record::kit::{Url, invalid_url};

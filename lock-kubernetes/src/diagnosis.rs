@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::{Method, StatusCode};
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 use serde_json::json;
 
 use crate::api::{Answer, Api, Call};

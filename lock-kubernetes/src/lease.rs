@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use lock_core::{Holder, LockKey};
+use lock_core::Holder;
+use lock_core::backend::LockKey;
 use lock_record::kit::{hashed_name, is_hashed_name};
 use lock_record::{Draft, ForeignWrite, Stamp, Stored};
 use serde_json::{Value, json};

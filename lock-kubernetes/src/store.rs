@@ -10,7 +10,7 @@ use futures_util::future::join;
 use http::{Method, StatusCode};
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::warn;
-use lock_core::{BackendError, BackendErrorKind, Capabilities, LockKey, Wakeups};
+use lock_core::backend::{BackendError, BackendErrorKind, Capabilities, LockKey, Wakeups};
 use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};

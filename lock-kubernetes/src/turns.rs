@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http::Method;
 use lock_core::backend::kit::lock;
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, Moment};
 use lock_record::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use lock_core::backend::kit::{AbortOnDrop, Backoff, current_runtime, hedged, warn};
-use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
+use lock_core::backend::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
 use lock_record::kit::REQUEST_LIMIT;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep, timeout};

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::Role;
-use lock_core::backend::force::{ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::force::{ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails};
 use lock_core::backend::kit::JobKeys;
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
-    LockError, LockKey, Owner, Ownership, RenewRequest, Wakeups,
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Owner, Ownership,
+    RenewRequest, Role, Wakeups,
 };
+use lock_core::{Holder, LockError};
 
 use crate::network::{Fault, Network};
 use crate::store::Store;

@@ -2,8 +2,10 @@
 
 use std::{mem, slice};
 
+use lock_core::Holder;
 use lock_core::backend::force::{Age, ForceCondition, HolderDetails};
-use lock_core::{Deadline, FencingRange, Grant, Holder, Moment, Owner};
+use lock_core::backend::{Deadline, Grant, Moment, Owner};
+use lock_core::fencing::FencingRange;
 
 /// What the store keeps for a lock. It counts only while one of its holders has not expired.
 pub(crate) struct Entry {

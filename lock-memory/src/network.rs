@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::lock;
 use tokio::time::sleep;
 

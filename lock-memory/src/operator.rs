@@ -1,7 +1,7 @@
 //! For operators: all holders and waiters of a lock, and removing some of the holders.
 
 use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders, LockDetails};
-use lock_core::{BackendError, LockKey, Moment};
+use lock_core::backend::{BackendError, LockKey, Moment};
 
 use crate::store::Store;
 

@@ -14,7 +14,7 @@ use std::collections::btree_map::Entry as Slot;
 use std::time::Duration;
 
 use lock_core::backend::force::WaiterDetails;
-use lock_core::{AcquireRequest, Deadline, Moment, Place};
+use lock_core::backend::{AcquireRequest, Deadline, Moment, Place};
 
 use crate::entry::Room;
 use crate::signal::Signal;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 
-use lock_core::{KeyHasher, LockKey, Moment};
+use lock_core::backend::{KeyHasher, LockKey, Moment};
 
 use crate::entry::{Entry, Room};
 use crate::queue::Waiters;

@@ -6,10 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, Busy, FencingRange, FencingToken, Forced, Holder,
-    LockKey, MAX_TOKENS, Moment, Owner, Ownership, Place, Renew, RenewRequest,
+use lock_core::Holder;
+use lock_core::backend::force::Forced;
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, Busy, LockKey, Moment, Owner, Ownership, Place, Renew,
+    RenewRequest,
 };
+use lock_core::fencing::{FencingRange, FencingToken, MAX_TOKENS};
 
 use crate::entry::{Entry, Hold, Room};
 use crate::queue::{RECHECK, number};

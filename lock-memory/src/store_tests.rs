@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use super::*;
 use crate::MemoryBackend;
 use crate::shard::MIN_SWEEP;
-use lock_core::{LockBackend, Wakeups};
+use lock_core::backend::{LockBackend, Wakeups};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -82,7 +82,10 @@ fn running_out_of_fencing_tokens_is_an_error_and_leaves_no_entry() {
     let (a, b) = (owner(), owner());
     let request = AcquireRequest::new(&key, &a, SECOND);
     let error = store.try_acquire(&request.with_tokens(3)).unwrap_err();
-    assert_eq!(error.kind(), lock_core::BackendErrorKind::Permanent);
+    assert_eq!(
+        error.kind(),
+        lock_core::backend::BackendErrorKind::Permanent
+    );
     assert_eq!(store.inspect(&key), None, "a lock without an owner");
     let Attempt::Granted(grant) = acquire(&store, &key, &b, SECOND) else {
         panic!("busy")

@@ -4,7 +4,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use async_trait::async_trait;
-use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
+use lock_core::backend::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
 
 use crate::backend::MemoryBackend;
 use crate::queue::{Waiters, number};

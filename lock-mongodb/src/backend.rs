@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::CredentialsSource;
 use lock_record::RecordBackend;
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use lock_core::backend::kit::{Open, warn};
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 use lock_record::{ChangeFeed, REQUEST_LIMIT};
 use mongodb::bson::{Document, doc};
 use mongodb::change_stream::ChangeStream;

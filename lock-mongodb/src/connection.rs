@@ -14,8 +14,9 @@ use lock_core::backend::BackendErrorCause::{Credentials, Tls};
 use lock_core::backend::kit::{
     AbortOnDrop, Connect, CredentialsSource, LoginPauses, Logins, Open, Reconnecting,
 };
-use lock_core::backend::{SharedRuntime, plaintext_password};
-use lock_core::{BackendError, BackendErrorKind, Moment};
+use lock_core::backend::{
+    BackendError, BackendErrorKind, Moment, SharedRuntime, plaintext_password,
+};
 use lock_record::{DetachedRequests, REQUEST_LIMIT, REQUESTS_AT_ONCE, send_over};
 use mongodb::bson::{Document, doc};
 use mongodb::event::EventHandler;

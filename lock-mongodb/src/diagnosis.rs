@@ -3,7 +3,7 @@
 use std::slice;
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 use lock_record::ChangeFeed as _;
 use mongodb::bson::doc;
 

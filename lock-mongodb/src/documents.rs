@@ -7,8 +7,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use lock_core::backend::MAX_KEY_BYTES;
-use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, MAX_KEY_BYTES};
 use lock_record::{Draft, REQUEST_LIMIT, Stamp, Stored, WriteOutcome};
 use mongodb::bson::{Bson, DateTime, Document, doc};
 use mongodb::options::ReadConcern;

@@ -3,9 +3,9 @@
 
 use std::io;
 
-use lock_core::BackendErrorKind::{Permanent, Transient, Unknown};
 use lock_core::backend::BackendErrorCause::{Credentials, Permission, Tls};
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::BackendErrorKind::{Permanent, Transient, Unknown};
+use lock_core::backend::{BackendError, BackendErrorKind};
 use mongodb::error::{Error, ErrorKind};
 
 pub(crate) const DUPLICATE_KEY: i32 = 11000;

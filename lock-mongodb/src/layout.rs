@@ -1,7 +1,7 @@
 //! Creates the collection, and rejects one on which locks would not exclude each other.
 
 use futures_util::TryStreamExt as _;
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use mongodb::bson::{Document, doc};
 use mongodb::error::Error;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Batches, explain_timeout};
-use lock_core::{BackendError, Capabilities, LockKey, Wakeups};
+use lock_core::backend::{BackendError, Capabilities, LockKey, Wakeups};
 use lock_record::{Draft, FeedWakeups, RecordStore, Stamp, Stored, WriteOutcome, random_version};
 use mongodb::bson::Document;
 use tokio::sync::OnceCell;

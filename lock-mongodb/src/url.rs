@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::BackendErrorCause::{self, Permission};
 use lock_core::backend::kit::{
     HostPort, UrlParts, invalid_url, misplaced_password, read_credentials_file,

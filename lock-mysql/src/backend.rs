@@ -5,9 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::BackendError;
 use lock_core::backend::kit::{CredentialsSource, LoginPauses, Logins, Reconnecting};
-use lock_core::backend::{SharedRuntime, plaintext_password};
+use lock_core::backend::{BackendError, SharedRuntime, plaintext_password};
 use lock_record::RecordBackend;
 use tokio::sync::watch;
 

@@ -1,7 +1,7 @@
 //! Checks the connection, the table, the permissions and the server's settings, for operators.
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::table::Table;
 use crate::url::Mode;

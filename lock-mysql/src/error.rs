@@ -3,9 +3,9 @@
 
 use std::io;
 
-use lock_core::BackendErrorKind::{Permanent, Transient, Unknown};
 use lock_core::backend::BackendErrorCause::{Credentials, Permission};
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::BackendErrorKind::{Permanent, Transient, Unknown};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 pub(crate) const READ_ONLY: u16 = 1290;
 

@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::kit::Subscribers;
-use lock_core::{FencingToken, LockKey, Moment, Place};
+use lock_core::backend::{LockKey, Moment, Place};
+use lock_core::fencing::FencingToken;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

@@ -4,9 +4,8 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::{Logins, Resolver, first_to_answer, invalid_url};
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, BackendErrorCause, Moment};
 use mysql_common::auth::plugins::{AuthProc, ChallengeResponsePlugin as _, Context};
 use mysql_common::constants::CapabilityFlags as Flags;
 use mysql_common::io::ParseBuf;

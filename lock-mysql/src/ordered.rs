@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use lock_core::{
+use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, Capabilities, LockBackend as _, LockKey, Owner,
     Ownership, Place, Wakeups,
 };

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lock_core::backend::kit::{Connect, PendingReply, Reconnecting};
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, Moment};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};

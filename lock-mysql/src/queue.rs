@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::kit::{Subscribers, lock};
-use lock_core::backend::{SharedRuntime, WaitKind};
-use lock_core::{
-    AcquireRequest, BackendError, FencingToken, LockKey, Moment, Owner, Place, Wakeup, Wakeups,
+use lock_core::backend::{
+    AcquireRequest, BackendError, LockKey, Moment, Owner, Place, SharedRuntime, WaitKind, Wakeup,
+    Wakeups,
 };
+use lock_core::fencing::FencingToken;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
 

@@ -1,10 +1,9 @@
 //! The table as a `RecordStore`.
 
 use async_trait::async_trait;
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::Batches;
-use lock_core::{BackendError, Capabilities, LockKey};
+use lock_core::backend::{BackendError, Capabilities, LockKey, SharedRuntime};
 use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
 
 use crate::diagnosis::diagnose;

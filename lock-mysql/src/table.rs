@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::backend::kit::Reconnecting;
-use lock_core::{BackendError, LockKey};
+use lock_core::backend::{BackendError, LockKey};
 use lock_record::{Stamp, Stored, WriteOutcome, random_version};
 
 use crate::error::Failure;

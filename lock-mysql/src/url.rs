@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use lock_core::BackendError;
 use lock_core::backend::kit::{HostPort, UrlParts, invalid_url, misplaced_password};
-use lock_core::backend::plaintext_password;
+use lock_core::backend::{BackendError, plaintext_password};
 
 /// The schemes, without the `jdbc:` before them and the `+driver` of SQLAlchemy after them.
 const SCHEMES: [&str; 4] = ["mysql", "mariadb", "mysql2", "trilogy"];

@@ -9,9 +9,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{Subscribers, Subscription, lock};
-use lock_core::{LockKey, Moment};
+use lock_core::backend::{LockKey, Moment, SharedRuntime};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_record::RecordBackend;
 use object_store::ObjectStore;
 use object_store::path::Path;

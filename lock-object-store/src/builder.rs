@@ -1,8 +1,7 @@
 //! Connecting to a URL.
 
-use lock_core::BackendError;
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::Reconnecting;
+use lock_core::backend::{BackendError, SharedRuntime};
 use lock_record::RecordBackend;
 use lock_record::kit::Url;
 

@@ -1,7 +1,7 @@
 //! Checks the connection, the server's conditions and the permissions, for operators.
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::folder::Folder;
 

@@ -4,8 +4,7 @@ use std::error::Error as _;
 use std::io::{self, ErrorKind};
 use std::iter::successors;
 
-use lock_core::backend::BackendErrorCause;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 use object_store::Error;
 
 /// Whether a request may change a record.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, try_join3};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 use lock_record::kit::{REQUESTS_AT_ONCE, hashed_name, is_hashed_name};
 use lock_record::{Stamp, Stored, WriteOutcome};
 use object_store::path::Path;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::force::Finding;
+use lock_core::backend::{BackendError, Capabilities, LockKey};
 #[cfg(feature = "cloud")]
 use lock_core::backend::{SharedRuntime, kit::Reconnecting};
-use lock_core::{BackendError, Capabilities, LockKey};
 use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
 use object_store::UpdateVersion;
 

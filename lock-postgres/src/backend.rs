@@ -3,10 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use lock_core::BackendError;
-use lock_core::backend::SharedRuntime;
-use lock_core::backend::kit::CredentialsSource;
-use lock_core::backend::kit::within;
+use lock_core::backend::kit::{CredentialsSource, within};
+use lock_core::backend::{BackendError, SharedRuntime};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Socket};
 

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fmt;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::CredentialsSource;
 
 use crate::backend::PostgresBackend;

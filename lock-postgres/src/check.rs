@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::{
-    BackendError, BackendErrorKind, CheckStatement, LockError, LockGuard, LossHandle, Term,
-};
+use lock_core::backend::{BackendError, BackendErrorKind};
+use lock_core::{CheckStatement, LockError, LockGuard, LossHandle, Term};
 use tokio_postgres::{Client, IsolationLevel, Transaction};
 
 use crate::backend::PostgresBackend;

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails, Verdict};
+use lock_core::Holder;
+use lock_core::backend::force::{
+    Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails, Verdict,
+};
 use lock_core::backend::kit::{OPERATOR_TIMEOUT, within};
-use lock_core::backend::{Role, WaitKind};
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, ForceRelease, Forced,
-    Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, LockBackend, LockKey,
+    Owner, Ownership, Place, RenewRequest, Role, WaitKind, Wakeup, Wakeups,
 };
 
 use crate::backend::PostgresBackend;

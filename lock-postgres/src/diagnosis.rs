@@ -1,6 +1,6 @@
 //! Checking the connection, the table, the permissions and the server's settings, for operators.
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::force::{Finding, Verdict};
 
 use crate::connections::Route;

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::force::{Finding, Verdict};
 
 use crate::error::Failure;

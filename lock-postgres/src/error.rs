@@ -2,8 +2,7 @@
 
 use std::fmt::Display;
 
-use lock_core::backend::BackendErrorCause;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 
 /// The SQLSTATE codes that this crate reacts to.
 pub(crate) mod code {

@@ -18,9 +18,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{AbortOnDrop, Backoff, Subscribers, lock, warn};
-use lock_core::{BackendError, BackendErrorKind, LockKey, Wakeup};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, SharedRuntime, Wakeup};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 

@@ -11,9 +11,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lock_core::BackendError;
-use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::{AbortOnDrop, warn};
+use lock_core::backend::{BackendError, BackendErrorCause};
 use tokio::time::{sleep, timeout};
 
 use crate::connections::Route;

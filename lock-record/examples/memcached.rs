@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::{BackendError, LockKey};
+use lock_core::backend::{BackendError, LockKey};
 use lock_record::{Draft, RecordBackend, RecordStore, Stored, WriteOutcome, hashed_name};
 use sha1_smol::{Digest, Sha1};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

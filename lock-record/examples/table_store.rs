@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use lock_core::{BackendError, LockKey, Locks, Moment};
+use lock_core::Locks;
+use lock_core::backend::{BackendError, LockKey, Moment};
 use lock_record::{Draft, RecordBackend, RecordStore, Stamp, Stored, WriteOutcome};
 use tokio::sync::Mutex;
 

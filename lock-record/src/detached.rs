@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::future::{Either, select};
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::current_runtime;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;

@@ -6,9 +6,8 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{Backoff, Subscribers, lock};
-use lock_core::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
+use lock_core::backend::{BackendError, LockKey, Moment, Place, SharedRuntime, Wakeup, Wakeups};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;

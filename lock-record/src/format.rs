@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::{BackendError, BackendErrorKind, FencingRange, FencingToken, Owner};
+use lock_core::backend::{BackendError, BackendErrorKind, Owner};
+use lock_core::fencing::{FencingRange, FencingToken};
 use serde_json::{Map, Value};
 
 const FORMAT: u64 = 1;

@@ -50,7 +50,7 @@ mod renewals;
 pub mod rules;
 mod store;
 
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 pub use adapter::RecordBackend;
 pub use check::CheckError;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lock_core::backend::kit::await_renewals;
-use lock_core::{BackendError, Ownership, RenewRequest};
+use lock_core::backend::{BackendError, Ownership, RenewRequest};
 
 /// How many renewals are in flight at the same time.
 pub(crate) const AT_ONCE: usize = 32;

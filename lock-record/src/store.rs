@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::Holder;
 use lock_core::backend::force::Finding;
-use lock_core::{BackendError, BackendErrorKind, Capabilities, Holder, LockKey, Wakeups};
+use lock_core::backend::{BackendError, BackendErrorKind, Capabilities, LockKey, Wakeups};
 
 /// A store that keeps one record for each key, and replaces it only if it is unchanged.
 /// [`RecordBackend`](crate::RecordBackend) builds a complete lock backend on it.

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::connect::settings::Settings;
 use crate::driver::Client;

@@ -167,7 +167,7 @@ mod tests {
     use std::thread;
 
     use futures_util::FutureExt as _;
-    use lock_core::Moment;
+    use lock_core::backend::Moment;
     use tokio::io::duplex;
     use tokio::task::yield_now;
     use tower_service::Service as _;

@@ -9,14 +9,12 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::join_all;
-use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{
     Connect, CredentialsSource, LoginPauses, LoginTimeout, Resolver, first_to_answer, lock, warn,
     within,
 };
-use lock_core::backend::plaintext_password;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, plaintext_password};
 use tokio::net::TcpStream;
 use tonic::{Code, Status};
 

@@ -2,8 +2,7 @@
 
 use std::error::Error;
 
-use lock_core::backend::BackendErrorCause;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 use tonic::{Code, Status};
 
 use crate::url::Member;

@@ -3,7 +3,7 @@
 use std::future::{Ready, ready};
 use std::io;
 
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 use tokio::net::TcpStream;
 
 use crate::url::TlsFiles;

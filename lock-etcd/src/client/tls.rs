@@ -1,7 +1,7 @@
 //! TLS. The files are read for each connection, so that certificates can be rotated.
 
 use lock_core::backend::kit::read_credentials_file;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 pub(super) use lock_tls::Connector as Tls;
 
 use crate::url::TlsFiles;

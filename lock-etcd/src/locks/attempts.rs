@@ -1,6 +1,7 @@
 //! Attempts and hand-overs.
 
-use lock_core::{AcquireRequest, Attempt, BackendError, FencingRange, Grant, Moment, Owner};
+use lock_core::backend::{AcquireRequest, Attempt, BackendError, Grant, Moment, Owner};
+use lock_core::fencing::FencingRange;
 
 use super::leases::seconds;
 use super::snapshot::Snapshot;

@@ -2,7 +2,7 @@
 //! its key is gone.
 
 use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders};
-use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
 use super::holders::longest;
 use super::{Outcome, Store, has_no_new_key};

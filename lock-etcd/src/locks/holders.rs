@@ -4,8 +4,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use lock_core::Holder;
 use lock_core::backend::force::{HolderDetails, LockDetails, WaiterDetails};
-use lock_core::{BackendError, Busy, Holder, LockKey};
+use lock_core::backend::{BackendError, Busy, LockKey};
 
 use super::Store;
 use crate::entry::{Entries, Entry};

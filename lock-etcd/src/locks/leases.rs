@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use lock_core::backend::kit::lock;
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, Moment};
 
 use crate::client::messages::{LeaseGrant, LeaseTimeToLive};
 use crate::client::{Client, Effect};

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
+use lock_core::Holder;
 use lock_core::backend::kit::JobKeys;
-use lock_core::{BackendError, Holder, LockKey};
+use lock_core::backend::{BackendError, LockKey};
 
 use super::Store;
 use super::holders::AT_ONCE;

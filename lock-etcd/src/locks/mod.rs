@@ -12,7 +12,7 @@ mod snapshot;
 mod turns;
 mod waiters;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 
 use crate::client::messages::{Compare, KeyValue, RequestOp, Txn, TxnResponse};
 use crate::client::{Client, Effect, Keys};

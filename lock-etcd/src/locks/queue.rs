@@ -11,7 +11,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use futures_util::future::join;
-use lock_core::{AcquireRequest, BackendError, Busy, Moment, Place};
+use lock_core::backend::{AcquireRequest, BackendError, Busy, Moment, Place};
 
 use super::leases::seconds;
 use super::{Store, dequeue, reads};

@@ -1,6 +1,6 @@
 //! Releases: one transaction for an exclusive lock, and two for a lock with several holders.
 
-use lock_core::{BackendError, LockKey, Owner, Ownership};
+use lock_core::backend::{BackendError, LockKey, Owner, Ownership};
 
 use super::{Outcome, Store};
 use crate::client::{Effect, Keys};

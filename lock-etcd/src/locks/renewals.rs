@@ -13,7 +13,7 @@
 //! An entry that only has an old term needs no mark, because each renewal writes it anyway.
 
 use futures_util::future::join_all;
-use lock_core::{BackendError, Moment, Ownership, Renew, RenewRequest};
+use lock_core::backend::{BackendError, Moment, Ownership, Renew, RenewRequest};
 use tokio::time::sleep;
 
 use super::leases::seconds;

@@ -5,7 +5,7 @@
 //! because more waiters can only reduce the room. If it is not enough, all waiters before the
 //! caller are read.
 
-use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
 use super::{Store, reads};
 use crate::client::Keys;

@@ -6,7 +6,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
-use lock_core::{LockKey, Owner};
+use lock_core::backend::{LockKey, Owner};
 use tokio::sync::{Mutex, MutexGuard};
 
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use lock_core::backend::kit::lock;
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, Moment};
 use tokio::sync::OnceCell;
 
 use super::holders::AT_ONCE;

@@ -39,7 +39,8 @@ mod tests;
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use lock_core::{FencingRange, FencingToken, Owner, Place};
+use lock_core::backend::{Owner, Place};
+use lock_core::fencing::{FencingRange, FencingToken};
 use lock_record::rules::{Entry, LockState, Remaining, Waiter, stranger};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 

@@ -16,11 +16,10 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Connect, LoginPauses};
 use lock_core::backend::plaintext_password::is_local;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 use lock_record::kit::{Url, invalid_url};
 use object_store::ObjectStore;
 use object_store::path::Path;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::Moment;
+use lock_core::backend::Moment;
 use lock_core::backend::kit::lock;
 use object_store::{CredentialProvider, Result};
 use tokio::runtime::Handle;

@@ -3,8 +3,7 @@
 use std::error::Error as _;
 use std::io;
 
-use lock_core::backend::BackendErrorCause;
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 use tokio_postgres::error::{DbError, Severity};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};

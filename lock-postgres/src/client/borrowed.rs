@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::answers::query;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::lock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;

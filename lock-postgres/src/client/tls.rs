@@ -1,6 +1,6 @@
 //! The encryption that a URL asks for, with rustls.
 
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 use tokio_postgres::NoTls;
 
 use super::connector::{Connect, with_tls};

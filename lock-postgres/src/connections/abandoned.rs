@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lock_core::backend::kit::lock;
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, Moment};
 
 use super::FURTHER;
 use crate::driver::Connection;

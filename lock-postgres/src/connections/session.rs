@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Connect, lock};
 use tokio::sync::watch;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::{BackendError, Holder, LockKey};
+use lock_core::Holder;
+use lock_core::backend::{BackendError, LockKey};
 
 use super::Store;
 use crate::connections::Route;

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use lock_core::LockKey;
+use lock_core::backend::LockKey;
 
 use crate::statement::hash;
 

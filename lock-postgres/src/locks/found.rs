@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lock_core::{FencingToken, Holder, Owner};
+use lock_core::Holder;
+use lock_core::backend::Owner;
+use lock_core::fencing::FencingToken;
 
 use crate::driver::Row;
 

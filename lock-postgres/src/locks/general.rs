@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lock_core::{BackendError, FencingToken, Holder, LockKey, Owner};
+use lock_core::Holder;
+use lock_core::backend::{BackendError, LockKey, Owner};
+use lock_core::fencing::FencingToken;
 
 use super::blockers::Blockers;
 use super::{Found, Store};

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use lock_core::Holder;
 use lock_core::backend::force::{
-    Age, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, WaiterDetails,
+    Age, ForceCondition, ForceOutcome, Forced, ForcedHolders, HolderDetails, LockDetails,
+    WaiterDetails,
 };
 use lock_core::backend::kit::JobKeys;
-use lock_core::{BackendError, FencingToken, Forced, Holder, LockKey};
+use lock_core::backend::{BackendError, LockKey};
+use lock_core::fencing::FencingToken;
 
 use super::{Found, Store};
 use crate::connections::Route;

@@ -9,8 +9,9 @@
 
 use std::time::Duration;
 
+use lock_core::Holder;
 use lock_core::backend::kit::lock;
-use lock_core::{AcquireRequest, Attempt, BackendError, Busy, Holder, Moment};
+use lock_core::backend::{AcquireRequest, Attempt, BackendError, Busy, Moment};
 
 use super::attempts::{Queueing, RECHECK};
 use super::{Found, Store};

@@ -3,7 +3,9 @@
 
 use std::sync::atomic::Ordering;
 
-use lock_core::{AcquireRequest, FencingToken, Holder};
+use lock_core::Holder;
+use lock_core::backend::AcquireRequest;
+use lock_core::fencing::FencingToken;
 
 use super::{Found, Queueing, Store};
 use crate::connections::Route;

@@ -1,7 +1,7 @@
 //! Connections that are opened with the settings of an sqlx pool. `version.rs` is compiled once for
 //! each version of sqlx.
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 
 use crate::backend::PostgresBackend;
 

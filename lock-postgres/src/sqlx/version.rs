@@ -8,9 +8,8 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::LoginTimeout;
-use lock_core::{BackendError, BackendErrorKind, Moment};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, Moment};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use lock_core::{LockKey, Owner};
+use lock_core::backend::{LockKey, Owner};
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 /// A value of the type that its statement declares. `Display` writes it as an SQL literal.

@@ -1,7 +1,7 @@
 //! The name of the table in SQL. The schema is user input, so every character that could mean
 //! something to SQL or to a template is escaped.
 
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 /// The table `fencelock` in a schema, or the one that `search_path` finds.
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 
 use lock_core::backend::kit::{misplaced_password, warn};
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 use tokio_postgres::Config;
 
 use self::parameters::{OF_CLIENT, Treatment, treatment};

@@ -3,8 +3,7 @@
 
 use std::fs;
 
-use lock_core::backend::kit::read_credentials_file;
-use lock_core::backend::kit::warn;
+use lock_core::backend::kit::{read_credentials_file, warn};
 
 use super::os_user;
 

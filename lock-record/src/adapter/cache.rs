@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::mem;
 
-use lock_core::LockKey;
+use lock_core::backend::LockKey;
 
 /// A value stays until at least this many other keys were used.
 const GENERATION: usize = 8192;

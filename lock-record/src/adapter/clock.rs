@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use lock_core::backend::kit::lock;
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, Moment};
 
 use crate::not_applied;
 use crate::store::{RecordStore, Stamp};

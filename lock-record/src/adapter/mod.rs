@@ -11,12 +11,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use lock_core::backend::force::{Finding, ForceCondition, ForceOutcome, LockDetails};
-use lock_core::backend::kit::JobKeys;
-use lock_core::backend::kit::lock;
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Forced, Holder, LockBackend,
-    LockKey, Moment, Owner, Ownership, RenewRequest, Wakeups,
+use lock_core::Holder;
+use lock_core::backend::force::{
+    Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails,
+};
+use lock_core::backend::kit::{JobKeys, lock};
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Moment, Owner,
+    Ownership, RenewRequest, Wakeups,
 };
 
 use crate::check::{self, CheckError};

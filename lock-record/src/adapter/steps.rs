@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use lock_core::backend::kit::Combiner;
-use lock_core::{
+use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, Busy, LockKey, Owner, Ownership, Renew, RenewRequest,
 };
 

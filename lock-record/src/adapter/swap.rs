@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::kit::{lock, warn};
-use lock_core::{BackendError, BackendErrorKind, LockKey, Moment, Owner};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Moment, Owner};
 use tokio::time::sleep;
 
 use super::RecordBackend;

@@ -14,7 +14,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use lock_core::backend::kit::lock;
-use lock_core::{Moment, Owner};
+use lock_core::backend::{Moment, Owner};
 
 use super::clock::{Span, at_fastest};
 use crate::format::{Notes, Record, StoredEntry};

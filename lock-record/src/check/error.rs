@@ -1,6 +1,6 @@
 //! The rules that a store can break, and the usual cause of each.
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 
 /// The rule that a store breaks. Returned by [`RecordBackend::check`](crate::RecordBackend::check).
 #[derive(Debug, Clone, thiserror::Error)]

@@ -6,8 +6,8 @@ pub(crate) mod over_time;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::backend::MAX_KEY_BYTES;
-use lock_core::{BackendError, BackendErrorKind, Holder, LockKey, Moment};
+use lock_core::Holder;
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, MAX_KEY_BYTES, Moment};
 use tokio::time::sleep;
 
 use crate::adapter::at_fastest;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::{Holder, Moment};
+use lock_core::Holder;
+use lock_core::backend::Moment;
 use tokio::time::sleep;
 
 use super::{CheckError, Probe, ensure};

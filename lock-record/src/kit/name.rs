@@ -1,6 +1,6 @@
 //! The name of a key's record, on a store that does not accept every key as a name.
 
-use lock_core::LockKey;
+use lock_core::backend::LockKey;
 
 const READABLE_CHARACTERS: usize = 30;
 const HASH_DIGITS: usize = 40;

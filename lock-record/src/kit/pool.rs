@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::BackendErrorCause::Permission;
-use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::{AbortOnDrop, Connect, Open, Reconnecting};
-use lock_core::{BackendError, BackendErrorKind, Moment};
+use lock_core::backend::{BackendError, BackendErrorKind, Moment, SharedRuntime};
 
 /// How many requests a backend sends at the same time. Each needs a connection of its own.
 pub const REQUESTS_AT_ONCE: usize = 32;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::{UrlParts, invalid_url, misplaced_password};
 
 /// The parts of a URL, without percent-encoding. `Debug` omits the values of the options, which may

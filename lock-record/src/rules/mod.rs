@@ -26,10 +26,12 @@ mod tests;
 
 use std::time::Duration;
 
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, Busy, FencingRange, FencingToken, Forced, Grant,
-    MAX_TOKENS, Owner, Ownership, Place, Renew, RenewRequest,
+use lock_core::backend::force::Forced;
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, Busy, Grant, Owner, Ownership, Place, Renew,
+    RenewRequest,
 };
+use lock_core::fencing::{FencingRange, FencingToken, MAX_TOKENS};
 
 pub use state::{Entry, LockState, Remaining, Waiter, stranger};
 

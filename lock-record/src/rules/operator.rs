@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::force::{
     Age, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, WaiterDetails,
 };

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lock_core::{FencingRange, Holder, Owner, Place};
+use lock_core::Holder;
+use lock_core::backend::{Owner, Place};
+use lock_core::fencing::FencingRange;
 
 /// The entries, the waiters and the fencing tokens of one lock, at one instant.
 ///

@@ -1,7 +1,6 @@
 //! Tests what the conformance suite cannot see: which steps write, and which waiters they wake.
 
-use lock_core::LockKey;
-use lock_core::backend::UNLIMITED;
+use lock_core::backend::{LockKey, UNLIMITED};
 
 use super::*;
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lock_core::__plaintext_password::is_local;
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Resolver};
 
 use crate::errors::failure::{Failure, FailureKind};

@@ -1,6 +1,6 @@
 //! What the error texts of Redis and Valkey mean.
 
-use lock_core::BackendErrorKind;
+use lock_core::backend::BackendErrorKind;
 
 /// The first word, which is the error's code.
 pub(crate) fn code(text: &str) -> &str {

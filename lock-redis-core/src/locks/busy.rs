@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::{AcquireRequest, Busy, Holder};
+use lock_core::Holder;
+use lock_core::backend::{AcquireRequest, Busy};
 
 /// When to retry if nothing is known about the holder, for example for another library's entry
 /// without an expiry.

@@ -3,7 +3,7 @@
 //! ElastiCache Serverless rejects scripts without a key, so its policy is unknown.
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::driver::Client;
 use crate::errors::{refused_in_script, unexpected_reply};

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders};
-use lock_core::{BackendError, BackendErrorKind, FencingToken, Forced, LockKey, Ownership};
+use lock_core::backend::force::{ForceCondition, ForceOutcome, Forced, ForcedHolders};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Ownership};
+use lock_core::fencing::FencingToken;
 
 use crate::driver::Client;
 use crate::errors::unexpected_reply;

@@ -2,7 +2,7 @@
 //!
 //! The list of these names is in lock-core, which rejects them as lock keys.
 
-use lock_core::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
 /// The key of the fencing counter.
 pub(crate) fn fence(key: &LockKey) -> Result<String, BackendError> {

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use lock_core::Holder;
 use lock_core::backend::kit::JobKeys;
-use lock_core::{BackendError, BackendErrorKind, Holder, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
 use crate::driver::Client;
 use crate::errors::unexpected_reply;

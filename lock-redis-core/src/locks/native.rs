@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use lock_core::Holder;
 use lock_core::backend::kit::lock;
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, Holder, Moment, Owner,
-    Ownership, RenewRequest,
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, Moment, Owner, Ownership,
+    RenewRequest,
 };
 use tokio::runtime::Handle;
 

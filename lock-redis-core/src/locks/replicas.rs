@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use lock_core::backend::kit::{current_runtime, lock};
-use lock_core::{BackendError, BackendErrorKind, LockKey, Moment, Owner, Ownership};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Moment, Owner, Ownership};
 use tokio::runtime::Id;
 
 use self::lane::{Lane, Replies, Request};

@@ -1,7 +1,6 @@
 //! Querying a server's role and identity, for quorums.
 
-use lock_core::backend::Role;
-use lock_core::{BackendError, LockKey};
+use lock_core::backend::{BackendError, LockKey, Role};
 
 use crate::driver::Client;
 use crate::errors::reports_demotion;

@@ -3,11 +3,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use lock_core::backend::BackendErrorCause;
+use lock_core::Holder;
 use lock_core::backend::kit::Quoted;
-use lock_core::{
-    BackendError, BackendErrorKind, FencingRange, FencingToken, Holder, Owner, Ownership,
-};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, Owner, Ownership};
+use lock_core::fencing::{FencingRange, FencingToken};
 
 use crate::errors;
 use crate::errors::server_error::{code, without_script_position};

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use lock_core::Moment;
+use lock_core::backend::Moment;
 use lock_core::backend::kit::lock;
 
 use self::node::{Node, PendingNode, Wait};

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use lock_core::backend::kit::{Connect, Logins, Open, Reconnecting};
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, Moment};
 use tokio::runtime::Handle;
 
 use self::pending::PendingReply;
@@ -342,7 +342,7 @@ pub(crate) fn not_sent(error: &BackendError) -> Failure {
     let text = error.to_string();
     let text = text.strip_prefix("cannot connect to ").unwrap_or(&text);
     let kind = match error.kind() {
-        lock_core::BackendErrorKind::Permanent => FailureKind::Rejected,
+        lock_core::backend::BackendErrorKind::Permanent => FailureKind::Rejected,
         _ => FailureKind::NotSent,
     };
     Failure::new(kind, text).with_cause(error.known_cause())

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::kit::{Connect, PerRuntime, Reconnecting, warn};
-use lock_core::{BackendError, BackendErrorKind, Owner};
+use lock_core::backend::{BackendError, BackendErrorKind, Owner};
 
 use super::connection::not_sent;
 use super::{Deployment, Dispatch};

@@ -16,9 +16,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::__plaintext_password as plaintext_password;
+use lock_core::backend::BackendError;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::PerRuntime;
-use lock_core::{__plaintext_password as plaintext_password, BackendError};
 
 use crate::connect::dial::Subscription;
 use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint, Protocol};

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 
 use crate::driver::Client;
 use crate::errors::{no_connection_within, no_tls_connection_within};

@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::{__plaintext_password as plaintext_password, BackendError, Moment};
+use lock_core::__plaintext_password as plaintext_password;
+use lock_core::backend::{BackendError, Moment};
 
 use crate::connect::dial::{Connected, connect};
 use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint};

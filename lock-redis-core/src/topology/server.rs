@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryFutureExt as _};
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 
 use super::sentinel::{Sentinels, Switch};
 use crate::connect::dial::{Connected, Subscription, connect, subscriber};

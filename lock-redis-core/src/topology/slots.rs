@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use lock_core::{LockKey, Moment};
+use lock_core::backend::{LockKey, Moment};
 
 use crate::connect::endpoint::Address;
 use crate::errors::failure::Failure;

@@ -1,6 +1,6 @@
 //! Creates deployments from URLs, and checks that the client library supports them.
 
-use lock_core::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use super::Deployment;
 use crate::connect::endpoint::{Address, Endpoint, Protocol};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::kit::{PerRuntime, Quoted, lock};
-use lock_core::{AcquireRequest, BackendError, Deadline, LockKey, Moment, Wakeup};
+use lock_core::backend::{AcquireRequest, BackendError, Deadline, LockKey, Moment, Wakeup};
 
 pub(crate) use self::parking::Parking;
 use self::registry::{Channels, LeftWaiters, Registration, Turn, WakeupRegistry};

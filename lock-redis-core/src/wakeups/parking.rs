@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lock_core::backend::kit::Subscription;
-use lock_core::{FencingRange, FencingToken, MAX_TOKENS};
+use lock_core::fencing::{FencingRange, FencingToken, MAX_TOKENS};
 use tokio::time::{sleep, timeout};
 
 use super::registry::Turn;

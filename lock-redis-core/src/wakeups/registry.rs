@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::{Subscribers, Subscription, lock};
 use tokio::sync::mpsc::UnboundedSender;
 

@@ -6,7 +6,7 @@ mod tls_parameters;
 
 use std::borrow::Cow;
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::{LoginPauses, misplaced_password};
 use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};

@@ -1,4 +1,4 @@
-use lock_core::BackendErrorKind;
+use lock_core::backend::BackendErrorKind;
 
 use super::*;
 

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::backend::kit::{self, PendingRequest};
-use lock_core::{AcquireRequest, BackendError, BackendErrorKind, LockKey, Owner};
+use lock_core::backend::{AcquireRequest, BackendError, BackendErrorKind, LockKey, Owner};
 
 use super::Backend;
 use super::renewals::BY_SLOT;

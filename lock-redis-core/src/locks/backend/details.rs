@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use lock_core::backend::force::{Age, HolderDetails, LockDetails, WaiterDetails};
-use lock_core::{BackendError, LockKey};
+use lock_core::backend::{BackendError, LockKey};
 
 use super::Backend;
 use super::queue::from_limit;

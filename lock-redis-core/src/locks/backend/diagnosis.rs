@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::backend::UNLIMITED;
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{AcquireRequest, Attempt, BackendError, BackendErrorKind, LockKey, Owner};
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, LockKey, Owner, UNLIMITED,
+};
 
 use super::{Backend, Transport};
 use crate::driver::Client;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::time::Duration;
 
-use lock_core::{BackendError, Capabilities, LockKey, Moment, Wakeups};
+use lock_core::backend::{BackendError, Capabilities, LockKey, Moment, Wakeups};
 
 use crate::connect::settings::DEFAULT_SUBSCRIPTIONS_AT_MOST;
 use crate::driver::{ApplicationClient, Client, ExternalConnection};

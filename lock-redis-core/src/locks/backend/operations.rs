@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
-use lock_core::{
-    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, FencingRange, Grant, Holder,
-    LockKey, MAX_TOKENS, Owner, Ownership,
+use lock_core::Holder;
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, LockKey, Owner, Ownership,
 };
+use lock_core::fencing::{FencingRange, MAX_TOKENS};
 
 use super::Backend;
 use super::queue::{QueuedWaiter, limit_of};

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
-use lock_core::{AcquireRequest, BackendError, Busy, LockKey, Ownership, Place, Wakeup, Wakeups};
+use lock_core::backend::{
+    AcquireRequest, BackendError, Busy, LockKey, Ownership, Place, Wakeup, Wakeups,
+};
 use tokio::runtime::Handle;
 
 use super::Backend;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::kit::await_renewals;
-use lock_core::{BackendError, BackendErrorKind, LockKey, Ownership, Renew, RenewRequest};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Ownership, Renew, RenewRequest};
 
 use super::Backend;
 use crate::driver::Client;

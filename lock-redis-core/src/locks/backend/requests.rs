@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
-use lock_core::{AcquireRequest, BackendError};
+use lock_core::backend::{AcquireRequest, BackendError};
 
 use super::{Backend, Carrier, Transport};
 use crate::driver::Client;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use lock_core::{BackendError, BackendErrorKind, Moment};
+use lock_core::backend::{BackendError, BackendErrorKind, Moment};
 use tokio::runtime::Handle;
 
 use super::{Cluster, Wait};

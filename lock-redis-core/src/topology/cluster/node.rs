@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use lock_core::BackendError;
+use lock_core::backend::BackendError;
 
 use crate::connect::endpoint::Address;
 use crate::driver::Client;

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lock_core::backend::kit;
-use lock_core::{BackendError, Moment};
+use lock_core::backend::{BackendError, Moment, kit};
 
 use super::{ManagedConnection, OpenConnection};
 use crate::driver::Client;
