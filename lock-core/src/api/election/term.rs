@@ -115,7 +115,7 @@ impl Term {
         self.loss.check().map(|()| output)
     }
 
-    /// Reports progress: see [`RenewalPolicy::while_progressing`].
+    /// Reports progress: see [`while_progressing`](crate::RenewalPolicy::while_progressing).
     pub fn checkpoint(&self) {
         self.loss.checkpoint();
     }
