@@ -67,7 +67,8 @@ impl Profile {
         let lacks_clock = capabilities.watched_expiry || matches!(record, Some((None, _)));
         gaps.extend(lacks_clock.then_some(Gap::Clock));
 
-        let (mut mends, mut lists) = (false, false);
+        let mut mends = false;
+        let mut lists = false;
         if let Some(operator) = operator {
             let (key, condition) = (new_key(), ForceCondition::new().with_label("nobody"));
             mends = is_supported(operator.force_release_if(&key, &condition).await);

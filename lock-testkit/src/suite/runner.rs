@@ -134,7 +134,8 @@ impl Suite {
         let is_named = |test: &Test| full_path.ends_with(&format!("::{}", test.path()));
         let test = Test::all().into_iter().find(is_named);
         let test = test.unwrap_or_else(|| panic!("there is no case for {full_path}"));
-        let (store, path) = (&self.store, test.path());
+        let store = &self.store;
+        let path = test.path();
         if let (Some(child), Test::Conformance(_, function)) = (ChildContext::from_env(), test) {
             let fixture = Served::in_child_process(store, &child.address());
             return block_on(&path, false, function(Erased::new(fixture)));

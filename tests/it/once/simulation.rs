@@ -180,7 +180,8 @@ async fn outage(replicas: &[Replica], time: Duration) {
 async fn runs_keep_to_their_limit_and_window_and_never_overlap_or_follow_a_success() {
     fastrand::seed(lock_testkit::seed());
     let periods = if is_long() { 300 } else { 20 };
-    let (mut stopped_runs, mut periods_at_limit) = (0, 0);
+    let mut stopped_runs = 0;
+    let mut periods_at_limit = 0;
     // The second window reaches into the next period.
     for (opens, closes) in [(MINUTE, 7 * MINUTE), (12 * MINUTE, 18 * MINUTE)] {
         let (runs, beginnings) = simulate(Window { opens, closes }, periods).await;

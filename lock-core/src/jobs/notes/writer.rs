@@ -109,7 +109,8 @@ impl NoteWriter {
 
     /// Releases, in the background, an entry that an attempt without a response may have created.
     pub(crate) fn take_back(&mut self) {
-        let (context, key) = (&self.note.context, &self.note.key);
+        let context = &self.note.context;
+        let key = &self.note.key;
         self.is_granted = false;
         if let (Some(owner), Ok(schedule)) = (self.owner.take(), context.schedule(key)) {
             // The counted starts have this state too, but they are shared locks.
@@ -131,12 +132,14 @@ impl NoteWriter {
     /// Releases a note that is written, and waits for the first response. A failed release is
     /// retried in the background.
     pub(crate) async fn remove(&mut self) {
-        let (context, key) = (&self.note.context, &self.note.key);
+        let context = &self.note.context;
+        let key = &self.note.key;
         let (Some(owner), Ok(schedule)) = (self.owner.take(), context.schedule(key)) else {
             return;
         };
         let end = Moment::now().after(self.period.time_to_remember());
-        let (store, releases) = (&context.store, schedule.releases());
+        let store = &context.store;
+        let releases = schedule.releases();
         let cleanup = CleanupGuard::for_attempt(store, releases, key, &owner, self.timeouts, end);
         let _ = cleanup.granted().start(Duration::ZERO).await;
     }

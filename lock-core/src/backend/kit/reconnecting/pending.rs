@@ -55,7 +55,8 @@ impl<C: Connect> PendingReply<'_, C> {
     /// Reports that the server has replied, perhaps with an error, or that the connection has
     /// closed.
     pub fn finish(self) {
-        let (shared, now) = (&self.reconnecting.0, Moment::now());
+        let shared = &self.reconnecting.0;
+        let now = Moment::now();
         // If the connection closed during the wait, that indicates an outage, not high latency.
         if let Some(mut state) = self
             .state()
