@@ -119,7 +119,8 @@ pub async fn finish_once(guard: PeriodGuard, failed: bool) -> Result<(), LockErr
 #[diagnostic::on_unimplemented(
     message = "a `#[locked]` function returns a `Result`",
     label = "not a `Result<T, E>` with `E: From<LockError>`",
-    note = "the lock may be busy or lost, and its store may fail: the function's own error type has to have room for that"
+    note = "the lock may be busy or lost, and its store may fail: the function's error type must \
+            be able to represent these errors"
 )]
 pub trait LockedResult {
     fn failed(&self) -> bool;

@@ -39,28 +39,28 @@
 //!
 //! | Question | Answer |
 //! |---|---|
-//! | Where is a lock renewed? | `engine/lease/renewal.rs` decides when, and applies the answers. `engine/lease/renewer.rs` sends the requests. `engine/schedule/` runs both on the thread of the library (`runtime/threads.rs`), if the store supports that. |
-//! | How does a holder learn that its lock is lost? | `engine/lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits for the end. `engine/lease/renewal.rs` ends the lease if the store answers that the entry is gone or has another owner. `api/body.rs` then drops the work of `with`, `run`, `#[locked]` and elections. For a set, `api/lock_set/watch.rs` does that. |
-//! | What happens when a guard is dropped? | `api/guard.rs` calls `Lease::release_in_background` in `engine/lease/release.rs`. It hands the lease off to a waiter of this process (`engine/lease/handoff.rs`), or `engine/release/cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry ends with its ttl. |
-//! | What happens when a runtime ends? | If the store works on any runtime, `engine/schedule/` goes on renewing the locks whose guards live on, and `runtime/spawner.rs` moves unfinished releases to the thread of the library. |
-//! | What does a shutdown do to held locks? | `Locks::shutdown` in `api/locks.rs` calls `Lease::shut_down` in `engine/lease/release.rs` for each lease, which releases its entry in the background. `engine/shutdown/` rejects new requests, waits for those in flight, and has the rule that lets no lock escape. |
-//! | Where are readers and semaphores handled? | In the store: each attempt says how many holders it accepts ([`AcquireRequest::at_most`]). In the wait queue of this process, several of them are the head together (`engine/queue/group.rs`). |
-//! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `types/error/mod.rs` decides. If it is false, `engine/acquire/wait.rs` gives up at once, unless the store has accepted this client before. In that case it retries an error of the store for up to two minutes (`engine/client/refusal.rs`). For Redis, see `errors/server_error.rs` in `lock-redis-core`. |
-//! | How does a waiter learn that the lock is free? | From the previous holder in the same process: `engine/queue/`. From the store: `engine/acquire/wait.rs` waits for a wake-up, and also tries again on a timer. `engine/subscription.rs` keeps the subscription and the place in the store's queue, which the next waiter of this process inherits. |
-//! | Why does no process starve on a store without a queue? | An overtaken waiter claims the next turn (`engine/acquire/claim.rs`), and a process that takes the lock again and again checks for claims (`engine/fairness/claim_check.rs`). |
-//! | How does a job know that its day is done? | `jobs/notes/` notes each run in a helper entry beside the lock. |
+//! | Where is a lock renewed? | `engine/lease/renewal.rs` decides when, and applies the responses. `engine/lease/renewer.rs` sends the requests. `engine/schedule/` runs both on the library's background thread (`runtime/threads.rs`), if the store supports that. |
+//! | How does a holder learn that its lock is lost? | `engine/lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits until the lease ends. `engine/lease/renewal.rs` ends the lease if the store responds that the entry is gone or has another owner. `api/body.rs` then drops the work of `with`, `run`, `#[locked]` and elections. For a set, `api/lock_set/watch.rs` does that. |
+//! | What happens when a guard is dropped? | `api/guard.rs` calls `Lease::release_in_background` in `engine/lease/release.rs`. It hands the lease off to a waiter of this process (`engine/lease/handoff.rs`), or `engine/release/cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry expires after its ttl. |
+//! | What happens when a runtime shuts down? | If the store works on any runtime, `engine/schedule/` keeps renewing the locks whose guards still exist, and `runtime/spawner.rs` moves unfinished releases to the library's background thread. |
+//! | What does a shutdown do to held locks? | `Locks::shutdown` in `api/locks.rs` calls `Lease::shut_down` in `engine/lease/release.rs` for each lease, which releases its entry in the background. `engine/shutdown/` rejects new requests, waits for those in flight, and ensures that a lock granted during the shutdown is released too. |
+//! | Where are readers and semaphores handled? | In the store: each attempt says how many holders it accepts ([`AcquireRequest::at_most`]). In the wait queue of this process, several of them share the head position (`engine/queue/group.rs`). |
+//! | Why is my store error not retried? | The backend chooses a [`BackendErrorKind`], and [`LockError::is_retryable`] in `types/error/mod.rs` decides. If it is false, `engine/acquire/wait.rs` returns the error immediately, unless the store has accepted this client before. In that case it retries a store error for up to two minutes (`engine/client/refusal.rs`). For Redis, see `errors/server_error.rs` in `lock-redis-core`. |
+//! | How does a waiter learn that the lock is free? | From the previous holder in the same process: `engine/queue/`. From the store: `engine/acquire/wait.rs` waits for a wake-up, and also retries on a timer. `engine/subscription.rs` keeps the subscription and the place in the store's queue, which the next waiter of this process inherits. |
+//! | Why does no process starve on a store without a queue? | An overtaken waiter claims the next turn (`engine/acquire/claim.rs`), and a process that acquires the lock repeatedly checks for claims (`engine/fairness/claim_check.rs`). |
+//! | How does a job know that its day is done? | `jobs/notes/` records each run in a helper entry (a *note*) next to the lock. |
 //! | How is one attempt sent? | `engine/acquire/attempt.rs` |
-//! | What do all locks on one backend have in common? | `engine/context.rs`: the handle of the store, the wait queues, and a schedule per runtime |
-//! | How does a lock over several stores work? | `quorum/` is a backend made of backends. |
-//! | Where are traces and metrics? | `telemetry/`. There, `loss_log.rs` decides when to warn of lost locks, `outage_log.rs` of a store that fails, and `misuse.rs` of wrong calls |
+//! | What do all locks on one backend have in common? | `engine/context.rs`: the store client, the wait queues, and a schedule per runtime |
+//! | How does a lock over several stores work? | `quorum/` is a backend that combines several backends. |
+//! | Where are traces and metrics? | `telemetry/`. In that folder, `loss_log.rs` decides when to warn about lost locks, `outage_log.rs` about a failing store, and `misuse.rs` about incorrect use of the API. |
 //!
-//! A folder imports only folders further down:
+//! A folder imports only the folders listed below it:
 //!
 //! ```text
 //! __locked.rs         the functions that `#[locked]` calls
 //! jobs/               jobs that run once for each period of the calendar
 //! api/                the types that applications use
-//! engine/  quorum/    acquiring, waiting, renewing and releasing; a backend made of backends
+//! engine/  quorum/    acquiring, waiting, renewing and releasing; locks over several stores
 //! backend/            the trait that a store implements, and the kit for stores
 //! telemetry/          traces, metrics and warnings
 //! policy/             options, and when to retry, renew and hand off

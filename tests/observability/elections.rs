@@ -91,7 +91,7 @@ async fn a_candidate_that_stops_competing_after_a_panic_logs_one_error() {
             candidate.next_term().await.unwrap();
         }
         sleep(10 * TTL).await;
-        let errors = log.text().matches("its work has panicked").count();
+        let errors = log.text().matches("its work panicked").count();
         assert_eq!(errors, usize::from(!is_restarted), "{}", log.text());
     }
 }

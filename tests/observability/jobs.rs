@@ -169,7 +169,7 @@ async fn a_misleading_zone_and_a_store_without_timestamps_cause_one_warning_each
         }
     })
     .await;
-    for warning in ["west of Greenwich", "leave without_stamps out"] {
+    for warning in ["west of Greenwich", "remove without_stamps"] {
         assert_eq!(text.matches(warning).count(), 1, "{text}");
     }
 }

@@ -37,7 +37,7 @@ async fn an_outage_is_two_lines_for_all_candidates_and_observers() {
             sleep(TTL).await;
         };
         tokio::join!(observe, outage);
-        let fails = "the store fails; trying again reason=\"can't reach it\"";
+        let fails = "the store is failing; retrying reason=\"can't reach it\"";
         assert_eq!(warnings(&log), [fails, "the store works again"]);
         assert_eq!(log.text().matches("candidate leads").count(), candidates);
     }

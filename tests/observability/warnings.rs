@@ -177,7 +177,7 @@ async fn a_member_of_a_quorum_that_fails_is_logged_and_counted() {
         "{text}"
     );
     assert!(
-        silent.contains("store 5") && silent.contains("no answer"),
+        silent.contains("store 5") && silent.contains("no response"),
         "{text}"
     );
     assert!(!text.contains("secret-name"), "{text}");

@@ -31,7 +31,7 @@ use crate::types::error::{LockError, LossReason};
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "run the statement, and pass its answer to `verdict`"]
+#[must_use = "run the statement, and pass its result to `verdict`"]
 pub struct CheckStatement {
     lock: LossHandle,
     sql: String,

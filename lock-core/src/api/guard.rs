@@ -57,7 +57,7 @@ use crate::types::released::Released;
 /// On other stores the lock expires with its ttl. So call
 /// [`Locks::shutdown`](crate::Locks::shutdown) at the end of `main`.
 #[must_use = "dropping the guard releases the lock: keep it, as in `let guard = ..`. \
-              `let _ = ..` drops it at once"]
+              `let _ = ..` drops it immediately"]
 #[clippy::has_significant_drop]
 #[doc(alias = "lease")]
 pub struct LockGuard {

@@ -351,7 +351,7 @@ impl Locks {
     /// # use lock_core::{Locks};
     /// # async fn doc(locks: Locks) -> Result<(), ()> {
     /// if !locks.shutdown().await {
-    ///     eprintln!("some locks stay busy until their ttl ends");
+    ///     eprintln!("some locks stay busy until their ttl expires");
     /// }
     /// # Ok(()) }
     /// ```

@@ -98,7 +98,7 @@ impl<B: BlockingBackend> Threaded<B> {
         // The threads live as long as this value.
         let _ = self.calls.send(Box::new(call));
         let answered = answered.await;
-        answered.map_err(|_| BackendError::unknown("the store's client has panicked"))
+        answered.map_err(|_| BackendError::unknown("the store's client panicked"))
     }
 }
 

@@ -87,7 +87,7 @@ impl Group {
         } else {
             BackendErrorKind::Transient
         };
-        let message = format!("too few of {} stores have answered", self.len());
+        let message = format!("too few of {} stores responded", self.len());
         with_causes(kind, message, errors)
     }
 }

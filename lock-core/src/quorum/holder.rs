@@ -65,7 +65,8 @@ impl Quorum {
                     let error = with_causes(kind, notes.to_string(), &inspections.errors());
                     return Err(error.with_source(notes));
                 }
-                let message = "the lock may be held: the stores that have not answered decide";
+                let message =
+                    "the lock may be held: the result depends on stores that have not responded";
                 return Err(with_causes(kind, message.to_owned(), &inspections.errors()));
             }
         }

@@ -252,7 +252,7 @@ impl Member {
         let member = Arc::clone(self);
         let on_timeout = move || {
             let failure =
-                BackendError::unknown(format!("no answer to a request within {TASK_LIMIT:?}"));
+                BackendError::unknown(format!("no response to a request within {TASK_LIMIT:?}"));
             member.health.record_failure(&failure);
         };
         self.background

@@ -15,18 +15,18 @@
 //! | File | Contents |
 //! |---|---|
 //! | `round.rs` | one attempt, and what to do about a split vote |
-//! | `gate.rs`, `contention.rs` | asking one member first, and when |
+//! | `gate.rs`, `contention.rs` | asking one member first if a lock is contended |
 //! | `holder.rs` | finding the holder |
 //! | `renewals.rs`, `release.rs`, `tally.rs` | renewing and releasing |
-//! | `repair.rs` | setting lost entries again |
+//! | `repair.rs` | restoring entries that members have lost |
 //! | `shortenings.rs` | late requests that could undo a renewal |
 //! | `owners.rs` | late requests that a release must not miss |
 //! | `wakeups.rs` | waking waiters |
 //! | `requests.rs`, `calls.rs` | asking several members, and how long to wait for them |
-//! | `group.rs` | all members: their majority, and which are slow |
-//! | `member.rs`, `answer.rs` | the requests to one member |
-//! | `health.rs`, `independence.rs` | whether a member fails, and whether it has a vote |
-//! | `background.rs` | work that goes on after the caller has its answer |
+//! | `group.rs` | all members: how many form a majority, and which are slow |
+//! | `member.rs`, `answer.rs` | the requests to one member, and its responses |
+//! | `health.rs`, `independence.rs` | whether a member is failing, and whether it has a vote |
+//! | `background.rs` | tasks that keep running after the caller has received its response |
 
 use std::fmt;
 use std::sync::Arc;
@@ -148,7 +148,7 @@ impl Quorum {
             return Err(LockError::invalid(what, "use an odd number, at least 3"));
         }
         if stores.iter().any(|store| store.capabilities().one_machine) {
-            let advice = "a store such as files differs on each machine; use servers only";
+            let advice = "a local store, such as files, differs on each machine; use servers only";
             return Err(LockError::invalid("quorum", advice));
         }
         let mut others = stores.as_slice();
@@ -159,7 +159,7 @@ impl Quorum {
             };
             if rest.iter().any(is_same) {
                 let name = address.unwrap_or_else(|| format!("{store:?}"));
-                let advice = format!("{name} is there twice; use independent stores");
+                let advice = format!("{name} is listed twice; use independent stores");
                 return Err(LockError::invalid("quorum", advice));
             }
             others = rest;

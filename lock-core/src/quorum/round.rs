@@ -195,7 +195,7 @@ impl<'a> Round<'a> {
         } else {
             BackendErrorKind::Transient
         };
-        let message = "several clients have a part of the stores each, and none has a majority";
+        let message = "split vote: no client reached a majority of the stores";
         Err(with_causes(kind, message.to_owned(), &self.votes.errors()))
     }
 

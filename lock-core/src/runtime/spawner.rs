@@ -1,8 +1,8 @@
 //! Background jobs that outlive their runtime: releasing a lock, and keeping it for a period.
 //!
-//! A runtime that ends drops its tasks. If the store works on any runtime, such a job starts again
-//! on the thread of the library. The process may be about to exit, so the end of the runtime waits
-//! for the store's answer, at most [`END_LIMIT`].
+//! A runtime drops its tasks when it shuts down. If the store works on any runtime, such a job
+//! restarts on the library's background thread. The process may be about to exit, so the runtime's
+//! shutdown waits for the store's response, for at most [`END_LIMIT`].
 
 use std::cell::RefCell;
 use std::panic::resume_unwind;

@@ -49,7 +49,7 @@ impl<'a> ElectionLog<'a> {
     /// A candidate in the background does not compete, because no task is left to do its work.
     pub(crate) fn work_panicked(self) {
         let message =
-            "a candidate stops competing until next_term is called, because its work has panicked";
+            "a candidate stops competing until next_term is called, because its work panicked";
         self.report(Severity::Error, message, None);
     }
 

@@ -14,7 +14,7 @@ pub(crate) fn overdue(period: &str, running: &str) {
             target: "fencelock",
             period,
             running,
-            "a job does not start, because that of another period still runs"
+            "a job does not start, because the run of another period is still in progress"
         );
     });
 }

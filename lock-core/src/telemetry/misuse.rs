@@ -34,12 +34,12 @@ impl MisuseLog {
             }
             Misuse::PeriodOfReader => {
                 "shared().keep_for(..) keeps only writers out, and other readers repeat the work; \
-                 leave shared() out, or use permits(..)"
+                 remove shared(), or use permits(..)"
             }
             #[cfg(feature = "calendar")]
             Misuse::JobWithoutTimestamps => {
                 "with without_stamps, a new process does not see that the old notes of a job have \
-                 ended, so once_per fails after six periods; leave without_stamps out"
+                 expired, so once_per fails after six periods; remove without_stamps"
             }
             Misuse::Forked => {
                 "these locks were created before a fork, and may report the locks of the parent as \

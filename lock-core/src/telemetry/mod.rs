@@ -196,7 +196,7 @@ pub(crate) fn handed_off(key: &LockKey) {
 pub(crate) fn left_to_expire(key: &LockKey, is_first: bool, cause: Option<&BackendError>) {
     if is_first {
         let report = Report {
-            message: "too many releases fail; some locks stay busy until their ttl ends",
+            message: "too many releases failed; some locks stay busy until their ttl expires",
             reason: cause.map(|error| Keys::Hidden(key).store_cause(error)),
             ..Report::default()
         };
@@ -204,7 +204,7 @@ pub(crate) fn left_to_expire(key: &LockKey, is_first: bool, cause: Option<&Backe
     }
     catch_panic(|| {
         #[cfg(feature = "tracing")]
-        tracing::debug!(target: "fencelock", %key, "busy until its ttl ends");
+        tracing::debug!(target: "fencelock", %key, "busy until its ttl expires");
         #[cfg(feature = "metrics")]
         metrics::counter!("fencelock_releases_total", "outcome" => "left_to_expire").increment(1);
     });
@@ -254,7 +254,12 @@ pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
         {
             if warns {
                 let reason = Keys::AllHidden.store_cause(error);
-                tracing::warn!(target: "fencelock", member, reason, "a store of the quorum fails");
+                tracing::warn!(
+                    target: "fencelock",
+                    member,
+                    reason,
+                    "a store of the quorum is failing"
+                );
             }
             tracing::debug!(target: "fencelock", member, %error, "a store of the quorum failed");
         }

@@ -83,11 +83,11 @@ impl Retrying<'_> {
         let mut state = lock(&self.log.0);
         let outage = state.get_or_insert_with(|| Outage::new(error));
         let message = if outage.loops == 0 {
-            Some("the store fails; trying again")
+            Some("the store is failing; retrying")
         } else {
             outage
                 .record(error)
-                .then_some("the store has another error")
+                .then_some("the store is failing with a different error")
         };
         if !std::mem::replace(&mut self.is_failing, true) {
             outage.loops = outage.loops.saturating_add(1);
@@ -106,7 +106,7 @@ impl Retrying<'_> {
             report(message).send();
         }
         if prints {
-            report("the store keeps failing; trying again").print("warning");
+            report("the store keeps failing; retrying").print("warning");
         }
     }
 

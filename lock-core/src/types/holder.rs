@@ -47,7 +47,10 @@ enum Stranger {
 /// The source of a quorum's error if its members have different notes under one key. Each of these
 /// notes is true, so a job can still find its own among them.
 #[derive(Debug, thiserror::Error)]
-#[error("the {} notes of a job disagree: the stores that have not answered decide", .0.len())]
+#[error(
+    "the {} notes of a job disagree: the result depends on stores that have not responded",
+    .0.len()
+)]
 pub(crate) struct DisputedNotes(pub(crate) Vec<Holder>);
 
 impl Holder {

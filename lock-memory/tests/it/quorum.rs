@@ -70,5 +70,5 @@ mod one_down {
 fn two_clients_of_one_store_are_refused() {
     let (one, other) = (MemoryBackend::new(), MemoryBackend::new());
     let error = Quorum::new(members([one.client(), other, one])).unwrap_err();
-    assert!(error.to_string().contains("is there twice"), "{error}");
+    assert!(error.to_string().contains("is listed twice"), "{error}");
 }

@@ -84,7 +84,7 @@ async fn a_flood_of_failures_is_cut_off() {
 #[tokio::test(start_paused = true)]
 async fn only_a_long_outage_is_printed_with_its_cause_and_its_end() {
     if let Some(lines) = stderr_of("only_a_long_outage_is_printed_with_its_cause_and_its_end") {
-        let fails = "warning: the store keeps failing; trying again: long";
+        let fails = "warning: the store keeps failing; retrying: long";
         return assert_eq!(lines, [fails, "warning: the store works again"]);
     }
     for (cause, outage) in [("short", 20 * SECOND), ("long", 10 * MINUTE)] {

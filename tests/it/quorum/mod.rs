@@ -70,7 +70,7 @@ async fn two_databases_of_one_server_are_refused() {
     let urls = ["redis://one", "redis://other", "redis://one:6379/3"];
     let members = urls.map(|url| Arc::new(lazy(url)) as Arc<dyn LockBackend>);
     let error = Quorum::new(members).unwrap_err();
-    assert!(error.to_string().contains("is there twice"), "{error}");
+    assert!(error.to_string().contains("is listed twice"), "{error}");
 }
 
 /// A script with a fencing counter would cost each server several times as much.

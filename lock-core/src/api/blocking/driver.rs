@@ -24,7 +24,7 @@ impl Driver {
     pub(super) fn start() -> Result<Self, BackendError> {
         let (alive, ended) = oneshot::channel();
         let (runtime, thread) = threads::start(ended).map_err(|error| {
-            BackendError::permanent("cannot start the background thread of the locks")
+            BackendError::permanent("cannot start the library's background thread")
                 .with_source(error)
         })?;
         Ok(Self {

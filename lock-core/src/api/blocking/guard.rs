@@ -20,7 +20,7 @@ use crate::types::released::Released;
 /// ([`GuardPolicy`](crate::GuardPolicy)), also during a panic. A drop never blocks, unless the
 /// guard is the last remaining clone, lock or guard of its [`Locks`](super::Locks).
 #[must_use = "dropping the guard releases the lock: keep it, as in `let guard = ..`. \
-              `let _ = ..` drops it at once"]
+              `let _ = ..` drops it immediately"]
 #[clippy::has_significant_drop]
 pub struct LockGuard {
     // Declared first, so that it is dropped before the thread that releases the lock.

@@ -24,7 +24,7 @@ use crate::types::released::Released;
 /// # Ok(()) }
 /// ```
 #[must_use = "dropping the guard releases the locks: keep it, as in `let guard = ..`. \
-              `let _ = ..` drops it at once"]
+              `let _ = ..` drops it immediately"]
 #[clippy::has_significant_drop]
 #[derive(Debug)]
 pub struct LockSetGuard {

@@ -72,12 +72,12 @@ impl Finding {
         let (topic, advice) = match cause {
             Some(BackendErrorCause::Directory) => (
                 "directory",
-                "name a directory on a local disk that this user may read and write",
+                "use a directory on a local disk that this user can read and write",
             ),
             Some(BackendErrorCause::Tls) => (
                 "tls",
                 "check that the server has TLS on this port, that its certificate names the URL's \
-                 host, and that this machine trusts its authority",
+                 host, and that this machine trusts its CA",
             ),
             Some(BackendErrorCause::Credentials) => {
                 ("connection", "check the user and the password")
@@ -88,7 +88,7 @@ impl Finding {
             _ => (
                 "connection",
                 "check that the server runs, that the URL has its host and port, that no firewall \
-                 is between, and that both sides use TLS or neither does",
+                 blocks the connection, and that both sides use TLS or neither does",
             ),
         };
         Self {
@@ -133,7 +133,7 @@ impl Finding {
             let text = format!(
                 "{one} and {other} lead to different stores, so a lock can have two holders"
             );
-            let advice = "name only hosts of one cluster, with one primary";
+            let advice = "list only hosts of one cluster, with one primary";
             findings.push(Self::new("hosts", Verdict::Failed, text, advice));
         }
         findings

@@ -126,7 +126,7 @@ pub trait ForceRelease: LockBackend {
     /// If the future is dropped, the lock `key` may stay held for some seconds.
     async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
         vec![match self.inspect(key).await {
-            Ok(_) => Finding::passed("connection", "the store answers"),
+            Ok(_) => Finding::passed("connection", "the store responds"),
             Err(error) => Finding::not_connected(&error),
         }]
     }

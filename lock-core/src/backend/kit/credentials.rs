@@ -68,8 +68,8 @@ impl CredentialsSource {
         let asked = pin!(caught(async { (self.0)().await }));
         match timer::timeout(Self::TIMEOUT, asked).await {
             Some(Ok(answer)) => answer.map_err(|error| failed(&error)),
-            Some(Err(_)) => Err(failed(&"the function for them has panicked")),
-            None => Err(failed(&format!("no answer within {:?}", Self::TIMEOUT))),
+            Some(Err(_)) => Err(failed(&"the credentials callback panicked")),
+            None => Err(failed(&format!("no response within {:?}", Self::TIMEOUT))),
         }
     }
 }
@@ -92,12 +92,12 @@ mod tests {
         for (source, why) in [
             (
                 CredentialsSource::new(pending::<Credentials>),
-                "no answer within 30s",
+                "no response within 30s",
             ),
             (CredentialsSource::new(fails), "no file"),
             (
                 CredentialsSource::new(panics),
-                "the function for them has panicked",
+                "the credentials callback panicked",
             ),
         ] {
             let error = source.ask().await.unwrap_err();

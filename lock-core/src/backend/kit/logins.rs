@@ -55,7 +55,8 @@ impl Logins {
                 Some(source) => Some(source.ask().await?),
                 None => None,
             };
-            let timed_out = |limit| BackendError::transient(format!("no answer within {limit:?}"));
+            let timed_out =
+                |limit| BackendError::transient(format!("no response within {limit:?}"));
             let result = self.timeout.run(login(credentials), timed_out).await;
             result.map_err(|error| {
                 let kind = match (error.kind(), &self.credentials) {

@@ -45,7 +45,7 @@ pub fn is_in_address(url: UrlParts<'_>) -> bool {
 /// The error for such a URL. `advice` shows the correct form.
 #[must_use]
 pub fn error(advice: &str) -> BackendError {
-    invalid_url(format!("a password follows a wrong separator: {advice}"))
+    invalid_url(format!("wrong separator before the password: {advice}"))
 }
 
 #[cfg(test)]

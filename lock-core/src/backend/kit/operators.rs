@@ -35,7 +35,11 @@ pub async fn within<T>(
         async move { tokio::time::sleep(limit).await },
         runtime.handle(),
     );
-    let timed_out = |_| Err(BackendError::unknown(format!("no answer within {limit:?}")));
+    let timed_out = |_| {
+        Err(BackendError::unknown(format!(
+            "no response within {limit:?}"
+        )))
+    };
     poll_fn(|context| match call.as_mut().poll(context) {
         Poll::Pending => timer.poll_join_next(context).map(timed_out),
         answer => answer,

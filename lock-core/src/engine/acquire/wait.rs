@@ -161,7 +161,7 @@ impl<'a> RetryLoop<'a> {
                 if holder == Holder::new() && self.store().is_slow() =>
             {
                 let why =
-                    "the store is slow, and has not answered an earlier caller of this process";
+                    "the store is slow, and has not responded to an earlier caller in this process";
                 LockError::from_backend(self.key(), BackendError::transient(why))
             }
             failure => self.give_up(failure),

@@ -210,7 +210,7 @@ impl StoreClient {
     /// Fails if the store cannot give a lock to `at_most` holders at the same time.
     pub(crate) fn check_limit(&self, key: &LockKey, at_most: u32) -> Result<(), LockError> {
         let (is_supported, what) = match at_most {
-            0 => return Err(LockError::invalid("at_most", "0; use at least 1")),
+            0 => return Err(LockError::invalid("at_most", "must be at least 1, got 0")),
             1 => return Ok(()),
             UNLIMITED => (self.capabilities.shared, "shared locks"),
             _ => (self.capabilities.counted, "locks with several holders"),

@@ -55,7 +55,8 @@ impl StartTimes {
     fn check(self, per: Per) -> Result<(), LockError> {
         let (offset, shortest) = (self.offset, per.shortest());
         if offset >= shortest {
-            let advice = format!("use less than {shortest:?}, so that each period has this time");
+            let advice =
+                format!("use less than {shortest:?}, so that this time falls within every period");
             return Err(LockError::invalid("offset", advice));
         }
         let most = shortest.saturating_add(offset.min(divide(shortest, 2)));

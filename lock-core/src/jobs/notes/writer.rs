@@ -103,7 +103,11 @@ impl NoteWriter {
         {
             return Ok(());
         }
-        let late = || self.failed(BackendError::transient("the note of the job came too late"));
+        let late = || {
+            self.failed(BackendError::transient(
+                "the job's note was written too late",
+            ))
+        };
         Err(self.last_error.clone().unwrap_or_else(late))
     }
 
@@ -186,9 +190,9 @@ impl NoteWriter {
                 self.is_granted = true;
                 return Ok(());
             }
-            Outcome::Answered(Attempt::Busy(_)) => {
-                BackendError::transient("another note of the job is in the way")
-            }
+            Outcome::Answered(Attempt::Busy(_)) => BackendError::transient(
+                "cannot write the job's note: another note occupies its key",
+            ),
             Outcome::NotApplied(error) => error,
             Outcome::Unknown(error) => return Err(self.failed(error)),
         };

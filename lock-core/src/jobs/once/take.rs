@@ -107,14 +107,14 @@ impl OncePer {
             Found::NoRoom if self.lock.store().capabilities.watched_expiry => {
                 Err(LockError::invalid(
                     "once_per",
-                    "with without_stamps, this process does not see that the job's six old notes have \
-                 ended; leave without_stamps out",
+                    "with without_stamps, this process does not see that the job's six old notes \
+                     have expired; remove without_stamps",
                 ))
             }
             Found::NoRoom if period.is_past => Err(LockError::invalid(
                 "period",
-                "a job can catch up on four periods that are over, until their notes end; \
-                 for more, put the period into the name of the lock",
+                "a job can catch up on four past periods, until their notes expire; for more, put \
+                 the period into the name of the lock",
             )),
             Found::NoRoom => Err(LockError::invalid(
                 "once_per",
@@ -224,7 +224,7 @@ impl OncePer {
 
 fn check_not_over(period: &Period) -> Result<(), LockError> {
     if period.time_to_start().is_zero() {
-        let advice = format!("{period} has ended too long ago to know whether it is done");
+        let advice = format!("{period} ended too long ago to know whether it is done");
         return Err(LockError::invalid("period", advice));
     }
     Ok(())

@@ -359,14 +359,11 @@ impl Run {
             Ok(Ok(Ok(()))) if self.guard.is_held() => Ok(()),
             Ok(Ok(Err(text))) if self.guard.stop.was_seen() => Err((JobFailure::Cancelled, text)),
             Ok(Ok(Err(text))) => Err((JobFailure::Error, text)),
-            Ok(Err(_)) => Err((JobFailure::Panic, "it has panicked".to_owned())),
+            Ok(Err(_)) => Err((JobFailure::Panic, "it panicked".to_owned())),
             Err(LockError::Lost {
                 reason: LossReason::ShutDown,
                 ..
-            }) => Err((
-                JobFailure::Cancelled,
-                "a shutdown has cancelled it".to_owned(),
-            )),
+            }) => Err((JobFailure::Cancelled, "a shutdown cancelled it".to_owned())),
             _ => Err((JobFailure::Lost, LOST.to_owned())),
         }
     }

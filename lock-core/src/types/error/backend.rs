@@ -65,7 +65,7 @@ pub enum BackendErrorKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BackendErrorCause {
-    /// The server refuses the user or the password.
+    /// The server rejects the user or the password.
     Credentials,
     /// The TLS handshake has failed, or a certificate is not trusted.
     Tls,
@@ -104,7 +104,7 @@ impl BackendError {
         let timeout = u64::try_from(timeout.as_nanos().div_ceil(1_000_000))
             .map_or(timeout, Duration::from_millis);
         Self::unknown(format!(
-            "no answer to {request} within {timeout:?} (the operation timeout)"
+            "no response to {request} within {timeout:?} (the operation timeout)"
         ))
     }
 

@@ -37,7 +37,8 @@ impl fmt::Display for LockError {
             ),
             Self::Unknown { key, source } => write!(
                 f,
-                "lock {key}: unknown outcome, the store may or may not have done it: {source}"
+                "lock {key}: unknown outcome, the store may or may not have applied the request: \
+                 {source}"
             ),
             Self::Late { key, remaining } => write!(
                 f,

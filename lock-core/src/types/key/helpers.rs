@@ -1,4 +1,4 @@
-//! The names of the helper entries and channels beside a lock. A store builds them here, and no
+//! The names of the helper entries and channels of a lock. A store builds them here, and no
 //! lock may have one of them as its key.
 //!
 //! A name is `PREFIX{KEY}:fencelock:KIND`, or `KEY:fencelock:tag:KIND` if the key has a hash tag.

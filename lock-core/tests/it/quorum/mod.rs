@@ -59,7 +59,7 @@ fn a_store_that_is_there_twice_is_refused() {
     let mut members = members(&stores(3));
     members[2] = Arc::clone(&members[0]);
     let error = Quorum::new(members).unwrap_err();
-    assert!(error.to_string().contains("is there twice"), "{error}");
+    assert!(error.to_string().contains("is listed twice"), "{error}");
 }
 
 #[test]

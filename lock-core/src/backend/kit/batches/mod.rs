@@ -175,11 +175,7 @@ where
                 }
             });
         }
-        let no_answer = |_| {
-            Err(BackendError::unknown(
-                "the batch has ended without an answer",
-            ))
-        };
+        let no_answer = |_| Err(BackendError::unknown("the batch ended without a response"));
         Some(async move { answer.await.unwrap_or_else(no_answer) })
     }
 

@@ -235,9 +235,9 @@ impl<C: Connect> Reconnecting<C> {
             |why| BackendError::transient(format!("cannot connect to {}: {why}", self.0.connector));
         poll_fn(|context| {
             if CallContext::current().is_last_poll {
-                return Poll::Ready(Err(why("no answer within the operation timeout")));
+                return Poll::Ready(Err(why("no response within the operation timeout")));
             }
-            let cut_off = "the runtime has ended, or has no timers or no I/O (`enable_all`)";
+            let cut_off = "the runtime has shut down, or has no timers or no I/O (`enable_all`)";
             let result = result.as_mut().poll(context);
             result.map(|result| result.unwrap_or_else(|| Err(why(cut_off))))
         })

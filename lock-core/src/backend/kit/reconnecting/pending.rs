@@ -47,7 +47,7 @@ impl<C: Connect> PendingReply<'_, C> {
             // Read only now, because a quorum moves a slow request to the background.
             Either::Right(((), reply)) if !Caller::current().fails_fast => Ok(reply.await),
             Either::Right(_) => Err(BackendError::unknown(
-                "no answer before the silent connection was replaced",
+                "no response before the unresponsive connection was replaced",
             )),
         }
     }

@@ -122,7 +122,7 @@ impl Resolver {
         let mut lookup = self.join(name)?;
         let found = match lookup.wait_for(Option::is_some).await.as_deref() {
             Ok(Some((found, _))) => found.clone(),
-            _ => Err(BackendError::transient("looking up the host has panicked")),
+            _ => Err(BackendError::transient("the host name lookup panicked")),
         };
         // Use the result only once, because the name may have another address next time.
         let mut pending = self.pending();
