@@ -57,7 +57,7 @@ impl DetachedRequests {
                     Either::Right(_) => None,
                 }
             });
-            let panicked = |_| BackendError::unknown("the store's client has panicked");
+            let panicked = |_| BackendError::unknown("the store's client panicked");
             task.await.map_err(panicked)
         };
         timeout(REQUEST_LIMIT, answer).await.unwrap_or(Ok(None))

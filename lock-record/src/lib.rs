@@ -73,7 +73,9 @@ pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
 /// If the operating system cannot provide random numbers.
 pub fn random_version() -> Result<u64, BackendError> {
     getrandom::u64().map_err(|error| {
-        BackendError::transient(format!("the system gives no random numbers: {error}"))
+        BackendError::transient(format!(
+            "the operating system's random source failed: {error}"
+        ))
     })
 }
 

@@ -41,7 +41,7 @@ where
 }
 
 pub(crate) fn no_answer() -> BackendError {
-    BackendError::unknown("no answer to a renewal in time")
+    BackendError::unknown("no response to a renewal in time")
 }
 
 /// Runs the `requests` that send `renewals`, `at_once` at a time.

@@ -88,7 +88,7 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// See [`ForceRelease::diagnose`](lock_core::ForceRelease::diagnose). The default reads `key`.
     async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
         vec![match self.read(key).await {
-            Ok(_) => Finding::passed("connection", "the store answers"),
+            Ok(_) => Finding::passed("connection", "the store responds"),
             Err(error) => Finding::not_connected(&error),
         }]
     }

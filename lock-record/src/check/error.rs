@@ -26,7 +26,7 @@ pub enum CheckError {
     NotAtomic,
     /// The store has a clock, but a write has no timestamp, or one that is not from the time of the
     /// write.
-    #[error("the stamp of a write is not the store's time during that write")]
+    #[error("the timestamp of a write is not the store's time during that write")]
     WrongStamp,
     /// The store's clock runs faster than that of this machine, or is coarser than its declared
     /// resolution.
@@ -39,7 +39,7 @@ pub enum CheckError {
     #[error("the store mixes up keys that differ in {0}: compare whole keys, as bytes")]
     MixesKeys(&'static str),
     /// A record with about 100 holders is truncated or changed by the store.
-    #[error("the store cuts or changes a record of 16,000 bytes")]
+    #[error("the store truncates or changes a record of 16,000 bytes")]
     CutsRecords,
     /// A record is gone seconds after its write. It must stay for a day after its entries expire.
     #[error("the store deletes a record within seconds, and must keep it for a day after its lock")]

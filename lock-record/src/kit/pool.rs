@@ -40,7 +40,7 @@ where
     let sent = Moment::now();
     let pending = pool.pending_reply(&client, sent);
     let task = AbortOnDrop(runtime.handle().spawn(request(Arc::clone(&client))));
-    let panicked = |_| Err(BackendError::unknown("the store's client has panicked"));
+    let panicked = |_| Err(BackendError::unknown("the store's client panicked"));
     let answer = pending
         .unless_replaced(task)
         .await?
