@@ -111,7 +111,7 @@ impl Gap {
             Self::AnyTtl => "`Capabilities::any_ttl` and what it promises",
             Self::SurvivesRestart => "`Capabilities::survives_restart` and what it promises",
             Self::SendsOnce => {
-                "a client that never repeats a request, without `Capabilities::resends`"
+                "a client that never retries a request, without `Capabilities::resends`"
             }
             Self::Evict => "`Fixture::evict`",
             Self::Expire => "`Fixture::expire`",
@@ -123,7 +123,7 @@ impl Gap {
             Self::ForceRelease => "`Fixture::operator`",
             Self::Processes => "`Fixture::address` and `Fixture::join`",
             Self::Signals => "`Fixture::address` on Unix",
-            Self::Clock => "entries that end by the store's clock",
+            Self::Clock => "entries that expire by the store's clock",
         };
         format!("implement {what}, or declare `Gap::{self:?}` in `Fixture::GAPS`")
     }

@@ -186,7 +186,7 @@
 //! **Step 5: write the fixture,** and run the cases. If the store counts in units longer than a
 //! millisecond, set [`Fixture::RESOLUTION`]. The store may round a ttl up to this unit; nothing
 //! else may make an entry last longer. The cases allow for stores that take up to 300 ms per
-//! request. A failure with `no answer to acquire within` means that the store is slower.
+//! request. A failure with `no response to acquire within` means that the store is slower.
 //!
 //! **Step 6: add the deployment cases,** if the store is behind a network address. Implement the
 //! three required methods of [`Deployment`](deployment::Deployment), and name the topics in

@@ -150,7 +150,7 @@ pub async fn a_cancelled_wait_for_a_lock_that_comes_free_leaves_nothing_behind<F
         });
         async move {
             is_taken.await.expect("the lock was free");
-            drop(lock.acquire().await.expect("the lock comes free"));
+            drop(lock.acquire().await.expect("the lock becomes free"));
         }
     };
     let sweep = async || cancel_sweep(&acquire, async |_| keys.comes_free().await).await;
@@ -184,7 +184,7 @@ pub async fn a_cancelled_extension_leaves_a_deadline_that_is_safe<F: Fixture>(fi
                 assert_outlives(&fixture, &oracle, &guard).await;
             })
             .await;
-            guard.release().await.expect("a release is answered");
+            guard.release().await.expect("a release gets a response");
             cuts
         };
         // A task makes the call, and the caller waits once for it.
@@ -200,7 +200,7 @@ pub async fn a_cancelled_release_is_finished<F: Fixture>(fixture: F) {
         let lock = locks.lock(keys.next().name());
         async move {
             let guard = hold(&lock).await;
-            guard.release().await.expect("a release is answered");
+            guard.release().await.expect("a release gets a response");
         }
     };
     let sweep = async || cancel_sweep(&release, async |_| keys.comes_free().await).await;
@@ -303,7 +303,7 @@ pub async fn a_storm_of_timeouts_leaves_nothing_behind<F: Fixture>(fixture: F) {
             for round in 0..16 {
                 let patience = MILLISECOND * ((5 * task + round) % 16);
                 if let Ok(guard) = timeout(patience, lock.acquire()).await {
-                    drop(guard.expect("the lock comes free"));
+                    drop(guard.expect("the lock becomes free"));
                 }
             }
         });

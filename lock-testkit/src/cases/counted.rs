@@ -78,7 +78,7 @@ pub async fn a_waiter_takes_the_place_of_a_holder_that_died<F: Fixture>(fixture:
     let lock = locks(&fixture).await.lock(key.name()).at_most(2);
     let lock = lock.with_retry(eager());
     let guard = timeout(BOUND, lock.acquire()).await;
-    let guard = guard.expect("the place of a dead holder comes free");
+    let guard = guard.expect("the permit of a dead holder becomes free");
     let since = asked.elapsed();
     assert!(since >= SHORT, "granted after {since:?} of {SHORT:?}");
     assert!(guard.expect("the lock has room again").is_held());

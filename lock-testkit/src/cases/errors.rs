@@ -85,7 +85,7 @@ pub async fn a_store_that_is_down_is_a_failure_and_never_busy<F: Fixture>(fixtur
         guard
             .renew_for(LEASE)
             .await
-            .expect_err("the lock was prolonged"),
+            .expect_err("the lock was extended"),
         guard.release().await.expect_err("the lock was released"),
     ];
     for error in errors {

@@ -55,7 +55,7 @@ pub async fn a_busy_answer_touches_nothing<F: Fixture>(fixture: F) {
     }
     assert!(
         super::remaining(&b, &key).await <= before,
-        "a refused attempt prolonged the entry"
+        "a rejected attempt extended the entry"
     );
     assert_lasts(&fixture, &a, &key, HOLD, asked).await;
     assert_eq!(release(&a, &key, &holder).await, Ownership::Held);
@@ -137,7 +137,7 @@ pub async fn a_held_lock_is_busy_and_says_who_holds_it<F: Fixture>(fixture: F) {
             panic!("expected a busy error, got: {error}");
         };
         assert_eq!((told, holder.label.as_deref()), (&key, Some("a")));
-        let left = holder.remaining.expect("an entry has an end");
+        let left = holder.remaining.expect("an entry has an expiry");
         assert!(
             !left.is_zero() && left <= HOLD + resolution(&fixture),
             "{left:?}"
@@ -229,7 +229,7 @@ pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
         "{holds} holds"
     );
     for released in releases.into_iter().flatten() {
-        let released = released.expect("a release is answered");
+        let released = released.expect("a release gets a response");
         assert_eq!(released, Released::Released);
     }
     skip_if_incomplete(holds, 16 * rounds);
@@ -278,7 +278,7 @@ pub async fn small_histories_are_linearizable<F: Fixture>(fixture: F) {
         tasks.join_all().await;
         assert!(
             calls.are_linearizable(),
-            "the answers are not linearizable: {calls:#?}"
+            "the responses are not linearizable: {calls:#?}"
         );
     }
 }

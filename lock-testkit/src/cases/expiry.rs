@@ -34,7 +34,7 @@ pub async fn an_entry_ends_by_itself<F: Fixture>(fixture: F) {
     );
     take(&fixture, &a, &key, &holder, SHORT).await;
     sleep(SHORT).await;
-    eventually("the entry ends", async || is_free(&b, &key).await).await;
+    eventually("the entry expires", async || is_free(&b, &key).await).await;
     take(&fixture, &b, &key, &owner(), HOLD).await;
 }
 
@@ -87,7 +87,10 @@ pub async fn an_entry_lasts_at_least_its_ttl<F: Fixture>(fixture: F) {
                 }
             }
             let lasted = asked.elapsed();
-            assert!(lasted >= ttl, "an entry for {ttl:?} ended after {lasted:?}");
+            assert!(
+                lasted >= ttl,
+                "an entry for {ttl:?} expired after {lasted:?}"
+            );
             release(&b, &key, &next).await;
             if asked.until(&last_busy) >= ttl * 9 / 10 || retries == 0 {
                 time += 1;
@@ -129,7 +132,7 @@ pub async fn a_dropped_attempt_leaves_no_entry_without_a_ttl<F: Fixture>(fixture
     )
     .await;
     for key in &keys {
-        eventually("the entry of a dropped attempt ends", async || {
+        eventually("the entry of a dropped attempt expires", async || {
             is_free(&b, key).await
         })
         .await;
@@ -226,9 +229,9 @@ pub async fn a_lock_whose_holder_is_gone_comes_free_after_its_ttl<F: Fixture>(fi
     };
     assert!(
         asked.elapsed() >= BRIEF,
-        "the lock came free before the ttl was over"
+        "the lock became free before the ttl was over"
     );
-    assert!(took < BRIEF + BOUND, "the lock came free after {took:?}");
+    assert!(took < BRIEF + BOUND, "the lock became free after {took:?}");
 }
 
 /// A guard that is left to expire is neither renewed nor released. The entry expires with its ttl.
@@ -242,7 +245,7 @@ pub async fn a_guard_that_is_left_to_expire_ends_with_its_ttl<F: Fixture>(fixtur
     drop(hold(&unrenewed(&b, &key)).await);
     assert!(
         asked.elapsed() >= BRIEF,
-        "the entry ended before its ttl was over"
+        "the entry expired before its ttl had elapsed"
     );
     // One renewal may already have been sent.
     let renewals = client.calls_of(Op::Renew).len() - renewals;
@@ -317,7 +320,7 @@ pub async fn the_shortest_ttls_end_and_leave_nothing<F: Fixture>(fixture: F) {
                     }
                     Err(error) => assert!(error.is_retryable(), "{error}"),
                 }
-                eventually("the entry ends", async || is_free(&oracle, &key).await).await;
+                eventually("the entry expires", async || is_free(&oracle, &key).await).await;
             }
         }
     }
@@ -329,7 +332,7 @@ pub async fn a_holder_that_was_frozen_leaves_the_next_one_alone<F: Fixture>(fixt
     let (oracle, key, next) = (fixture.client().await, key(&fixture, "k"), owner());
     let take_when_free = async || {
         let mut asked = Moment::now();
-        eventually("the frozen holder's entry ends", async || {
+        eventually("the frozen holder's entry expires", async || {
             asked = Moment::now();
             let answer = attempt(&oracle, &key, &next, HOLD).await;
             matches!(answer, Attempt::Granted(_))

@@ -36,12 +36,12 @@ pub async fn a_grant_whose_answer_is_lost_is_released<F: Fixture>(fixture: F) {
         let key = key(&fixture, "k");
         let lock = locks.lock(key.name()).with_ttl(HOLD).with_op_timeout(OP);
         client.on(Op::Acquire).next(effect);
-        is_unknown(lock.try_acquire().await.expect_err("its answer was lost"));
+        is_unknown(lock.try_acquire().await.expect_err("its response was lost"));
         comes_free(&oracle, &key).await;
         client.on(Op::Acquire).next(Effect::LoseReply(cut()));
         let guard = hold(&unrenewed(&locks, &key)).await;
         refused(&oracle, &key, &owner()).await;
-        guard.release().await.expect("a release is answered");
+        guard.release().await.expect("a release gets a response");
         comes_free(&oracle, &key).await;
     }
     let key = key(&fixture, "k");
@@ -49,7 +49,7 @@ pub async fn a_grant_whose_answer_is_lost_is_released<F: Fixture>(fixture: F) {
     client.on(Op::Acquire).always(Effect::HangAfter);
     let start = Stopwatch::start();
     let error = lock.with_wait(OP).acquire().await;
-    is_unknown(error.expect_err("nothing is answered"));
+    is_unknown(error.expect_err("no request gets a response"));
     assert_in_time(start);
     comes_free(&oracle, &key).await;
     take(&fixture, &oracle, &key, &owner(), HOLD).await;
@@ -62,7 +62,7 @@ pub async fn a_wait_ends_in_time_while_the_store_is_stalled<F: Fixture>(fixture:
     stall(&fixture, true).await;
     let start = Stopwatch::start();
     let error = lock.clone().with_wait(OP).acquire().await;
-    let error = error.expect_err("nothing is answered");
+    let error = error.expect_err("no request gets a response");
     assert!(!error.is_busy() && error.is_retryable(), "{error}");
     assert_in_time(start);
     stall(&fixture, false).await;
@@ -89,7 +89,7 @@ pub async fn an_attempt_that_arrives_after_its_release_is_released_again<F: Fixt
     let error = lock
         .try_acquire()
         .await
-        .expect_err("the attempt is not answered");
+        .expect_err("the attempt gets no response");
     assert!(matches!(error, LockError::Unknown { .. }), "{error}");
     let released = async || !client.calls_of(Op::Release).is_empty();
     eventually("the attempt is released", released).await;
@@ -149,7 +149,7 @@ pub async fn requests_that_arrive_twice_are_done_once<F: Fixture>(fixture: F) {
         let token = guard.fencing_token();
         assert!(token.is_none() || newest < token, "{newest:?}, {token:?}");
         newest = token;
-        let released = guard.release().await.expect("a release is answered");
+        let released = guard.release().await.expect("a release gets a response");
         assert_eq!(released, Released::Released);
         assert!(is_free(&oracle, &key).await);
     }
@@ -159,7 +159,7 @@ pub async fn requests_that_arrive_twice_are_done_once<F: Fixture>(fixture: F) {
     let again = async || client.calls_of(Op::Renew).len() > before + 1;
     eventually("the lock is renewed twice", again).await;
     assert_lasts(&fixture, &oracle, &key, LEASE, asked).await;
-    let released = guard.release().await.expect("a release is answered");
+    let released = guard.release().await.expect("a release gets a response");
     assert_eq!(released, Released::Released);
 }
 
@@ -176,7 +176,7 @@ pub async fn an_extension_that_arrives_twice_is_applied_once<F: Fixture>(fixture
         assert_lasts(&fixture, &oracle, &key, ttl, asked).await;
         assert_outlives(&fixture, &oracle, &guard).await;
     }
-    let released = guard.release().await.expect("a release is answered");
+    let released = guard.release().await.expect("a release gets a response");
     assert_eq!(released, Released::Released);
     assert!(is_free(&oracle, &key).await);
 }
@@ -195,7 +195,7 @@ pub async fn a_late_copy_shortens_nothing<F: Fixture>(fixture: F) {
         guard.renew_for(3 * HOLD).await.expect("the lock is held");
         client.next_call().await.apply().await;
         assert_lasts(&fixture, &oracle, &key, 3 * HOLD, asked).await;
-        let released = guard.release().await.expect("a release is answered");
+        let released = guard.release().await.expect("a release gets a response");
         assert_eq!(released, Released::Released);
     }
 }
@@ -211,7 +211,7 @@ pub async fn a_late_copy_leaves_the_next_holder_alone<F: Fixture>(fixture: F) {
     let guard = lock.try_acquire().await.expect("the lock is free");
     let again = async || !client.calls_of(Op::Renew).is_empty();
     eventually("the lock is renewed", again).await;
-    guard.release().await.expect("a release is answered");
+    guard.release().await.expect("a release gets a response");
     let asked = Moment::now();
     // The late copies ask for a longer ttl.
     take(&fixture, &oracle, &key, &next, LEASE).await;
@@ -259,7 +259,7 @@ pub async fn a_hand_over_is_applied_once_and_released_if_its_answer_is_lost<F: F
         match (locks.resume(&ticket).await, effect) {
             (Ok(guard), Effect::Resend) => {
                 refused(&oracle, &key, &owner()).await;
-                let released = guard.release().await.expect("a release is answered");
+                let released = guard.release().await.expect("a release gets a response");
                 assert_eq!(released, Released::Released);
             }
             (Err(LockError::Unknown { .. }), Effect::LoseReply(_)) => {}
@@ -321,7 +321,7 @@ async fn assert_lost_in_time<F: Fixture>(fixture: &F, effect: Effect) {
         assert_outlives(fixture, &oracle, &guard).await;
         lost.is_finished()
     };
-    eventually("the holder is told", told).await;
+    eventually("the holder is notified", told).await;
     assert!(!guard.is_held());
     let reason = lost.await.expect("the task did not panic");
     assert_eq!(reason, LossReason::Unconfirmed);

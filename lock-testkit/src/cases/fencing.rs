@@ -40,7 +40,7 @@ pub async fn tokens_rise_over_a_thousand_grants<F: Fixture>(fixture: F) {
                 match client
                     .try_acquire(request)
                     .await
-                    .expect("an attempt is answered")
+                    .expect("an attempt gets a response")
                 {
                     Attempt::Busy(_) => sleep(MILLISECOND * u32::from(1 + task % 3)).await,
                     Attempt::Granted(grant) => {
@@ -144,9 +144,9 @@ async fn take_block(
     let answer = client
         .try_acquire(request)
         .await
-        .expect("an attempt is answered");
+        .expect("an attempt gets a response");
     let Attempt::Granted(grant) = answer else {
-        panic!("{key} is free and was refused")
+        panic!("{key} is free and was not granted")
     };
     assert_eq!(release(client, key, owner).await, Ownership::Held);
     block(grant)
@@ -181,7 +181,7 @@ pub async fn each_guard_carries_a_greater_token<F: Fixture>(fixture: F) {
                 };
                 assert!(before < token, "{before:?}, then {token:?}");
                 if round % 2 == 0 {
-                    guard.release().await.expect("a release is answered");
+                    guard.release().await.expect("a release gets a response");
                 }
             }
         });
@@ -201,7 +201,10 @@ pub async fn a_guard_that_is_extended_keeps_its_token<F: Fixture>(fixture: F) {
         guard.extend(HOLD).await.expect("the lock is held");
         guard.renew_for(3 * HOLD).await.expect("the lock is held");
         assert_eq!(guard.fencing_token(), token, "extended");
-        let holder = lock.status().await.expect("a status is answered");
+        let holder = lock
+            .status()
+            .await
+            .expect("a status request gets a response");
         let told = holder.expect("the lock is held").fencing;
         assert!(
             told.is_none() || told >= token,

@@ -26,7 +26,7 @@ pub async fn force_frees_the_lock_and_names_its_holder<F: Fixture>(fixture: F) {
     take(&fixture, &client, &key, &old, HOLD).await;
     let forced = force(&*operator, &key).await.expect("the lock is held");
     assert_eq!(forced.holder.label.as_deref(), Some("old"));
-    let left = forced.holder.remaining.expect("its entry had an end");
+    let left = forced.holder.remaining.expect("its entry had an expiry");
     assert!(left <= HOLD + resolution(&fixture), "{left:?} of {HOLD:?}");
     let printed = format!("{forced:?}");
     assert!(
@@ -86,7 +86,7 @@ pub async fn tokens_rise_across_force<F: Fixture>(fixture: F) {
         let me = owner();
         let request = AcquireRequest::new(&key, &me, HOLD).with_tokens(tokens);
         let granted = client.try_acquire(request).await;
-        let Attempt::Granted(grant) = granted.expect("an attempt is answered") else {
+        let Attempt::Granted(grant) = granted.expect("an attempt gets a response") else {
             panic!("{key} should be free");
         };
         let range = grant
@@ -199,7 +199,7 @@ pub(super) async fn operator<F: Fixture>(fixture: &F) -> Arc<dyn ForceRelease> {
 
 pub(super) async fn force(operator: &dyn ForceRelease, key: &LockKey) -> Option<Forced> {
     let forced = operator.force_release(key).await;
-    forced.expect("an operator is answered")
+    forced.expect("an operator's request gets a response")
 }
 
 crate::former_names::former_names!([crate::former_names::aliases] force);

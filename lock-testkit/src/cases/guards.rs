@@ -107,7 +107,10 @@ pub async fn a_guard_outlives_the_locks_it_came_from<F: Fixture>(fixture: F) {
     let other = others.lock(key.name()).with_op_timeout(ANSWER);
     let guard = hold(&lock).await;
     // This client has made a call. Nothing keeps it alive when its `Locks` are dropped.
-    let seen = other.status().await.expect("a status is answered");
+    let seen = other
+        .status()
+        .await
+        .expect("a status request gets a response");
     assert!(seen.is_some(), "{key} should be held and is free");
     drop((lock, ours, other, others));
     let start = Moment::now();

@@ -49,7 +49,7 @@ pub async fn a_hand_over_from_a_stranger_is_refused<F: Fixture>(fixture: F) {
     let asked = Moment::now();
     take(&fixture, &client, &key, &holder, HOLD).await;
     let Attempt::Busy(busy) = hand_over(&client, &key, &owner(), &owner()).await else {
-        panic!("a stranger handed the lock over");
+        panic!("another owner handed the lock over");
     };
     assert_eq!(busy.holder.label.as_deref(), Some("me"));
     assert_lasts(&fixture, &client, &key, HOLD, asked).await;
@@ -68,7 +68,7 @@ pub async fn a_hand_over_of_a_free_key_is_refused<F: Fixture>(fixture: F) {
     let old = owner();
     take_and_let_end(&fixture, &client, &key, &old).await;
     let Attempt::Busy(busy) = hand_over(&client, &key, &old, &owner()).await else {
-        panic!("a lock that had ended was handed over");
+        panic!("a lock that had expired was handed over");
     };
     assert_eq!(busy.holder, Holder::new());
     assert!(is_free(&client, &key).await);
@@ -113,5 +113,5 @@ async fn hand_over(client: &impl LockBackend, key: &LockKey, from: &Owner, to: &
     client
         .try_acquire(request)
         .await
-        .expect("a hand-over is answered")
+        .expect("a hand-over gets a response")
 }

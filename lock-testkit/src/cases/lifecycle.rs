@@ -38,10 +38,10 @@ pub async fn a_repeated_attempt_answers_the_same_grant_and_touches_nothing<F: Fi
     let asked = Moment::now();
     let request = |ttl| AcquireRequest::new(&key, &owner, ttl).with_tokens(5);
     let grant = a.try_acquire(request(HOLD)).await;
-    let grant = grant.expect("an attempt is answered");
+    let grant = grant.expect("an attempt gets a response");
     assert!(matches!(grant, Attempt::Granted(_)), "{grant:?}");
     let copy = b.try_acquire(request(HOLD * 4 / 5)).await;
-    assert_eq!(copy.expect("an attempt is answered"), grant);
+    assert_eq!(copy.expect("an attempt gets a response"), grant);
     assert_lasts(&fixture, &a, &key, HOLD, asked).await;
     assert_eq!(
         renew(&fixture, &a, &key, &owner, HOLD, Renew::Exactly).await,
@@ -50,10 +50,10 @@ pub async fn a_repeated_attempt_answers_the_same_grant_and_touches_nothing<F: Fi
     sleep(50 * MILLISECOND).await;
     let before = remaining(&a, &key).await;
     let copy = b.try_acquire(request(2 * HOLD)).await;
-    assert_eq!(copy.expect("an attempt is answered"), grant);
+    assert_eq!(copy.expect("an attempt gets a response"), grant);
     assert!(
         remaining(&a, &key).await <= before,
-        "a copy of the request prolonged the entry"
+        "a copy of the request extended the entry"
     );
     assert_eq!(release(&a, &key, &owner).await, Ownership::Held);
 
@@ -97,7 +97,7 @@ pub async fn a_busy_answer_names_the_holder<F: Fixture>(fixture: F) {
         let most = (HOLD + resolution(&fixture) * 5 / 4).saturating_sub(granted.elapsed());
         let busy = refused(&b, &key, &owner()).await;
         assert_eq!(busy.holder.label.as_deref(), label);
-        let left = busy.holder.remaining.expect("an entry has an end");
+        let left = busy.holder.remaining.expect("an entry has an expiry");
         let least = HOLD.saturating_sub(asked.elapsed() + resolution(&fixture));
         assert!(
             least <= left && left <= most,
@@ -129,7 +129,7 @@ pub async fn an_inspection_returns_the_holder_and_changes_nothing<F: Fixture>(fi
         let found = b
             .inspect(&key)
             .await
-            .expect("an inspection is answered")
+            .expect("an inspection gets a response")
             .expect("the lock is held");
         assert_eq!(found.label.as_deref(), Some("me"));
     }
@@ -231,13 +231,13 @@ pub async fn a_status_tells_who_holds_the_lock<F: Fixture>(fixture: F) {
     );
     let status = async || {
         let status = b.lock(key.name()).status().await;
-        status.expect("a status is answered")
+        status.expect("a status request gets a response")
     };
     assert_eq!(status().await, None);
     let guard = hold(&unrenewed(&a, &key)).await;
     for _ in 0..2 {
         let holder = status().await.expect("the lock is held");
-        let left = holder.remaining.expect("an entry has an end");
+        let left = holder.remaining.expect("an entry has an expiry");
         assert_eq!(holder.label.as_deref(), Some("a"));
         assert!(
             !left.is_zero() && left <= HOLD + resolution(&fixture),
@@ -268,7 +268,7 @@ pub async fn a_shutdown_releases_held_locks_and_refuses_later_calls<F: Fixture>(
         assert!(is_over || asked.elapsed() > 4 * SECOND, "it gave up early");
         is_over
     };
-    eventually("all releases are answered", is_over).await;
+    eventually("all releases get a response", is_over).await;
     assert!(locks.clone().shutdown().await, "a second shutdown");
     for (key, guard) in held.iter().zip(guards) {
         assert!(is_free(&oracle, key).await, "{key} is still held");
@@ -314,7 +314,7 @@ pub async fn two_hundred_holds_leave_no_task_behind<F: Fixture>(fixture: F) {
                     guard.leave_to_expire();
                 }
                 _ => {
-                    guard.release().await.expect("a release is answered");
+                    guard.release().await.expect("a release gets a response");
                     assert!(is_free(&oracle, &key).await);
                 }
             }

@@ -80,7 +80,7 @@ pub async fn a_lock_that_ended_early_is_lost<F: Fixture>(fixture: F) {
     );
     let guard = hold(&renewed(&fixture, &locks, &key)).await;
     // A renewal may come first and extend the entry again.
-    eventually("the entry ends", async || {
+    eventually("the entry expires", async || {
         expire(&fixture, &key).await;
         is_free(&oracle, &key).await
     })

@@ -141,7 +141,7 @@ pub(super) fn with_label(label: &str) -> ForceCondition {
 
 pub(super) async fn details(operator: &dyn ForceRelease, key: &LockKey) -> LockDetails {
     let details = operator.details(key).await;
-    details.expect("an operator is answered")
+    details.expect("an operator's request gets a response")
 }
 
 async fn force_if(
@@ -150,7 +150,7 @@ async fn force_if(
     condition: &ForceCondition,
 ) -> ForceOutcome {
     let outcome = operator.force_release_if(key, condition).await;
-    outcome.expect("an operator is answered")
+    outcome.expect("an operator's request gets a response")
 }
 
 /// Forces a release that must end a holder.

@@ -153,7 +153,7 @@ pub async fn an_empty_or_too_long_name_is_refused_before_it_is_sent<F: Fixture>(
             lock.with(async |_| Ok::<_, LockError>(())).await.err(),
         ];
         for error in errors {
-            let error = error.expect("such a name is refused");
+            let error = error.expect("such a name is rejected");
             assert!(matches!(error, LockError::Invalid { .. }), "{error}");
             assert!(!error.is_retryable());
         }
@@ -167,7 +167,7 @@ pub async fn an_empty_or_too_long_name_is_refused_before_it_is_sent<F: Fixture>(
     let second = locks.lock(of_length(most, "b")).try_acquire().await;
     for guard in [first, second] {
         let released = guard.expect("the lock is free").release().await;
-        released.expect("a release is answered");
+        released.expect("a release gets a response");
     }
 }
 
@@ -187,22 +187,22 @@ pub async fn guards_work_for_names_with_unusual_characters<F: Fixture>(fixture: 
         let holder = error.holder().and_then(|holder| holder.label.as_deref());
         assert_eq!(holder, Some("me"), "{error}");
         assert!(!error.to_string().contains(['\n', '\r', '\0']), "{error}");
-        let found = there.status().await.expect("the call is answered");
+        let found = there.status().await.expect("the call gets a response");
         assert!(found.is_some(), "{key} is held");
         let waiter = there.with_options(patient());
         let next = async { timeout(BOUND, waiter.acquire()).await };
         let (next, released) = tokio::join!(next, guard.release());
-        released.expect("a release is answered");
+        released.expect("a release gets a response");
         let next = next.unwrap_or_else(|_| panic!("the waiter for {key} was not woken"));
         next.expect("the lock is free")
             .release()
             .await
-            .expect("the call is answered");
+            .expect("the call gets a response");
         let found = b
             .lock(key.name())
             .status()
             .await
-            .expect("the call is answered");
+            .expect("the call gets a response");
         assert_eq!(found, None, "{key} is free");
     }
 }
@@ -225,7 +225,7 @@ pub async fn guards_of_nearly_equal_names_are_held_side_by_side<F: Fixture>(fixt
     }
     for guard in guards {
         let key = guard.key().clone();
-        let released = guard.release().await.expect("a release is answered");
+        let released = guard.release().await.expect("a release gets a response");
         assert_eq!(released, Released::Released, "{key}");
     }
 }

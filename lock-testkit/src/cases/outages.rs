@@ -90,7 +90,7 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
                     let is_free = is_free(&oracle, &key).await;
                     assert!(
                         is_free,
-                        "a request was applied, and its error denies it: {error}"
+                        "a request was applied, and its error says that it was not: {error}"
                     );
                     take(&fixture, &oracle, &key, &owner(), HOLD).await;
                 }
@@ -131,7 +131,7 @@ pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(
         let is_free = is_free(&oracle, key).await;
         assert!(
             is_free,
-            "an attempt was repeated without `Capabilities::resends`"
+            "an attempt was retried without `Capabilities::resends`"
         );
     }
 }

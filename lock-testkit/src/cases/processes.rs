@@ -57,7 +57,7 @@ pub async fn holds_of_several_processes_do_not_overlap<F: Fixture>(fixture: F) {
                     sleep(MILLISECOND).await;
                     fs::write(&counter, (seen + 1).to_string()).expect("a file can be written");
                     hold.released();
-                    let released = guard.release().await.expect("a release is answered");
+                    let released = guard.release().await.expect("a release gets a response");
                     assert_eq!(released, Released::Released);
                 }
             });
@@ -135,7 +135,7 @@ pub async fn the_lock_of_a_process_that_was_killed_comes_free_after_its_ttl<F: F
             lasted + resolution(&fixture) >= left,
             "after {lasted:?} of {left:?}"
         );
-        assert!(took < ttl + BOUND, "the lock came free after {took:?}");
+        assert!(took < ttl + BOUND, "the lock became free after {took:?}");
         assert_eq!(next.release().await.ok(), Some(Released::Released));
     })
     .await;
@@ -170,7 +170,7 @@ pub async fn a_process_that_was_stopped_leaves_the_next_holder_alone<F: Fixture>
     assert!(others.stop(), "{}", Gap::Signals.advice());
     sleep(ttl).await;
     let mut asked = Moment::now();
-    eventually("the entry of the stopped process ends", async || {
+    eventually("the entry of the stopped process expires", async || {
         asked = Moment::now();
         let answer = attempt(&oracle, &key, &next, HOLD).await;
         matches!(answer, Attempt::Granted(_))

@@ -90,7 +90,7 @@ pub async fn a_release_that_is_sent_again_leaves_the_next_holder_alone<F: Fixtur
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key, next) = (fixture.client().await, key(&fixture, "k"), owner());
     let guard = hold(&unrenewed(&locks, &key)).await;
-    let lost = BackendError::unknown("the answer was lost");
+    let lost = BackendError::unknown("the response was lost");
     let releases = client.on(Op::Release);
     releases.next(Effect::LoseReply(lost)).next(Effect::Ask);
     let error = guard.release().await.expect_err("the outcome is unknown");

@@ -72,7 +72,7 @@ pub async fn a_stranger_cannot_renew<F: Fixture>(fixture: F) {
     }
     assert!(
         super::remaining(&client, &key).await <= before,
-        "a stranger prolonged the entry"
+        "another owner extended the entry"
     );
     assert_eq!(release(&client, &key, &holder).await, Ownership::Held);
 }
@@ -193,12 +193,12 @@ pub async fn a_thousand_renewals_are_answered_in_order<F: Fixture>(fixture: F) {
         }
     }
     let answers = client.renew(&batch).await;
-    assert_eq!(answers.len(), all.len(), "an answer is missing");
+    assert_eq!(answers.len(), all.len(), "a response is missing");
     for (n, ((key, expected), answer)) in all.into_iter().zip(answers).enumerate() {
         assert_eq!(
-            answer.expect("a renewal is answered"),
+            answer.expect("a renewal gets a response"),
             expected,
-            "the answer to renewal {n} for {key} (the batch may contain the key twice)"
+            "the response to renewal {n} for {key} (the batch may contain the key twice)"
         );
     }
     keys.retain(|(_, expected)| *expected == Ownership::Held);
@@ -290,7 +290,7 @@ pub async fn a_renewal_whose_answer_is_lost_is_repeated<F: Fixture>(fixture: F) 
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
     let guard = hold(&renewed(&fixture, &locks, &key)).await;
     for _ in 0..3 {
-        let lost = BackendError::unknown("the answer was lost");
+        let lost = BackendError::unknown("the response was lost");
         client.on(Op::Renew).next(Effect::LoseReply(lost));
     }
     let done = client.calls_of(Op::Renew).len() + 8;
@@ -345,7 +345,7 @@ pub async fn a_guard_is_prolonged_and_shortened_and_never_free<F: Fixture>(fixtu
                 assert!(is_refused && guard.is_held(), "{changed:?}");
                 continue;
             }
-            changed.expect("a lock that is held is prolonged");
+            changed.expect("a lock that is held is extended");
             let left = remaining(&oracle, &key).await;
             let passed = asked.elapsed();
             assert!(

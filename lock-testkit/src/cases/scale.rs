@@ -63,7 +63,7 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
         assert_outlives(&fixture, &oracle, guard).await;
     }
     for released in with_all(guards, LockGuard::release).await {
-        let released = released.expect("a release is answered");
+        let released = released.expect("a release gets a response");
         assert_eq!(released, Released::Released, "one of many was lost");
     }
     for key in names.iter().step_by(names.len() / 40) {

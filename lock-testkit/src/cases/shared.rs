@@ -46,7 +46,7 @@ pub async fn readers_hold_it_together_and_never_with_a_writer<F: Fixture>(fixtur
     let answer = join(&a, &key, &owner(), UNLIMITED, HOLD).await;
     assert!(
         matches!(answer, Attempt::Busy(_)),
-        "a reader got the lock beside a writer"
+        "a reader got the lock while a writer held it"
     );
     assert_eq!(release(&a, &key, &writer).await, Ownership::Held);
     read(&b, &key, &owner(), HOLD).await;
@@ -100,11 +100,11 @@ pub async fn each_reader_has_its_own_ttl<F: Fixture>(fixture: F) {
         let renewed = renew(&fixture, &client, &key, &long, HOLD, Renew::AtLeast).await;
         assert_eq!(renewed, Ownership::Held);
         let has_ended = async || count(&client, &key).await < 2;
-        eventually("the reader with the short ttl ends", has_ended).await;
+        eventually("the reader with the short ttl expires", has_ended).await;
         let since = asked.elapsed();
         assert!(
             since >= SHORT,
-            "a reader ended after {since:?} of {SHORT:?}"
+            "a reader expired after {since:?} of {SHORT:?}"
         );
         assert_lasts(&fixture, &client, &key, HOLD, asked).await;
         let renewed = renew(&fixture, &client, &key, &short, HOLD, Renew::AtLeast).await;
@@ -222,9 +222,9 @@ pub async fn readers_that_wait_get_the_lock_together<F: Fixture>(fixture: F) {
         let lock = client.lock(key.name()).shared();
         let (lock, all) = (lock.with_options(patient()), Arc::clone(&all));
         waiters.spawn(async move {
-            let guard = lock.acquire().await.expect("the lock comes free");
+            let guard = lock.acquire().await.expect("the lock becomes free");
             all.wait().await;
-            guard.release().await.expect("a release is answered");
+            guard.release().await.expect("a release gets a response");
         });
     }
     sleep(50 * MILLISECOND).await;
@@ -264,7 +264,7 @@ pub async fn an_inspection_counts_the_other_readers<F: Fixture>(fixture: F) {
     for (others, (label, ttl, longest)) in (0..).zip(readers) {
         read(&client, &key, &labelled(label), ttl).await;
         let found = client.inspect(&key).await;
-        let found = found.expect("an inspection is answered");
+        let found = found.expect("an inspection gets a response");
         let holder = found.expect("the lock is held");
         assert_eq!(
             (holder.label.as_deref(), holder.others),
@@ -311,7 +311,7 @@ async fn read(client: &impl LockBackend, key: &LockKey, owner: &Owner, ttl: Dura
 /// The number of holders of `key`.
 async fn count(client: &impl LockBackend, key: &LockKey) -> u32 {
     let holder = client.inspect(key).await;
-    let holder = holder.expect("an inspection is answered");
+    let holder = holder.expect("an inspection gets a response");
     holder.map_or(0, |holder| 1 + holder.others)
 }
 

@@ -294,7 +294,7 @@ pub(crate) async fn answered(backend: &impl LockBackend, request: AcquireRequest
 fn assert_passes(request: &str, error: &BackendError, start: Moment) {
     let is_transient = error.kind() == BackendErrorKind::Transient;
     let again = is_transient && start.elapsed() < BOUND;
-    assert!(again, "{request} is answered: {error:?}");
+    assert!(again, "{request} gets a response: {error:?}");
 }
 
 /// Makes an attempt that must be granted.
@@ -327,7 +327,7 @@ async fn assert_ends<F: Fixture>(
         return;
     };
     let left = holder.remaining;
-    let left = left.unwrap_or_else(|| panic!("the entry of {key} has no end"));
+    let left = left.unwrap_or_else(|| panic!("the entry of {key} has no expiry"));
     assert!(
         left <= ttl + resolution(fixture),
         "the entry of {key} lasts {left:?}, but {ttl:?} was requested"
@@ -357,7 +357,7 @@ pub(crate) async fn renew<F: Fixture>(
         let mut answers = backend
             .renew(&[RenewRequest::new(key, owner, ttl, how)])
             .await;
-        assert_eq!(answers.len(), 1, "one renewal, one answer");
+        assert_eq!(answers.len(), 1, "one renewal, one response");
         match answers.remove(0) {
             Ok(answer) => break answer,
             // Also after an unknown outcome, because a second renewal does the same.
@@ -378,7 +378,7 @@ pub(crate) async fn release(backend: &impl LockBackend, key: &LockKey, owner: &O
     backend
         .release(key, owner)
         .await
-        .expect("a release is answered")
+        .expect("a release gets a response")
 }
 
 /// Makes an inspection that must get a response. After a transient failure it is retried: a quorum
@@ -403,11 +403,11 @@ pub(crate) async fn remaining(backend: &impl LockBackend, key: &LockKey) -> Dura
     let holder = backend
         .inspect(key)
         .await
-        .expect("an inspection is answered");
+        .expect("an inspection gets a response");
     let holder = holder.unwrap_or_else(|| panic!("{key} should be held and is free"));
     holder
         .remaining
-        .unwrap_or_else(|| panic!("the entry of {key} has no end"))
+        .unwrap_or_else(|| panic!("the entry of {key} has no expiry"))
 }
 
 /// Checks that the entry of `key` lasts at least `ttl` from `asked`, a moment before the request,
@@ -470,7 +470,7 @@ pub(crate) async fn take_and_let_end<F: Fixture>(
 ) -> Grant {
     let grant = take(fixture, backend, key, owner, SHORT).await;
     sleep(SHORT).await;
-    eventually("the entry ends", async || is_free(backend, key).await).await;
+    eventually("the entry expires", async || is_free(backend, key).await).await;
     // Other clients may see the expiry later.
     sleep(resolution(fixture)).await;
     grant

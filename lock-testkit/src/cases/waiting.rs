@@ -112,7 +112,7 @@ pub async fn a_waiter_is_served_after_a_release<F: Fixture>(fixture: F) {
         if drops {
             drop(guard);
         } else {
-            guard.release().await.expect("a release is answered");
+            guard.release().await.expect("a release gets a response");
         }
         let next = timeout(BOUND, waiter).await;
         let next = next
@@ -137,7 +137,7 @@ pub async fn a_hundred_waiters_are_all_served<F: Fixture>(fixture: F) {
             waiters.spawn(async move {
                 let guard = lock.acquire().await.expect("every waiter is served");
                 sleep(MILLISECOND).await;
-                guard.release().await.expect("a release is answered");
+                guard.release().await.expect("a release gets a response");
             });
         }
     }
@@ -181,7 +181,7 @@ pub async fn waiters_that_give_up_do_not_delay_the_others<F: Fixture>(fixture: F
                 _ => {
                     _ = stay.spawn(async move {
                         let guard = lock.acquire().await.expect("a waiter that stays is served");
-                        guard.release().await.expect("a release is answered");
+                        guard.release().await.expect("a release gets a response");
                     })
                 }
             }
@@ -304,10 +304,10 @@ pub async fn a_waiter_is_served_when_the_holder_has_died<F: Fixture>(fixture: F)
         let lock = locks(&fixture).await.lock(key.name()).with_retry(eager());
         let lock = lock.with_op_timeout(ANSWER);
         waiters.spawn(async move {
-            let guard = lock.acquire().await.expect("the lock comes free");
+            let guard = lock.acquire().await.expect("the lock becomes free");
             let since = asked.elapsed();
             assert!(since >= SHORT, "granted after {since:?} of {SHORT:?}");
-            guard.release().await.expect("a release is answered");
+            guard.release().await.expect("a release gets a response");
         });
     }
     let served = timeout(BOUND, waiters.join_all()).await;
@@ -358,8 +358,8 @@ pub async fn a_waiter_is_served_beside_a_greedy_one<F: Fixture>(fixture: F) {
             let mut guard = first;
             while !is_over.load(Ordering::SeqCst) {
                 sleep(MILLISECOND).await;
-                guard.release().await.expect("a release is answered");
-                guard = greedy.acquire().await.expect("the lock comes free");
+                guard.release().await.expect("a release gets a response");
+                guard = greedy.acquire().await.expect("the lock becomes free");
             }
         }
     };
@@ -369,7 +369,7 @@ pub async fn a_waiter_is_served_beside_a_greedy_one<F: Fixture>(fixture: F) {
     for _ in 0..3 {
         let guard = timeout(BOUND, polite.acquire()).await;
         let guard = guard.expect("the waiter is served in the end");
-        drop(guard.expect("the lock comes free"));
+        drop(guard.expect("the lock becomes free"));
     }
     is_over.store(true, Ordering::SeqCst);
     greed.await.expect("the task did not panic");
@@ -496,7 +496,7 @@ pub(super) async fn start_waiter<F: Fixture>(
         let guard = lock.acquire().await.expect("every waiter is served");
         record(&served, place);
         sleep(5 * MILLISECOND).await;
-        guard.release().await.expect("a release is answered");
+        guard.release().await.expect("a release gets a response");
     });
     // It is queued when its second attempt has got a response. A third one follows only after that,
     // or it is served.

@@ -128,7 +128,7 @@ async fn failed_attempt(client: &Client) -> BackendError {
     let attempt = client.try_acquire(AcquireRequest::new(&key, &me, LASTING));
     let answer = timeout(RECOVERY, attempt).await;
     let answer = answer.unwrap_or_else(|_| panic!("connecting does not end in {RECOVERY:?}"));
-    answer.expect_err("no server can answer")
+    answer.expect_err("no server can respond")
 }
 
 fn assert_transient(error: &BackendError) {

@@ -76,7 +76,7 @@ async fn start_waiter(
         record();
         sleep(50 * MILLISECOND).await;
         record();
-        guard.release().await.expect("a release is answered");
+        guard.release().await.expect("a release gets a response");
         drop(network);
     });
     // It is queued when its second attempt has got a response. A third one follows only after that.

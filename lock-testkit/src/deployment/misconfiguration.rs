@@ -42,7 +42,8 @@ pub async fn a_wrong_setting_fails_at_once_and_is_rarely_tried_again(servers: Se
         let seconds = start.elapsed().as_secs();
         assert!(
             (1..=(seconds + 1).ilog2()).contains(&logins),
-            "{logins} further logins in {seconds} s with a wrong {setting}: the pauses must double"
+            "{logins} further logins in {seconds} s with a wrong {setting}: the retry delays must \
+             double"
         );
     }
 }

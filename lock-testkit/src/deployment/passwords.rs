@@ -35,7 +35,7 @@ pub async fn new_connections_use_the_rotated_password(servers: Servers) {
             .await?;
         client.inspect(guard.key()).await
     };
-    let error = outdated.await.expect_err("the old password is refused");
+    let error = outdated.await.expect_err("the old password is rejected");
     let printed = format!("{error} {error:?} {client:?}");
     let is_printed = printed.contains(OLD) || printed.contains(NEW);
     assert!(!is_printed, "a password is printed: {printed}");

@@ -23,5 +23,5 @@ pub async fn a_waiter_outlasts_refused_logins(servers: Servers) {
         sleep(scaled(5, 60) * SECOND).await;
         servers.0.set_password("right").await;
     });
-    drop(guard.unwrap_or_else(|error| panic!("the refusal has ended the wait: {error}")));
+    drop(guard.unwrap_or_else(|error| panic!("the rejection ended the wait: {error}")));
 }

@@ -99,7 +99,7 @@ pub async fn a_stalled_write_does_not_block_its_own_process(servers: Servers) {
             return assert_in_time(&other, STALL_WITH_DEFAULT_TTL, trial).await;
         }
     }
-    skip("the client has repeated its attempt");
+    skip("the client has retried its attempt");
 }
 
 /// A proxy closes all connections. For 7 s it accepts new ones and does not respond, as in a

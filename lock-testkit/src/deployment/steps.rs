@@ -82,13 +82,13 @@ pub(super) async fn is_renewed(guard: &LockGuard) {
 /// The remaining time of the entry of `key`, as another client sees it. `None` if it is free.
 pub(super) async fn remaining(other: &Client, key: &LockKey) -> Option<Duration> {
     let mut answer = None;
-    eventually_within(RECOVERY, "an inspection is answered", async || {
+    eventually_within(RECOVERY, "an inspection gets a response", async || {
         answer = other.inspect(key).await.ok();
         answer.is_some()
     })
     .await;
     let left = answer.flatten().map(|holder| holder.remaining);
-    left.map(|left| left.unwrap_or_else(|| panic!("the entry of {key} has no end")))
+    left.map(|left| left.unwrap_or_else(|| panic!("the entry of {key} has no expiry")))
 }
 
 /// Checks that the entry of `guard`, as another client sees it, does not expire before the guard.

@@ -81,7 +81,7 @@ mod tests {
     fn a_permanent_error_is_no_missed_limit() {
         let key = LockKey::new("k").unwrap();
         for error in [
-            BackendError::transient("no answer"),
+            BackendError::transient("no response"),
             BackendError::permanent("wrong password"),
         ] {
             missed_limit("no grant", &LockError::from_backend(&key, error));

@@ -104,7 +104,7 @@ pub async fn a_missing_permission_causes_few_logins(servers: Servers) {
         .change_user(&user.name(), UserChange::Revoke)
         .await;
     let is_refused = async || new_lock(&locks).try_acquire().await.is_err();
-    eventually_within(RECOVERY, "an attempt is refused", is_refused).await;
+    eventually_within(RECOVERY, "an attempt is rejected", is_refused).await;
 
     user.logins.store(0, Ordering::Relaxed);
     let start = Moment::now();

@@ -108,7 +108,7 @@ pub fn __run<F: Fixture, Fut: Future<Output = ()>>(
 pub async fn a_read_sees_the_last_write_of_another_client<F: Fixture>(fixture: F) {
     let (writer, reader) = (fixture.client().await, fixture.client().await);
     let key = key(&fixture, "k");
-    let is_held = async || reader.inspect(&key).await.expect("an answer").is_some();
+    let is_held = async || reader.inspect(&key).await.expect("a response").is_some();
     for me in [owner(), owner()] {
         take(&fixture, &writer, &key, &me, 10 * HOLD).await;
         assert!(is_held().await, "a stale read misses a grant");
@@ -235,7 +235,8 @@ pub async fn a_holder_from_before_a_restart_cannot_replace_the_next_one<F: Fixtu
 /// ten minutes behind keeps its lock. It needs `faketime`, and is skipped without it.
 pub async fn a_client_with_a_wrong_clock_gets_no_held_lock<F: Fixture>(fixture: F) {
     const NAME: &str = "FENCELOCK_CASE_KEY";
-    const ADVICE: &str = "entries must begin and end by the store's clock, and not by the client's";
+    const ADVICE: &str =
+        "entries must begin and expire by the store's clock, and not by the client's";
     let is_busy = async |key: &LockKey| {
         let answer = attempt(&fixture.client().await, key, &owner(), 8 * HOLD).await;
         matches!(answer, Attempt::Busy(_))

@@ -129,7 +129,7 @@ impl<'a> Comparison<'a> {
                     .await
                     .pop()
                     .transpose()?;
-                same("the answer", answer, Some(self.model.renew(&renewal)))
+                same("the response", answer, Some(self.model.renew(&renewal)))
             }
             Step::Release { owner } => {
                 let answer = self.clients[owner % 2]
@@ -137,7 +137,7 @@ impl<'a> Comparison<'a> {
                     .await?;
                 self.holders[owner] = None;
                 same(
-                    "the answer",
+                    "the response",
                     answer,
                     self.model.release(self.key.as_str(), &self.owners[owner]),
                 )

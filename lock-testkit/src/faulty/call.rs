@@ -186,11 +186,7 @@ impl Call {
                 | (Op::Subscribe, Reply::Subscribe(_))
                 | (Op::Leave, Reply::Leave(_))
         );
-        assert!(
-            fits,
-            "a call of {:?} cannot be answered with {reply:?}",
-            self.op()
-        );
+        assert!(fits, "a call of {:?} cannot return {reply:?}", self.op());
         // This fails if the caller has dropped its future.
         let _ = self.reply.send(reply);
     }

@@ -50,7 +50,7 @@ impl fmt::Display for Violation {
                 let holds = holds.join("; ");
                 return write!(f, "more than {at_most} holds overlap: {holds}");
             }
-            Self::TokenFell { earlier, later } => ("a fencing token fell", earlier, later),
+            Self::TokenFell { earlier, later } => ("a fencing token decreased", earlier, later),
             Self::DuplicateToken { earlier, later } => {
                 ("a fencing token was given twice", earlier, later)
             }

@@ -148,7 +148,7 @@ impl fmt::Display for Breach {
                 write!(f, "the writer was never granted this token: {write}")
             }
             Self::HolderRefused { write, hold } => {
-                write!(f, "the register refused a holder: {write}, but {hold}")
+                write!(f, "the register rejected a holder: {write}, but {hold}")
             }
         }
     }

@@ -219,7 +219,7 @@ impl RedisServer {
     /// If the server does not respond.
     pub fn cli_bytes(&self, command: &[&[u8]]) -> Reply {
         self.ask(command)
-            .unwrap_or_else(|error| panic!("the server did not answer: {error}"))
+            .unwrap_or_else(|error| panic!("the server did not respond: {error}"))
     }
 
     /// Like [`cli`](Self::cli), for commands that may get no reply. For example, a server that

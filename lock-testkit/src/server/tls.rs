@@ -24,7 +24,7 @@ impl Authority {
             .distinguished_name
             .push(DnType::CommonName, "fencelock tests");
         let key = KeyPair::generate().expect("a key can be made");
-        Self(CertifiedIssuer::self_signed(params, key).expect("an authority can sign itself"))
+        Self(CertifiedIssuer::self_signed(params, key).expect("a CA can sign itself"))
     }
 
     /// The certificate of the CA as PEM. Clients must be told to trust it.
@@ -82,9 +82,7 @@ impl Authority {
         params.not_before = date_time_ymd(years.start, 1, 1);
         params.not_after = date_time_ymd(years.end, 1, 1);
         let key = KeyPair::generate().expect("a key can be made");
-        let certificate = params
-            .signed_by(&key, &self.0)
-            .expect("an authority can sign");
+        let certificate = params.signed_by(&key, &self.0).expect("a CA can sign");
         Identity {
             authority: self.certificate(),
             certificate: certificate.pem(),

@@ -78,11 +78,11 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
         ),
         ("extended", name) if name.contains("cannot_replace") => (
             "a key never has the same version twice, even after a deletion or a restart",
-            "the version is a counter that begins again. Use a hash of the text, or a random number",
+            "the version is a counter that restarts. Use a hash of the text, or a random number",
         ),
         ("extended", name) if name.contains("wrong_clock") => (
-            "entries begin and end by the store's clock",
-            "the client computes the end of an entry from its own wall clock",
+            "entries begin and expire by the store's clock",
+            "the client computes the expiry of an entry from its own wall clock",
         ),
         ("extended", _) => (
             "each request gets the response that the contract of `LockBackend` describes",
@@ -98,7 +98,7 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
             "the check and the write are two steps",
         ),
         ("expiry", _) => (
-            "an entry lasts for its ttl, and then ends",
+            "an entry lasts for its ttl, and then expires",
             "the ttl is rounded down or set in a second step, or `RESOLUTION` is too small",
         ),
         ("guards", _) => (
@@ -123,7 +123,7 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
         ),
         ("shared" | "counted", _) => (
             "a lock has at most as many holders as each of them allows",
-            "the holders share one ttl, or entries that have ended still count",
+            "the holders share one ttl, or expired entries still count",
         ),
         ("force" | "mending" | "each_holder", _) => (
             "an operator sees and removes exactly the chosen holders",
@@ -138,7 +138,7 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
             "a connection is reused after its request was dropped, so a call reads another's reply",
         ),
         ("faults" | "late_copies" | "lifecycle", _) => (
-            "a request that is repeated, dropped or late changes no other holder's entry",
+            "a request that is duplicated, dropped or late changes no other holder's entry",
             "a repeated attempt sets the ttl again, or a dropped call leaves its connection in use",
         ),
         ("names", _) => (

@@ -84,7 +84,7 @@ impl Profile {
         let resolution = store.resolution.max(lateness.unwrap_or_default());
         assert!(
             resolution <= ROUNDING,
-            "an entry may end {resolution:?} late, and the tests allow {ROUNDING:?}. Call \
+            "an entry may expire {resolution:?} late, and the tests allow {ROUNDING:?}. Call \
              `with_margin(Duration::ZERO)` in `connect`, and use timestamps of at most a second"
         );
         Self {

@@ -105,7 +105,7 @@ async fn a_call_tells_whether_its_caller_has_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-#[should_panic(expected = "cannot be answered")]
+#[should_panic(expected = "cannot return")]
 async fn an_answer_must_fit_its_call() {
     let case = Case::new(Scripted::new());
     let _ = tokio::join!(case.release(), async {

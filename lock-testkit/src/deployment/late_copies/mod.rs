@@ -30,7 +30,7 @@ pub async fn a_late_attempt_does_not_shorten_an_extended_entry(servers: Servers)
         if stage.our_client.capabilities().any_ttl {
             for guard in &guards {
                 let extended = guard.extend(LASTING).await;
-                extended.expect("an extension is answered");
+                extended.expect("an extension gets a response");
             }
         }
         late.deliver().await;
@@ -63,7 +63,7 @@ pub async fn a_late_attempt_for_a_free_lock_ends_with_its_ttl(servers: Servers) 
     each_kind_of_attempt(&servers, async |stage, locks| {
         let (mut late, guards) = stage.cut_off_attempts(&locks).await;
         for guard in guards {
-            guard.release().await.expect("a release is answered");
+            guard.release().await.expect("a release gets a response");
         }
         late.deliver().await;
         for lock in &locks {
@@ -117,7 +117,7 @@ pub async fn a_late_request_to_leave_the_queue_changes_no_held_lock(servers: Ser
         let wakeups = client.wakeups().expect("the store declares wake-ups");
         let leave = async || wakeups.leave(&key, &place).await;
         let (mut late, _) = stage.cut_off(key.as_str(), leave).await;
-        guard.release().await.expect("a release is answered");
+        guard.release().await.expect("a release gets a response");
         let next = hold(&stage.ours.lock(key.name())).await;
         late.deliver().await;
         stage.assert_holds(next).await;
@@ -182,7 +182,7 @@ pub async fn a_late_extension_does_not_undo_a_later_one(servers: Servers) {
     }
     busy_and_idle(&servers, async |stage| {
         let guard = hold(&new_lock(&stage.ours)).await;
-        let extend = async |by| guard.extend(by).await.expect("lock-core repeats it");
+        let extend = async |by| guard.extend(by).await.expect("lock-core retries it");
         let (mut late, ()) = stage
             .cut_off(LABEL, async || extend(20 * SECOND).await)
             .await;
@@ -203,7 +203,7 @@ pub async fn a_late_keep_for_keeps_the_entry_for_its_period(servers: Servers) {
         let guard = hold(&lock).await;
         let keep = async || guard.keep_for(period).await;
         let (mut late, kept) = stage.cut_off(LABEL, keep).await;
-        kept.expect("lock-core repeats it");
+        kept.expect("lock-core retries it");
         late.deliver().await;
         let left = remaining(&stage.their_client, lock.key()).await;
         let left = left.unwrap_or_default();

@@ -146,7 +146,7 @@ impl Stage {
         let other = self.theirs.lock(guard.key().name()).try_acquire().await;
         let is_busy = other.as_ref().is_err_and(LockError::is_busy);
         assert!(is_busy, "a held lock is not busy: {other:?}");
-        let released = guard.release().await.expect("a release is answered");
+        let released = guard.release().await.expect("a release gets a response");
         assert_eq!(
             released,
             Released::Released,

@@ -51,7 +51,7 @@ cancellation::a_cancelled_release_is_finished | OwnedByTheTask | is free again
 cancellation::a_cancelled_wait_for_a_lock_that_comes_free_leaves_nothing_behind | OwnedByTheTask | is free again
 cancellation::a_cancelled_wait_leaves_the_holder_alone | UnsubscribingDeletesTheEntry | the lock is held: LockGuard
 cancellation::a_storm_of_timeouts_leaves_nothing_behind | LeavesATask | tasks alive
-counted::a_waiter_takes_the_place_of_a_holder_that_died | NeverEnds | the place of a dead holder comes free
+counted::a_waiter_takes_the_place_of_a_holder_that_died | NeverEnds | the permit of a dead holder becomes free
 counted::the_smallest_limit_counts | IgnoresTheLimitOfTheAttempt | the limit of the attempt was ignored
 counted::the_smallest_limit_counts | IgnoresTheLimitOfTheHolder | the limit of a holder was ignored
 counted::there_are_exactly_as_many_holders_as_allowed | ChecksThenSets | of 16 attempts for
@@ -62,7 +62,7 @@ errors::no_guard_and_no_error_prints_an_owner | PrintsOwners | an owner is print
 errors::no_owner_is_ever_printed | PrintsOwners | an owner is printed
 errors::a_value_that_is_not_a_lock_is_a_conflict | ReportsConflictsAsBusy | a key that holds something else is a conflict: Busy(
 errors::calls_on_a_lock_report_a_conflict_at_once | ReportsConflictsAsBusy | is busy
-exclusion::a_busy_answer_touches_nothing | ProlongsWhenBusy | a refused attempt prolonged the entry
+exclusion::a_busy_answer_touches_nothing | ProlongsWhenBusy | a rejected attempt extended the entry
 exclusion::a_held_key_is_busy_for_everybody_else | GrantsWhatIsHeld | is held and was granted again
 exclusion::a_held_lock_is_busy_and_says_who_holds_it | BusyIsAnError | expected a busy error, got
 exclusion::a_lock_is_not_reentrant | OneOwnerPerClient | taken twice
@@ -70,21 +70,21 @@ exclusion::holds_of_many_tasks_do_not_overlap | ChecksThenSets | two holds overl
 exclusion::holds_of_many_tasks_do_not_overlap | GrantsWhatIsHeld | two holds overlap
 exclusion::of_many_concurrent_attempts_one_is_granted | ReportsContentionAsBusy | of 16 concurrent attempts for 16 keys
 exclusion::of_many_concurrent_attempts_one_is_granted | ChecksThenSets | of 16 concurrent attempts
-exclusion::small_histories_are_linearizable | InspectsAReplica | the answers are not linearizable
+exclusion::small_histories_are_linearizable | InspectsAReplica | the responses are not linearizable
 exclusion::two_holds_never_overlap | ChecksThenSets | two holds at a time
-expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl | SetsThenExpires | did not happen within 10s: the entry of a dropped attempt ends
+expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl | SetsThenExpires | did not happen within 10s: the entry of a dropped attempt expires
 expiry::a_holder_that_was_frozen_leaves_the_next_one_alone | DeletesWithoutComparing | Ok(Released)
-expiry::a_lock_whose_holder_is_gone_comes_free_after_its_ttl | EndsEarly | the lock came free before the ttl was over
+expiry::a_lock_whose_holder_is_gone_comes_free_after_its_ttl | EndsEarly | the lock became free before the ttl was over
 expiry::a_ttl_counts_from_the_attempt_that_was_granted | TtlCountsFromTheFirstAttempt | but its guard lasts
-expiry::an_entry_ends_by_itself | NeverEnds | did not happen within 10s: the entry ends
-expiry::an_entry_lasts_at_least_its_ttl | RoundsRenewalsDown | an entry for 10.5ms ended after
-expiry::an_entry_lasts_at_least_its_ttl | RoundsTheTtlDown | an entry for 10.5ms ended after
+expiry::an_entry_ends_by_itself | NeverEnds | did not happen within 10s: the entry expires
+expiry::an_entry_lasts_at_least_its_ttl | RoundsRenewalsDown | an entry for 10.5ms expired after
+expiry::an_entry_lasts_at_least_its_ttl | RoundsTheTtlDown | an entry for 10.5ms expired after
 expiry::an_entry_outlives_its_guard | TtlCountsFromTheLastAnswer | but its guard lasts
 expiry::an_entry_outlives_the_client_that_took_it | EndsWithItsClient | should be held and is free
-expiry::every_entry_has_an_end | HasNoEnd | has no end
+expiry::every_entry_has_an_end | HasNoEnd | has no expiry
 expiry::the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused | CapsTheTtlAtAnHour | and should last 86
 expiry::the_shortest_ttls_end_and_leave_nothing | RoundsTtlsToWholeSeconds | an entry for 10ms lasts
-expiry::a_guard_that_is_left_to_expire_ends_with_its_ttl | EndsEarly | the entry ended before its ttl was over
+expiry::a_guard_that_is_left_to_expire_ends_with_its_ttl | EndsEarly | the entry expired before its ttl had elapsed
 faults::a_grant_whose_answer_is_lost_is_released | OwnedByTheTask | is free again
 faults::a_hand_over_is_applied_once_and_released_if_its_answer_is_lost | RefusesARepeatedHandOver | Resend led to Err(Lost
 faults::a_late_copy_leaves_the_next_holder_alone | DeletesWithoutComparing | should be held and is free
@@ -121,8 +121,8 @@ guards::two_hundred_locks_of_one_client_are_all_kept | RenewsTheFirstOfABatch | 
 guards::a_guard_knows_its_remaining_time_without_the_store | EndsEarly | but its guard lasts
 guards::with_releases_the_lock_however_its_body_ends | OwnedByTheTask | is free again
 guards::with_says_that_the_lock_was_lost | DeletesWithoutComparing | the lock was lost, and `with` returned Ok(())
-hand_over::a_hand_over_from_a_stranger_is_refused | HandsOverFromAnyOwner | a stranger handed the lock over
-hand_over::a_hand_over_of_a_free_key_is_refused | HandsOverWhatHasEnded | a lock that had ended was handed over
+hand_over::a_hand_over_from_a_stranger_is_refused | HandsOverFromAnyOwner | another owner handed the lock over
+hand_over::a_hand_over_of_a_free_key_is_refused | HandsOverWhatHasEnded | a lock that had expired was handed over
 hand_over::a_hand_over_of_a_free_key_is_refused | HandsOverWhatIsFree | a free lock was handed over
 hand_over::a_hand_over_replaces_the_owner_once | HandsOverFromAnyOwner | handed over twice
 hand_over::a_repeated_hand_over_answers_the_same_grant | RefusesARepeatedHandOver | left: Busy(
@@ -131,8 +131,8 @@ lifecycle::a_busy_answer_names_the_holder | CutsLongLabels | xxxx
 lifecycle::a_busy_answer_names_the_holder | HidesTheLabel | left: None & right: Some("web-1")
 lifecycle::a_busy_answer_names_the_holder | ReportsTheWholeTtl | busy reported 30s
 lifecycle::declared_gaps_match_what_the_store_lacks | HidesFencing | missing fencing tokens
-lifecycle::a_dropped_call_leaves_the_store_usable | StaysLockedWhenDropped | an attempt is answered: the connection is in use
-lifecycle::first_calls_of_many_clients_are_answered | FirstCallsCollide | an attempt is answered
+lifecycle::a_dropped_call_leaves_the_store_usable | StaysLockedWhenDropped | an attempt gets a response: the connection is in use
+lifecycle::first_calls_of_many_clients_are_answered | FirstCallsCollide | an attempt gets a response
 lifecycle::two_hundred_holds_leave_no_task_behind | LeavesATask | tasks alive
 lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing | RepeatsOutliveTheEntry | should be held and is free
 lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing | RepeatsShorten | and should last
@@ -158,7 +158,7 @@ names::an_empty_or_too_long_name_is_refused_before_it_is_sent | CutsLongKeys | t
 names::guards_of_nearly_equal_names_are_held_side_by_side | NormalizesNames | is busy
 names::guards_work_for_names_with_unusual_characters | ListensForTrimmedNames | was not woken
 names::nearly_equal_names_are_different_locks | IgnoresCase | should be free and is busy
-names::keys_with_unusual_characters_work | RefusesControlCharacters | an attempt is answered: control character
+names::keys_with_unusual_characters_work | RefusesControlCharacters | an attempt gets a response: control character
 names::keys_with_unusual_characters_get_wakeups | ListensForTrimmedNames | not woken within
 names::prefix_and_name_together_are_the_key | LocksNamesWithoutPrefix | is held and was granted again
 names::the_longest_key_works | CutsLongKeys | should be free and is busy
@@ -171,9 +171,9 @@ outages::calls_to_a_stalled_store_fail_after_their_timeout | ReportsStallsAsBusy
 outages::a_subscription_outlives_cut_connections | LosesSubscriptionsWhenCut | not woken within
 outages::a_waiter_outlives_cut_connections | NeverReconnects | assertion failed: next.is_ok_and(|next| next.is_held())
 outages::tokens_rise_across_a_restart | ForgetsTokensOnRestart | Some(FencingToken(1)), then Some(FencingToken(1))
-outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLostGrantsAsNotApplied | a request was applied, and its error denies it: connection reset
+outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLostGrantsAsNotApplied | a request was applied, and its error says that it was not: connection reset
 outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLostReleasesAsNotApplied | is held and was granted again
-outages::a_request_is_not_repeated_after_its_connection_was_cut | SendsAgainWhenCut | an attempt was repeated without `Capabilities::resends`
+outages::a_request_is_not_repeated_after_its_connection_was_cut | SendsAgainWhenCut | an attempt was retried without `Capabilities::resends`
 ownership::a_guard_may_go_to_other_tasks_and_threads | OwnedByTheTask | left: Some(TakenOver) & right: Some(Released)
 ownership::a_late_release_leaves_the_next_holder_alone | DeletesWithoutComparing | left: Held & right: Taken
 ownership::a_late_release_leaves_the_next_holder_alone | RemembersEndedEntries | left: Taken & right: Absent
@@ -220,10 +220,10 @@ shared::a_ticket_moves_one_reader | HandsOverToAWriter | the ticket works
 shared::a_waiting_writer_is_served_before_later_readers | IgnoresTheQueue | the waiters are not served in order: [2
 shared::an_inspection_counts_the_other_readers | HidesTheOtherHolders | left: (Some("b"), 0) & right: (Some("b"), 1)
 shared::concurrent_readers_and_writers_do_not_meet | ChecksThenSets | readers hold the lock together
-shared::each_reader_has_its_own_ttl | OneTtlForAllHolders | did not happen within 10s: the reader with the short ttl ends
+shared::each_reader_has_its_own_ttl | OneTtlForAllHolders | did not happen within 10s: the reader with the short ttl expires
 shared::force_ends_all_readers | ForceEndsOneHolder | a reader still has the lock
 shared::readers_hold_it_together_and_never_with_a_writer | IgnoresTheLimitOfTheAttempt | is held and was granted again
-shared::readers_hold_it_together_and_never_with_a_writer | IgnoresTheLimitOfTheHolder | a reader got the lock beside a writer
+shared::readers_hold_it_together_and_never_with_a_writer | IgnoresTheLimitOfTheHolder | a reader got the lock while a writer held it
 shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one | GivesEachReaderAToken | readers share a token
 shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one | GivesOneTokenForEver | after FencingRange
 shared::readers_that_wait_get_the_lock_together | SendsNoWakeUps | the readers do not hold the lock together
@@ -231,7 +231,7 @@ waiting::a_hundred_waiters_are_all_served | UnsubscribesAll | all waiters are se
 waiting::a_release_between_subscribing_and_waiting_is_not_missed | MissesWakeUpsBeforeTheWait | not woken within
 waiting::a_release_wakes_all_subscribers | NeverConfirmsASubscription | not subscribed within
 waiting::a_wait_of_zero_is_one_attempt | TriesForAWhile | a wait of zero took 100ms
-waiting::a_wait_of_zero_is_one_attempt | WaitsForTheHolder | may or may not have done it
+waiting::a_wait_of_zero_is_one_attempt | WaitsForTheHolder | may or may not have applied the request
 waiting::a_wait_that_times_out_names_the_holder | BusyIsAnError | expected a timeout, got
 waiting::a_waiter_is_served_after_a_release | KeepsTheEntryOnRelease | the waiter is served
 waiting::a_waiter_is_served_beside_a_greedy_one | FavoursTheLastHolder | the waiter is served in the end

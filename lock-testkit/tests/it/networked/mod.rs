@@ -171,7 +171,7 @@ rejections! {
         "late_copies::a_late_attempt_leaves_the_next_holder_alone",
         "has lost its entry|the entry lasts 0ns";
     an_entry_without_an_end: HasNoEnd Nothing,
-        "late_copies::a_late_attempt_for_a_free_lock_ends_with_its_ttl", "has no end";
+        "late_copies::a_late_attempt_for_a_free_lock_ends_with_its_ttl", "has no expiry";
     a_hand_over_from_any_owner: HandsOverFromAnyOwner Nothing,
         "late_copies::a_late_hand_over_takes_the_lock_from_no_holder", "has lost its entry";
     deleting_the_entry_when_a_waiter_leaves: LeavingDeletesTheEntry Nothing,
@@ -197,7 +197,7 @@ rejections! {
     one_login_at_a_time: Nothing WaitsForAnAbandonedLogin,
         "slowness::a_held_lock_outlasts_logins_that_hang", "too late";
     closing_after_a_refusal: Nothing ClosesAfterARefusal,
-        "refusals::a_waiter_outlasts_refused_logins", "has ended the wait";
+        "refusals::a_waiter_outlasts_refused_logins", "ended the wait";
     a_write_for_each_merged_renewal: Nothing RenewsOneByOne,
         "capacity::many_locks_outlast_a_store_that_serves_one_write_at_a_time",
         "of 300 locks are lost";
@@ -218,7 +218,7 @@ rejections! {
         "a wait would go on";
     a_login_for_each_call: Nothing LogsInForEachCall,
         "misconfiguration::a_wrong_setting_fails_at_once_and_is_rarely_tried_again",
-        "the pauses must double";
+        "the retry delays must double";
     keeping_the_session_of_a_dropped_user: Nothing StaysAtADemotedServer,
         "users::a_holder_and_a_candidate_outlast_three_dropped_users", "the lock is renewed";
     a_login_after_each_refusal: Nothing LogsInForEachCall,
