@@ -1,9 +1,9 @@
-//! A file that refuses late writes with the help of fencing tokens:
+//! A file that rejects late writes with the help of fencing tokens:
 //! `cargo run --example fenced_file` needs no server.
 //!
 //! The first process takes the lock and is paused for longer than its ttl. The second process takes
 //! the lock and writes. Then the first one continues and writes too, because it does not know that
-//! its lock has ended. The file refuses this write: its fencing token is smaller than the stored
+//! its lock has expired. The file rejects this write: its fencing token is smaller than the stored
 //! one.
 //!
 //! The first line of the file is the token of the last writer. The token is compared and the file

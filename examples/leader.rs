@@ -11,7 +11,7 @@ use tokio::{signal, sync::watch};
 /// `/leader` tells a load balancer or a monitor which process leads. `/ready` succeeds on all.
 ///
 /// **Warning:** Do not use `/leader` as a readiness probe in Kubernetes. A standby would never be
-/// ready, and a rolling update of the Deployment would wait for it for ever.
+/// ready, and a rolling update of the Deployment would wait for it forever.
 pub fn routes(candidate: CandidateObserver) -> Router {
     Router::new()
         .route("/leader", get(leader))
@@ -40,7 +40,7 @@ pub async fn lead(
         let work = async {
             while !*stop.borrow() {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                // Send the token with each write, and let the resource refuse smaller ones.
+                // Send the token with each write, and let the resource reject smaller ones.
                 jobs.push(format!("a job of term {}", term.token()));
             }
         };
@@ -48,7 +48,7 @@ pub async fn lead(
             eprintln!("{lost}");
         }
     }
-    // Resigns, so that the next process leads at once.
+    // Resigns, so that the next process leads immediately.
     candidate.stop().await
 }
 

@@ -1,4 +1,4 @@
-//! Answers 409 while a payment is under way, and finishes each payment that has begun.
+//! Returns 409 while a payment is in progress, and finishes each payment that has begun.
 //!
 //! ```sh
 //! cargo run --example payment

@@ -30,7 +30,7 @@ async fn main() -> Result<(), LockError> {
             Ok(())
         };
         if !refresh_if_old(&locks, refresh).await? {
-            println!("process {process} uses the present ones");
+            println!("process {process} uses the cached prices");
         }
     }
     Ok(())

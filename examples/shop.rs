@@ -1,4 +1,4 @@
-//! A web shop of several processes. Each route shows another answer for a busy lock.
+//! A web shop of several processes. Each route shows a different response to a busy lock.
 //!
 //! ```sh
 //! # One process, with locks in memory:
@@ -15,13 +15,13 @@
 //! curl -i localhost:3000/locks/stock:mug
 //! ```
 //!
-//! | Route | Answer while the lock is busy |
+//! | Route | Response while the lock is busy |
 //! |---|---|
-//! | `POST /process-payment/{order_id}` | 409 at once, with `Retry-After` |
+//! | `POST /process-payment/{order_id}` | 409 immediately, with `Retry-After` |
 //! | `POST /inventory/decrease/{product_id}?quantity=` | 503 after five more attempts; 400 if the stock is too small |
-//! | `POST /cache/refresh/{key}` | 503 at once |
+//! | `POST /cache/refresh/{key}` | 503 immediately |
 //! | `POST /reports/daily/{date}` | 503 after a second |
-//! | `POST /reports/user/{user_id}` | 503 at once; the holder extends its lock for each part |
+//! | `POST /reports/user/{user_id}` | 503 immediately; the holder extends its lock for each part |
 //! | `POST /tasks/schedule/{task_id}` | `"skipped"` |
 //! | `POST /api/rate-limit/{user_id}` | 429: the lock is left to expire, so a user has one call in 5 s |
 //! | `POST /batch/process` | `"already_processing"` |
@@ -29,7 +29,7 @@
 //!
 //! Payments, stock and sales are plain files that only the locks protect. With `--without-lock`,
 //! orders are paid twice and more is sold than there was. The example `fenced_file` shows how a
-//! file can also refuse late writes.
+//! file can also reject late writes.
 //!
 //! To port a hand-written lock class from Python, replace its parts like this:
 //!
@@ -183,7 +183,7 @@ fn routes(shop: Arc<Shop>) -> Router {
 
 // The routes.
 
-/// Pays once. A second request does not wait, because the payment is under way.
+/// Pays once. A second request does not wait, because the payment is in progress.
 ///
 /// **Warning:** a client that disconnects cancels this handler. That is safe here, because the
 /// payment is one write. For a payment of several steps, spawn the work as `payment.rs` does.
@@ -392,7 +392,7 @@ fn plain(name: &str) -> Result<&str> {
     Ok(name)
 }
 
-/// An answer other than success.
+/// An error response.
 struct Refusal {
     status: StatusCode,
     message: String,

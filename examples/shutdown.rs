@@ -11,7 +11,7 @@ pub async fn serve(locks: &Locks, work: impl Future<Output = ()>, stop: impl Fut
     }
     // Waits for all releases, 5 s at most.
     if !locks.shutdown().await {
-        eprintln!("the store did not answer: its locks end with their ttl");
+        eprintln!("the store did not respond: its locks expire after their ttl");
     }
 }
 

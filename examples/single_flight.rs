@@ -32,7 +32,7 @@ pub async fn get_or_load<T, E: From<LockError>>(
     if let Some(value) = read().await {
         return Ok(value);
     }
-    // That load has failed. Wait as a writer: among readers, `try_run` could stay busy for ever.
+    // That load has failed. Wait as a writer: among readers, `try_run` could stay busy forever.
     lock.with(async |_guard| read_or_load().await).await
 }
 

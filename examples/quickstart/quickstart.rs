@@ -62,13 +62,13 @@ fn direct(directory: &Path) -> Result<()> {
     first.wait()?;
     let (mut second, token) = next_holder(&holders, token)?;
 
-    println!("4. That one finishes and releases the lock. The last one is woken at once.");
+    println!("4. That one finishes and releases the lock. The last one is woken immediately.");
     // `wait` closes the input of the process.
     second.wait()?;
     let (mut third, _) = next_holder(&holders, token)?;
     third.wait()?;
 
-    println!("Each holder had a greater token, so a database can refuse an old one's late write.");
+    println!("Each holder had a greater token, so a database can reject an old one's late write.");
     Ok(())
 }
 
@@ -89,7 +89,7 @@ fn start(directory: &Path, holders: Sender<(Child, String)>) -> Result<()> {
 }
 
 fn next_holder(holders: &Receiver<(Child, String)>, last_token: u64) -> Result<(Child, u64)> {
-    let (child, token) = holders.recv().map_err(|_| "no process has got the lock")?;
+    let (child, token) = holders.recv().map_err(|_| "no process acquired the lock")?;
     let (pid, token) = (child.id(), token.parse()?);
     println!("   Process {pid} holds the lock, with fencing token {token}.");
     if token <= last_token {

@@ -80,7 +80,7 @@ impl Store {
 
 async fn check_member(member: &Arc<dyn ForceRelease>, key: &LockKey) -> Vec<Finding> {
     let silent = |_| {
-        let error = BackendError::transient(format!("no answer within {TIMEOUT:?}"));
+        let error = BackendError::transient(format!("no response within {TIMEOUT:?}"));
         vec![Finding::not_connected(&error)]
     };
     let findings = timeout(TIMEOUT, member.diagnose(key)).await;
@@ -191,17 +191,21 @@ fn advice(topic: &str, error: &LockError) -> &'static str {
             reason: LossReason::Unconfirmed,
             ..
         } => {
-            "the store grants locks but confirms no renewal: check its log, and each proxy before it"
+            "the store grants locks but confirms no renewal: check its log, and each proxy in \
+             front of it"
         }
         LockError::Lost { .. } => LOSES_LOCKS,
         LockError::Late { .. } => "the store is slow: check its load and the network",
         LockError::Unknown { .. } => {
             "check the store's log, its load, its free space, its replicas and the network"
         }
-        _ if topic == "quorum" => "make most of the stores work, and name independent ones only",
+        _ if topic == "quorum" => {
+            "make sure that a majority of the stores is available, and list only independent \
+             stores"
+        }
         _ => {
-            "check that the store accepts writes: that it is no replica, is not full, and lets \
-              this user write"
+            "check that the store accepts writes: that it is not a replica, is not full, and lets \
+             this user write"
         }
     }
 }

@@ -50,7 +50,7 @@ impl Store {
                 _ => self.details_of_quorum(key).await,
             }
         };
-        let silent = |_| BackendError::transient(format!("no answer within {TIMEOUT:?}"));
+        let silent = |_| BackendError::transient(format!("no response within {TIMEOUT:?}"));
         timeout(TIMEOUT, read).await.map_err(silent)?
     }
 

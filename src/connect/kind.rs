@@ -181,7 +181,7 @@ impl<'a> Target<'a> {
         let feature = kind.feature;
         if settings.wakeup_url.is_some() && feature != "postgres" {
             return Err(invalid(
-                "a URL for wake-ups is only for a pooler of PostgreSQL",
+                "a URL for wake-ups is only for a PostgreSQL connection pooler",
             ));
         }
         let Some(client) = &kind.client else {

@@ -248,8 +248,8 @@ impl Connector {
         for_each_url(&self.urls, |url| {
             if urls::is_list(url) || is_one_of_several && urls::ends_with_separator(url) {
                 return Err(invalid(
-                    "invalid URL: write blanks between the URLs of a quorum, and name the hosts of \
-                     one store in one URL",
+                    "invalid URL: separate the URLs of a quorum with spaces, and list the hosts \
+                     of one store in one URL",
                 ));
             }
             Target::new(url, &self.settings, crate::STORES)

@@ -4,7 +4,7 @@
 //! The example `shop` is a web service with nine routes, which show different ways to handle a busy
 //! lock.
 //!
-//! # Answer 409 while a payment is under way
+//! # Return 409 while a payment is in progress
 //!
 //! `Retry-After` is the usual duration of this route's work, and at most `holder.remaining`. Do not
 //! use `remaining` alone: it says when the lock expires if its holder dies, which is up to 30 s.
@@ -24,7 +24,7 @@
 #![doc = include_str!("../../examples/nightly.rs")]
 #![doc = "```"]
 //!
-//! # Skip work that is under way
+//! # Skip work that is already in progress
 //!
 //! With `wait = "0s"` and `on_busy = "skip"`, the attribute `#[locked]` (feature `macros`) returns
 //! `Ok(None)` immediately if another process holds the lock. With a longer wait, the function runs
@@ -224,7 +224,7 @@
 #![doc = include_str!("../../examples/two_locks/redis_key.rs")]
 #![doc = "```"]
 //!
-//! # Beside your own connection pool
+//! # Use locks alongside your own connection pool
 //!
 //! Give the locks connections of their own. If a renewal had to wait for the application's pool, an
 //! exhausted pool would make you lose the locks.
