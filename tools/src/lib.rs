@@ -14,10 +14,10 @@ pub mod nemesis;
 
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
-/// How often a failed connection is tried again. A busy machine can exceed a store's time limit.
+/// How many times a failed connection is retried. A busy machine can exceed a store's timeout.
 const RECONNECTS: u32 = 10;
 
-/// The pause before a failed connection is tried again.
+/// The delay before a failed connection is retried.
 const RECONNECT_AFTER: Duration = Duration::from_millis(50);
 
 /// Connects to the store of one URL, or to the quorum of several.
@@ -59,5 +59,6 @@ fn number<N: FromStr + PartialOrd + Display>(
     }
 }
 
-/// The error for an argument that is no option. It does not repeat it, because it can be a URL.
-const NO_OPTION: &str = "arguments start with --; the server is --url URL";
+/// The error for a positional argument. It does not echo the argument, which may be a URL with a
+/// password.
+const NO_OPTION: &str = "unexpected argument: options start with --, and a URL needs --url";

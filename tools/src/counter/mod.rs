@@ -40,20 +40,20 @@ Usage: counter --url URL.. [--processes N] [--increments N] [--without-lock]
   -h, --help       this text
 
 Exit code: 0 if the count is right, 1 if it is wrong or something failed,
-2 if the arguments make no sense. Creates the store's table if it is missing.
+2 if the arguments are invalid. Creates the store's table if it is missing.
 On Redis, it removes its keys at the end.";
 
 /// Passes the URLs to the processes, with spaces between them. They can contain passwords, and all
 /// users can read arguments.
 const URL_VARIABLE: &str = "LOCK_URL";
 
-/// Between reading the counter and writing it.
+/// The delay between reading the counter and writing it.
 const PAUSE: Duration = Duration::from_micros(300);
 
 /// How long a process waits for the lock. It is longer than the ttl of an entry that is left over.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long each answer may take, also on a busy machine. Less than the lock's ttl.
+/// The operation timeout. It is generous for a busy machine, but less than the lock's ttl.
 const ANSWER: Duration = Duration::from_secs(20);
 
 struct Arguments {
@@ -189,7 +189,7 @@ async fn count(arguments: &Arguments, name: &str) -> Result<()> {
             return Err("a grant has no fencing token".into());
         }
         guard.run(increment(&mut file, token)).await??;
-        // After other errors, the release is repeated in the background.
+        // After other errors, the release is retried in the background.
         if let Err(error) = guard.release().await
             && !error.is_retryable()
         {
@@ -242,7 +242,9 @@ fn parse() -> Result<Option<Arguments>> {
         arguments.urls = urls.split_whitespace().map(str::to_owned).collect();
     }
     if arguments.urls.is_empty() {
-        return Err(format!("which server? Say --url URL, or set {URL_VARIABLE}").into());
+        return Err(
+            format!("the store's URL is missing: use --url URL, or set {URL_VARIABLE}").into(),
+        );
     }
     Ok(Some(arguments))
 }

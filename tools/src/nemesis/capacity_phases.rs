@@ -1,8 +1,8 @@
 //! Capacity phases: the store serves one write at a time, and the renewals of many locks keep it
 //! busy. No lock may be lost.
 //!
-//! A client that repeats a renewal which still waits in the store's queue makes that queue longer,
-//! until no answer comes in time.
+//! A client that retries a renewal while the original is still queued in the store makes that queue
+//! longer, until every request times out.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub(super) async fn run(urls: &[String], prefix: &str, options: &Options) -> Res
     let limit = |time| links.proxies(None).for_each(|it| it.set_service_time(time));
     let (start, mut rng, mut phases) = (Moment::now(), Rng::with_seed(options.seed), 0_usize);
     while phases == 0 || start.elapsed().as_secs() < u64::from(options.seconds / 2) {
-        // A lock falls due every 3 s, so the longest phases leave the store no idle time.
+        // Each lock is renewed every 3 s, so the longest phases leave the store no idle time.
         let service_time = milliseconds(&mut rng, 1000, 3500).div_f64(writes);
         limit(service_time);
         let lost = |error| format!("with {count} locks and {service_time:?} per write: {error}");

@@ -15,7 +15,7 @@ const CHANCES: u32 = 20;
 
 /// Takes a lock and releases it. `locks` are those of `store`.
 ///
-/// A quorum whose majority depends on copies must refuse that. The result is an error either way:
+/// A quorum whose majority depends on copies must reject that. The result is an error either way:
 /// the store's reason, or that it has granted the lock.
 pub(super) async fn take(store: &Store, locks: &Locks, prefix: &str) -> Result<()> {
     let lock = locks.lock("first");

@@ -36,7 +36,7 @@ async fn take(
     }
     let guard = lock.acquire().await?;
     let token = guard.fencing_token().map(u64::from);
-    // A release that fails is repeated in the background.
+    // A release that fails is retried in the background.
     drop(guard.release().await);
     let is_stale = greatest.is_some() && token <= greatest;
     Ok(is_stale.then(|| format!("{key:?}: {token:?} was granted after {greatest:?}")))

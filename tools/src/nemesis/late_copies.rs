@@ -3,7 +3,7 @@
 //! The processes of a storm are never idle, and their late copies seldom meet such a moment. So
 //! each kind of request gets a client and a lock of its own here:
 //!
-//! 1. The client sends the request, at once or after an idle time. The proxies keep it.
+//! 1. The client sends the request, immediately or after an idle time. The proxies keep it.
 //! 2. The client makes sure that it holds the lock for a long time.
 //! 3. The proxies deliver the copies, and a rival tries to take the lock.
 //!
@@ -36,14 +36,15 @@ const IDLE: Duration = Duration::from_secs(6);
 /// The time limit of an attempt that a split vote delays.
 const ANSWER: Duration = Duration::from_secs(10);
 
-/// The delay between a member's grant and the client's release, in which a proxy gets its order.
+/// The delay between a member's grant and the client's release, during which a proxy is told to
+/// keep the release.
 const DELAY: Duration = Duration::from_millis(100);
 
 /// How long the proxies wait for more data after a call has returned. A quorum does not wait for
 /// its last members, and a client may send in the background.
 const STRAGGLERS: Duration = Duration::from_millis(500);
 
-/// The pause between two looks at a lock, and their greatest number.
+/// The interval for polling a lock, and the maximum number of polls.
 const LOOKS: (Duration, u32) = (Duration::from_millis(20), 500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,7 +85,7 @@ struct Client<'a> {
 type Holding = (LockGuard, Held);
 
 impl LateCopies<'_> {
-    /// Runs all clients side by side. Returns the number of copies that were delivered.
+    /// Runs all clients concurrently. Returns the number of copies that were delivered.
     pub(super) async fn run(&self, seed: u64) -> Result<usize> {
         let mut requests = vec![Request::Attempt, Request::Release];
         if self.capabilities.any_ttl {
@@ -137,7 +138,7 @@ impl Client<'_> {
             let holding = self.send(request, holding, idle).await;
             sleep(STRAGGLERS).await;
             copies.retain(LateCopy::is_kept);
-            // After a failed request, the entry of an earlier owner may stay until its ttl ends.
+            // After a failed request, the entry of an earlier owner may stay until it expires.
             let briefly = self.lock.clone().with_wait(SHORT.saturating_mul(2));
             match holding {
                 Some(holding) => (Some(holding), copies),
@@ -218,8 +219,8 @@ impl Client<'_> {
         }
     }
 
-    /// Strangers have the lock at all members but the last, so the client gives that one back. Then
-    /// the client gets the smallest majority, with the last member.
+    /// Other clients hold the lock on all members but the last, so the client releases its grant
+    /// there. Then the client acquires the smallest majority that includes the last member.
     async fn take_after_split_vote(&self) -> Result<(Option<Holding>, Vec<LateCopy>)> {
         let (last, others) = self.shared.members.split_last().ok_or("no quorum")?;
         let mut strangers = Vec::new();

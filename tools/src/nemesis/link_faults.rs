@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::links::{Bait, Links, deliver};
 use super::plan::milliseconds;
 
-/// How long a track waits for the server's answer to a late copy.
+/// How long a track waits for the server's response to a late copy.
 const DELIVERY: Duration = Duration::from_secs(1);
 
 /// The name of the fault that delivers a late copy.

@@ -1,4 +1,4 @@
-//! The network of one client: a proxy before each address in the URLs of its store.
+//! The network of one client: a proxy in front of each address in the URLs of its store.
 
 use std::fs;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -43,7 +43,8 @@ impl Links {
             if let Some(path) = find_kubeconfig(url) {
                 let text;
                 (text, proxies) = start_proxies(&fs::read_to_string(path)?)?;
-                // Beside the original, whose paths may be relative. Only this user can read it.
+                // In the directory of the original, whose paths may be relative. Only this user can
+                // read it.
                 let copy = NamedTempFile::new_in(Path::new(path).with_file_name(""))?;
                 fs::write(&copy, text)?;
                 let ours = format!("kubeconfig={}", copy.path().display());
@@ -81,7 +82,7 @@ pub(super) async fn deliver(mut copies: Vec<LateCopy>) -> usize {
     copies.len()
 }
 
-/// Whether a proxy can stand before a server of `url`.
+/// Whether a proxy can be put in front of a server of `url`.
 pub(super) fn has_address(url: &str) -> bool {
     let kubeconfig = find_kubeconfig(url).and_then(|path| fs::read_to_string(path).ok());
     !find_addresses(kubeconfig.as_deref().unwrap_or(url)).is_empty()
@@ -93,7 +94,7 @@ fn find_kubeconfig(url: &str) -> Option<&str> {
     parameters.find_map(|parameter| parameter.strip_prefix("kubeconfig="))
 }
 
-/// Starts a proxy before each address in `text`. Returns the text with their addresses.
+/// Starts a proxy in front of each address in `text`. Returns the text with their addresses.
 fn start_proxies(text: &str) -> Result<(String, Vec<TcpProxy>)> {
     let (mut proxied, mut proxies) = (text.to_owned(), Vec::new());
     // From the end, so that the other ranges stay valid.
@@ -107,7 +108,8 @@ fn start_proxies(text: &str) -> Result<(String, Vec<TcpProxy>)> {
 }
 
 /// Finds each `host:port` after a `://`, also in a list with commas, and in a URL that is a
-/// parameter of another one. A host without a port is no address: it can be the name of a bucket.
+/// parameter of another one. A host without a port is not an address: it can be the name of a
+/// bucket.
 fn find_addresses(url: &str) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     for (position, mark) in url.match_indices("://") {
@@ -141,7 +143,7 @@ fn resolve(address: &str) -> Result<SocketAddr> {
     // The error does not repeat the address: it can be a part of a password that was not escaped.
     let found = address.to_socket_addrs().ok();
     let found = found.and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
-    Ok(found.ok_or("cannot find the address of a host in the URL")?)
+    Ok(found.ok_or("cannot resolve a host in the URL")?)
 }
 
 #[cfg(test)]

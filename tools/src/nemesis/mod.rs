@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The processes use each kind of lock that the store declares. They record when they held a lock,
-//! and write to a register that refuses old fencing tokens. A run has these parts:
+//! and write to a register that rejects old fencing tokens. A run has these parts:
 //!
 //! | Part | Check | File |
 //! |---|---|---|

@@ -10,40 +10,54 @@ use super::broken::Broken;
 use crate::{NO_OPTION, Result, number};
 
 pub(super) const HELP: &str = "\
-Several processes use the locks of a store while faults are injected. It checks
-when they held locks, their writes, and that each is served after the faults.
+Runs several processes that use each kind of lock that a store declares, and
+injects faults. It pauses and kills the processes, and its proxies add delays,
+silent connections, disconnects and late copies of requests. Linux only.
+
+It checks that no lock has too many holders, that fencing tokens grow, that no
+stale write is accepted, and that each process acquires each kind of lock after
+the faults.
+
+No lock may be lost in the slow phases, in which an operation takes up to 4 s,
+or in the capacity phases, in which the store serves one write at a time. In a
+capacity phase, a client holds 30 locks, or 300 if the store declares
+merged_renewals.
 
 Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
                [--patience N] [--linger] [--broken HOW] [--schedule]
                [--client redis|fred|both] [--lose-data | --sentinel] [--etcd]
 
-  --url URL      the store. Given several times, a quorum. A proxy stands before
-                 each host:port in it, so name the port, and for TLS use a
+  --url URL      the store. Repeat it for a quorum. A proxy is put in front of
+                 each host:port, so include the port, and for TLS use a
                  certificate for 127.0.0.1. The servers get only lock requests,
                  with a random prefix, and the store's table if it is missing.
+                 fred+redis:// selects the client library fred. Kubernetes and
+                 object stores need the feature cloud. On Kubernetes, the
+                 proxies need ?kubeconfig=FILE, and temporary copies of that
+                 file are written to its directory.
                  Default: a Redis server that this program starts and disturbs
   --seconds N    the duration of the faults, 1 to 86400. Default: 60. The run
-                 goes on while it has too few events
+                 continues until it has enough events
   --processes N  the number of processes, 2 to 64. Default: 5
   --seed N       reproduces the faults and the actions of each task, with the
                  same other arguments, but not how the operating system
                  schedules them. Default: random
-  --patience N   the seconds within which each process must be served on each
+  --patience N   the timeout in seconds for each process to acquire each
                  kind of lock after the faults, 1 to 3600. Default: 120
   --linger       the processes keep a contended lock for a moment after its
                  release, with LocalHandoff::with_linger
   --broken HOW   breaks a rule, to show that the check finds it:
                    lock        no locks are taken
                    clock       holders do not renew, and ignore their deadlines
-                   token       fencing tokens repeat and go back
+                   token       fencing tokens repeat and decrease
                    limit       all locks are shared
                    set         holders rely on a set after its release
-                   leader      leaders go on after their term
-                   keep        locks are released in place of keep_for
+                   leader      leaders continue after their term
+                   keep        locks are released instead of kept
                    shortening  holders ignore that they have shortened a lock
                    progress    one process never gets a set
                    leak        one process leaves a lock behind
-                   timeout     holders give up on slow answers
+                   timeout     holders give up on slow responses
   --schedule     only prints the faults and their times
   -h, --help     this text
 
@@ -53,14 +67,21 @@ Without --url:
                  processes can hold a lock until the first one's deadline,
                  but the register still accepts no stale write
   --sentinel     starts a primary, a replica and three sentinels. In the end it
-                 orders a failover, and lets one sentinel be out of date
+                 triggers a failover, and makes one sentinel stale
   --etcd         starts three members of the etcd in FENCELOCK_ETCD_SERVER, in
                  place of Redis, and kills, stops and cuts off one at a time.
-                 No lock with a ttl of 10 s may be lost. Needs the feature etcd
+                 No lock with a ttl of 10 s may be lost. Needs the feature
+                 etcd, and the path of etcdctl in FENCELOCK_ETCDCTL
 
-Exit code: 0 if every check passed, 1 if one failed or on an error, 2 for wrong
-arguments. Without --url it needs redis-server. Keeps the histories of a run
-that failed.";
+Examples:
+  cargo run --release -p tools --bin nemesis -- --seconds 60 --processes 5
+  cargo run --release -p tools --bin nemesis -- --url file:///tmp/nemesis-locks
+  cargo run --release -p tools --bin nemesis -- \\
+      --url postgres://postgres@127.0.0.1:5432/postgres
+
+Exit code: 0 if every check passed, 1 if one failed or on an error, 2 for
+invalid arguments. Without --url it needs redis-server. It prints the command
+that repeats the run, and keeps the histories of a run that failed.";
 
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(120);
 
@@ -135,16 +156,16 @@ impl Options {
             options.lose_data || options.sentinel || options.client != Client::Redis;
         if needs_own_servers && !options.urls.is_empty() {
             return Err(
-                "--client, --lose-data and --sentinel do not go with --url: \
+                "--client, --lose-data and --sentinel cannot be used with --url: \
                         they are for servers that the nemesis starts"
                     .into(),
             );
         }
         if options.etcd && (needs_own_servers || !options.urls.is_empty()) {
-            return Err("--etcd does not go with --url, or with the options for Redis".into());
+            return Err("--etcd cannot be used with --url, or with the options for Redis".into());
         }
         if options.lose_data && options.sentinel {
-            return Err("--lose-data does not go with --sentinel".into());
+            return Err("--lose-data cannot be used with --sentinel".into());
         }
         Ok(Some(options))
     }

@@ -130,7 +130,7 @@ pub(super) struct Repertoire {
 
 impl Repertoire {
     pub(super) fn new(store: Capabilities, prefix: &str) -> Self {
-        // The names of the hot lock's helper entries are refused, or are locks like any other.
+        // The names of the hot lock's helper entries are rejected, or are locks like any other.
         let helpers = ["fence", "line", "queue", "wake"]
             .map(|kind| format!("{{{prefix}{HOT}}}:fencelock:{kind}"))
             .into_iter()
@@ -214,8 +214,8 @@ impl Repertoire {
             _ => RenewalPolicy::default(),
         };
         let is_brief = key == HOT || matches!(kind, Kind::Set | Kind::KeepFor);
-        // Long work must outlast its entry also on a store with a minimum ttl. Otherwise only a
-        // lucky pause causes a stale write.
+        // Long work must last longer than its entry also on a store with a minimum ttl. Otherwise
+        // only a lucky pause causes a stale write.
         let long_pace = Duration::from_millis(20).max(self.least_ttl.div_f32(32.0));
         let (steps, pace) = match rng.u32(..100) {
             _ if is_brief => (rng.u32(1..3), milliseconds(rng, 1, 1)),

@@ -19,19 +19,19 @@ use super::plan::Kind;
 /// How often each process must be served on each kind in one quiet period.
 pub(super) const SERVED: usize = 3;
 
-/// The pause between two looks at the files.
+/// The interval for polling the files.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// The name of the file that exists during a quiet period. Its length is the period's number.
 const QUIET: &str = "quiet";
 
-/// The side of a process.
+/// The worker's side of the progress files.
 pub(super) struct Reporter {
     file: File,
     quiet: PathBuf,
 }
 
-/// The side of the nemesis.
+/// The nemesis's side of the progress files.
 pub(super) struct Progress {
     kinds: Vec<Kind>,
     files: Vec<File>,
@@ -56,7 +56,7 @@ impl Reporter {
         })
     }
 
-    /// The number of the present quiet period. `None` during a storm.
+    /// The number of the current quiet period. `None` during a storm.
     pub(super) fn quiet_period(&self) -> Option<u64> {
         self.quiet.metadata().ok().map(|file| file.len())
     }

@@ -34,7 +34,7 @@ const EXTRA_STORMS: u32 = 20;
 /// Time limit for processes to end, and for locks to become free, after the last fault.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Time limit for an answer of the server while there are no faults. Less than the default ttl.
+/// Timeout for a response from the server while there are no faults. Less than the default ttl.
 const ANSWER: Duration = Duration::from_secs(20);
 
 /// Runs the nemesis.

@@ -86,7 +86,7 @@ impl Worker {
             folder,
         ] = lines[..]
         else {
-            return Err(format!("{VARIABLE} makes no sense").into());
+            return Err(format!("{VARIABLE} is invalid").into());
         };
         Ok(Some(Self {
             seed: seed.parse()?,

@@ -31,9 +31,9 @@ fn a_quorum_of_a_primary_and_its_replicas_is_refused() {
 fn options_for_servers_of_the_nemesis_are_refused_with_a_url() {
     let server = RedisServer::start();
     for option in ["--lose-data", "--sentinel", "--client fred"] {
-        nemesis(option, &[server.url()]).assert(2, "do not go with --url");
+        nemesis(option, &[server.url()]).assert(2, "--sentinel cannot be used with --url");
     }
-    nemesis("--etcd", &[server.url()]).assert(2, "does not go with --url");
+    nemesis("--etcd", &[server.url()]).assert(2, "--etcd cannot be used with --url");
     nemesis("", &[" ".to_owned()]).assert(2, "--url is empty");
 }
 

@@ -1,6 +1,6 @@
 //! Redis behind Sentinel, in situations with two servers that both accept writes.
 //!
-//! A client may use the wrong server for a moment. So the wrong server stays a primary for ever
+//! A client may use the wrong server for a moment. So the wrong server stays a primary forever
 //! here, and clients get much time to leave it.
 
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::{Result, connect};
 /// How long a client may use another primary than the one that most sentinels name.
 const TIME_TO_FOLLOW: Duration = Duration::from_secs(20);
 
-/// How long the sentinels may refuse a failover, and a client may wait for a free lock.
+/// How long the sentinels may reject a failover, and a client may wait for a free lock.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The pause between two questions to a server.
+/// The interval for polling a server.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The distance to the sentinels that must not answer first.
+/// The added latency of the sentinels that must not respond first.
 const DELAY: Duration = Duration::from_millis(20);
 
 /// A second name of a primary, about which the sentinels disagree.
@@ -38,7 +38,7 @@ impl Sentinels {
     pub(super) fn start(client: Client) -> Self {
         let deployment = RedisSentinel::start();
         for sentinel in &deployment.sentinels {
-            // A busy machine must neither cause a failover nor make the sentinels refuse one.
+            // A busy machine must neither cause a failover nor make the sentinels reject one.
             let name = RedisSentinel::NAME;
             sentinel.cli(&["SENTINEL", "SET", name, "down-after-milliseconds", "600000"]);
             sentinel.cli(&["SENTINEL", "DEBUG", "tilt-period", "1"]);
@@ -72,7 +72,7 @@ impl Sentinels {
         let order = |it: &RedisServer| it.cli(&["SENTINEL", "FAILOVER", RedisSentinel::NAME]);
         while let Some(Reply::Error(error)) = sentinels.first().map(order) {
             if start.elapsed() > PATIENCE {
-                return Err(format!("the sentinels refuse a failover: {error}").into());
+                return Err(format!("the sentinels rejected a failover: {error}").into());
             }
             sleep(PAUSE).await;
         }

@@ -1,4 +1,4 @@
-//! Plans in which a task stands for election, and leads for a short time.
+//! Plans in which a task is a candidate in an election, and leads for a short time.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use super::{Task, write};
 use crate::nemesis::broken::Broken;
 use crate::nemesis::plan::{Plan, Way};
 
-/// How long a candidate stands if its plan has no wait. An election has no single attempt.
+/// How long a candidate waits if its plan has no wait. An election has no single attempt.
 const BRIEFLY: Duration = Duration::from_millis(300);
 
 /// What the terms of one candidate share.
@@ -56,8 +56,8 @@ impl Task {
 }
 
 impl Candidate<'_> {
-    /// A term does not tell its deadline. So it is recorded up to the last moment at which it was
-    /// seen to go on. Each record replaces the one before.
+    /// A term does not expose its deadline. So it is recorded up to the last moment at which it was
+    /// seen to be valid. Each record replaces the one before.
     async fn lead(&self, term: Term) {
         let mut writer = Writer::new(self.register);
         let mut hold = Hold {

@@ -38,7 +38,7 @@ pub(super) struct Task {
     pub(super) register: SocketAddr,
     pub(super) writer: Writer,
     pub(super) broken: Option<Broken>,
-    /// Whether a call of the present plan has failed or was given up.
+    /// Whether a call of the current plan has failed or was given up.
     pub(super) has_failed: bool,
 }
 
@@ -187,7 +187,7 @@ impl Task {
             LockError::Unknown { .. } => "outcome unknown",
             LockError::Late { .. } => "granted too late",
             LockError::Lost { reason, .. } => return self.count(&format!("lost: {reason}")),
-            other => panic!("no fault causes this: {other}"),
+            other => panic!("unexpected error that no injected fault explains: {other}"),
         });
     }
 
